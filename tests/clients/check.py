@@ -5,6 +5,8 @@ Usage: check.py JUNIT.XML EXPECTED.TXT
 
 EXPECTED.TXT names one test per line. A listed test must pass: it is an error if the test fails, is skipped or
 does not run. Lines that start with "#" are comments. A line "! NAME REASON" excludes a test from the result.
+
+A test's name is CLASS.METHOD. A failed test that the file does not mention is an error too.
 """
 
 import sys

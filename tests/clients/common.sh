@@ -1,5 +1,9 @@
 # shellcheck shell=bash
 # Sourced by each run.sh, which defines `install_client` and then calls `prepare "$@"`.
+#
+# Each directory in tests/clients has a run.sh that tests a server with another project's client. `install_client`
+# downloads that client into the cache, and must do nothing if the client is already there. The runners that start their
+# own servers do not call `prepare`.
 
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=tests/tools/common.sh

@@ -37,11 +37,14 @@ check() {
     fi
 }
 
+# inside COMMAND...: runs a command as root in the temporary root directory.
 inside() { chroot "$root" "$@"; }
 
-# as USER COMMAND...
+# as USER COMMAND...: runs a command in the temporary root directory, as one of its users.
 as() { inside setpriv --reuid "$1" --regid "$1" --init-groups "${@:2}"; }
 
+# Builds the .deb, the apt repository, the archive and the image in $work/packages. The strict umask of the build must
+# not affect their modes.
 build_packages() {
     mkdir "$work/bin"
     # Compression takes most of the time with a debug binary.
@@ -86,9 +89,12 @@ test_archive() {
     # An unusual mode shows whether the script resets existing directories.
     install -d -m 2775 -g 50 "$root/usr/share/doc"
     before=$(installed -type d)
+    # Predict the output of `installed`: root owns every path, the binary and the directories have mode 755, and other
+    # files have 644. A directory that already exists keeps its line from `before`.
     expected=$(tar -tzf "$work"/packages/*.tar.gz | sed -n 's|^usr/bin/solder$|0:0 755 /&|p; t; s|^\(usr.*\)/$|0:0 755 /\1|p; t; s|^usr|0:0 644 /&|p' |
         awk 'NR == FNR { existing[$3] = $0; next } { print ($3 in existing) ? existing[$3] : $0 }' <(echo "$before") -)
 
+    # This copy has no files next to it, so it stands for an incomplete archive.
     cp "$root/home/alice/install" "$root/home/install"
     # shellcheck disable=SC2016 # the inner shell expands these
     check 'the script refuses arguments, and an incomplete archive' '2 1' \
@@ -112,7 +118,8 @@ test_archive() {
     check 'an upgrade reports a directory that root does not own' 1 "$(grep -c 'chown root:root /usr/share/solder ' "$work/warnings")"
 }
 
-# Runs the udev rule for SUBSYSTEM on a fake device whose FILE has GROUP, and prints who can then write to the file.
+# writers_after_udev_rule SUBSYSTEM FILE GROUP: runs the udev rule for SUBSYSTEM on a fake device whose FILE has GROUP,
+# and prints who can then write to the file.
 # udev runs RUN commands after all rules, so GROUP is the result of the operating system's own rule.
 writers_after_udev_rule() {
     local subsystem=$1 file=/sys/device/$2 group=$3 user
@@ -145,6 +152,7 @@ test_image() {
     local image_env
     mkdir "$work"/{image,container}
     tar -xf "$work"/packages/*.oci.tar -C "$work/image"
+    # The Python program unpacks the image's first layer into $work/container, and prints the image's environment.
     mapfile -t image_env < <(
         python3 - "$work" <<'PYTHON'
 import json, subprocess, sys
@@ -158,6 +166,7 @@ PYTHON
     check 'the image runs' "$("$binary" version)" "$(in_container version 2>&1)"
     check 'a container with arguments stores its data in the volume' /data "$(container_setting data-dir --name a)"
     check 'a container with arguments listens on loopback only' http://127.0.0.1:2379 "$(container_setting listen-client-urls --name a)"
+    # Outside a container, the member `a` stores its data in ./a.solder by default.
     mkdir -p "$work/container/a.solder/db"
     check 'a container keeps using an existing store' /a.solder "$(container_setting data-dir --name a)"
 }

@@ -5,6 +5,13 @@
 #
 # Requires root. The machine is a container run by tests/tools/debian-host. It shares the host's clock, so the test hides the
 # host's RTC, and replaces systemd-timedated's view of the kernel.
+#
+# A schedule switches an output by the time of day. A board without an RTC (a battery-backed clock) boots with a wrong
+# time, so Solder keeps a scheduled output off and reports `clock-not-set` until it can trust the clock. The lamp's
+# schedule covers the whole day, so the lamp is on exactly when Solder trusts the clock. The alert program is the
+# `on-alert` setting, which Solder runs when such a condition starts or ends.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -51,8 +58,10 @@ systemctl restart solder
 SETUP
 expect ProtectClock=yes $porch systemctl show solder -p ProtectClock
 
+# lamp_is on|off: waits for that state. The angle brackets make the whole output match, not just a part.
 lamp_is() { soon "<$1>" $porch sh -c "echo \"<\$(solder gpio get $porch/lamp)>\""; }
 
+# Removes both signs of a synchronized clock, restarts Solder, and waits until it distrusts the clock.
 restart_without_time() {
     on $porch sh -c 'rm -f /run/chrony-synchronized /run/systemd/timesync/synchronized && systemctl restart solder'
     soon clock-not-set $porch solder status

@@ -5,6 +5,12 @@
 # Usage: tests/system/backups.sh PACKAGE.deb
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
+#
+# `solder access new NAME` creates an access token. `solder restore` starts a new cluster on one board from a backup, so
+# the other board must join again. `solder join` takes the URL that `solder invite` prints, and --fresh first moves the
+# board's old data to a backup.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -16,7 +22,7 @@ source tests/system/machines.sh
 boards=(backup-kitchen backup-hall)
 kitchen=${boards[0]} hall=${boards[1]}
 
-# The URL for the other board: it goes from one terminal to the other.
+# Prints a new invite URL of kitchen's cluster.
 invite() { on "$kitchen" solder invite 2>/dev/null | tail -n 1; }
 
 "$host" rm "${boards[@]}" >/dev/null 2>&1 || true
@@ -39,6 +45,7 @@ on "$kitchen" solder access new lost >/dev/null 2>&1
 on "$kitchen" solder service add web --port 8080 --check off >/dev/null
 expect "Snapshot saved" "$kitchen" /etc/cron.daily/solder
 file=$(on "$kitchen" sh -c 'echo /mnt/backup/solder-*')
+# The backup still contains this token. A restore on this board must not make it valid again.
 on "$kitchen" solder access revoke lost >/dev/null
 
 say "-- all keys are deleted by mistake, and restored"
@@ -58,6 +65,7 @@ on "$kitchen" solder member remove "$hall" >/dev/null
 soon "was removed from the cluster" "$hall" systemctl show --property=StatusText solder
 expect active "$hall" timeout 20 sh -c 'systemctl restart solder && systemctl is-active solder'
 soon "was removed from the cluster" "$hall" systemctl show --property=StatusText solder
+# The service of a removed board must stay up and wait. If it exited, systemd would keep restarting it.
 restarts=$(on "$hall" systemctl show --property=NRestarts solder)
 sleep 10
 [ "$restarts" = "$(on "$hall" systemctl show --property=NRestarts solder)" ] || fail "the service restarts for ever"
@@ -75,6 +83,7 @@ on "$kitchen" cat "$file" >"$backup"
 "$host" push "$kitchen" "$package" /root/solder.deb
 "$host" push "$kitchen" "$backup" /root/backup
 install "$kitchen"
+# The service's registration was lost with the old SD card, so the restore prints the command that adds it again.
 expect "solder service add web --port 8080" "$kitchen" solder restore /root/backup
 expect off "$kitchen" solder get lamp
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join --fresh"

@@ -5,6 +5,10 @@
 # Usage: tests/system/boards.sh ARM64_BINARY [ARMHF_BINARY]
 #
 # CUTS sets the number of power cuts (default: 20). The boards are run by tests/tools/board-vm.
+#
+# Each board has a button on GPIO5 and a lamp on GPIO6. `board-vm gpio` drives and reads these lines in the board's
+# kernel, independently of Solder. The lamp has a failsafe: it goes off when its board has been cut off from the cluster
+# for 10 seconds. The key `devices/BOARD/lamp/set` holds the last command, and `devices/BOARD/lamp` the state.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -33,7 +37,7 @@ on() {
     "$vm" exec "$board" -- "$@"
 }
 
-# Repeats a command until it succeeds.
+# until_true DESCRIPTION COMMAND...: repeats a command until it succeeds, for up to three minutes.
 until_true() {
     local what=$1 end=$((SECONDS + 180))
     shift
@@ -43,17 +47,20 @@ until_true() {
     done
 }
 
+# lamp_is BOARD 0|1: checks the level of the lamp's line.
 lamp_is() { [ "$("$vm" gpio "$1" get 6)" = "$2" ]; }
+# value_is BOARD KEY VALUE: checks the board's own copy of a key.
 value_is() { [ "$(on "$1" solder get "$2" --print-value-only --consistency=s)" = "$3" ]; }
 
 milliseconds() { echo $(($(date +%s%N) / 1000000)); }
 
+# serve BOARD [FLAG...]: starts Solder in the background, with the board's name as the member name.
 serve() {
     "$vm" exec -d "$1" -- solder serve --data-dir /var/lib/solder --config-file /var/lib/solder.toml --name "$@" >/dev/null
 }
 
-# Pulls hall's button to a level, and prints how long it takes until kitchen's lamp has another. Most of it are the commands of the
-# emulator, which take as long if nothing has to change.
+# pull_and_wait BUTTON_LEVEL LAMP_LEVEL: sets hall's button, and prints the milliseconds until kitchen's lamp has
+# LAMP_LEVEL. Most of that time is the overhead of the two board-vm commands.
 pull_and_wait() {
     local begun
     begun=$(milliseconds)
@@ -88,9 +95,12 @@ for board in kitchen shed; do
     until_true "$board joins" on "$board" solder put ready "$board"
     until_true "$board publishes its lamp" on hall solder gpio set "$board/lamp" off
 done
+# The last column of `member list` says whether the member is a learner, which does not vote.
 until_true "all vote" sh -c "[ \$('$vm' exec hall -- solder member list | grep -c ', false') = 3 ]"
 say "kitchen and shed have joined by hall's URL"
 
+# A wire is a rule by which an input switches an output. With --toggle, each press inverts the lamp. Releasing the
+# button changes nothing, so the release measures the overhead alone.
 on hall solder gpio wire hall/button kitchen/lamp --toggle >/dev/null
 times=() commands=()
 for level in 1 0 1 0 1; do
@@ -123,7 +133,7 @@ until_true "the newer command of the cluster counts" lamp_is shed 0
 until_true "the cluster knows it" value_is hall devices/shed/lamp off
 say "shed was cut off again, and the cluster's newer command counted"
 
-# Each cut comes amid writes, and drops what the disk has not confirmed, a random part of it torn.
+# Each power cut happens during writes. Of the disk writes that were not flushed, a random part is lost or torn.
 count=0
 for seed in $(seq "${CUTS:-20}"); do
     level=$((seed % 2))
@@ -137,7 +147,7 @@ for seed in $(seq "${CUTS:-20}"); do
     done
     "$vm" powercut kitchen --lose-unflushed --seed "$seed"
     "$vm" up kitchen >/dev/null
-    # From now on each change of the line is one too many, but for the first.
+    # Record every change of the lamp's line, which is 0 after the boot. The only allowed change is to its old level.
     changes=$(mktemp)
     (
         last=0

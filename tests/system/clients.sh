@@ -5,6 +5,9 @@
 #
 # etcdctl, Kubernetes and gpiozero each run against a new server. etcd3gw and tooz run against a single member,
 # and against a follower in a cluster of three. To check the suites themselves, pass etcd as BINARY.
+#
+# Each suite is another project's client with its tests, and has a run.sh that takes the server's host and port. The
+# script also runs tls.sh. It stops at the first suite that fails.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -45,7 +48,7 @@ free_port() {
     exit 1
 }
 
-# start NAME URL PEER LIST: starts one member.
+# start NAME CLIENT_URL PEER_URL INITIAL_CLUSTER: starts one member in the background. Its log is $work/NAME.log.
 start() {
     local flags=(--name "$1" --data-dir "$work/$1.data" --listen-client-urls "$2" --advertise-client-urls "$2"
         --listen-peer-urls "$3" --initial-advertise-peer-urls "$3" --initial-cluster "$4" --initial-cluster-token "$4")
@@ -102,7 +105,7 @@ if [ "$(basename "$binary")" != etcd ]; then
     stop_servers
 fi
 
-# alone NAME: starts a member of its own, and sets `port`.
+# alone NAME: starts a single-member cluster, waits until it serves, and sets `port` to its client port.
 alone() {
     port=$(free_port)
     local peer
@@ -129,6 +132,7 @@ alone alone
 try "$port" alone "one member"
 stop_servers
 
+# Start a cluster of three, and find a follower.
 ports=() peers=() list=''
 for place in 0 1 2; do
     ports+=("$(free_port)")

@@ -5,6 +5,17 @@
 #
 # With a package of version 0.2.0, it also tests a downgrade, its refusal while an output has a limit, and an upgrade.
 # Requires root. The machine is a container run by tests/tools/debian-host.
+#
+# An output is a device that Solder switches. Here, a program writes each output's level to /var/lib/relay/NAME. When
+# the service stops or crashes, Solder must switch off the heater, which has `failsafe = "off"`, and the pump, which is
+# on for a limited time. The lamp has no such rule, and stays on.
+#
+# This must work even if the config file has become invalid. So before each start, `solder copy-config` copies the
+# configuration to /run/solder-config.json, and the device settings also to the disk. Device programs and health checks
+# run through solder-command.socket, and use that copy.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
+
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -20,6 +31,7 @@ boards=("$cellar")
 config=/etc/solder/solder.toml
 drop_ins=/etc/systemd/system/solder.service.d
 
+# with_cgroup2 SCRIPT ARGUMENT...: runs a shell script on the host, with cgroup v2 mounted at /sys/fs/cgroup.
 with_cgroup2() {
     unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
 }
@@ -35,8 +47,10 @@ clean_up() {
 }
 trap clean_up EXIT
 
+# run SCRIPT: runs a shell script on the machine. The script must succeed.
 run() { on $cellar sh -ec "$1" || fail "$1"; }
 add_typo() { run "echo 'directon = \"output\"' >>$config"; }
+# Waits until the heater and the pump are off, and the lamp is still on.
 expect_safe() { soon 'off off on' $cellar sh -c 'cd /var/lib/relay && cat heater pump lamp | xargs'; }
 power_cut() { "$host" kill $cellar && boot; }
 
@@ -60,6 +74,8 @@ expect_refused() {
 boot
 "$host" push $cellar "$package" /root/solder.deb
 install $cellar
+# `relay NAME LEVEL` records the level. If NAME.fail-once exists, it deletes that file and fails instead. The health
+# check of the service `web` uses the same program to show that it ran.
 on $cellar sh -e <<'SETUP'
 install -d -m 777 /var/lib/relay
 mkdir -p /etc/systemd/system/solder.service.d
@@ -111,11 +127,14 @@ expect_safe
 
 scenario 'removed devices and a relay that is slow to boot, then a power cut'
 run 'touch /var/lib/relay/heater.fail-once'
+# This deletes the pump and the heater, which are the last two devices in the file.
 run "sed -i '/devices.pump/,\$d' $config"
 power_cut
 expect_safe
 
 scenario 'removed devices whose program keeps failing, then a power cut'
+# The relay program cannot write this file. Solder gives up after 20 seconds, and reports `output-abandoned` until the
+# user deletes /etc/solder/abandoned-outputs.
 run "chmod 444 /var/lib/relay/heater; sed -i '/devices.pump/,\$d' $config"
 power_cut
 run 'systemctl start solder; systemctl restart solder'
@@ -141,6 +160,7 @@ expect_safe
 if [ -n "$old_package" ]; then
     "$host" push $cellar "$old_package" /root/old.deb
     scenario 'a limit, then a downgrade'
+    # A limit allows an output to be on only while a condition holds. Version 0.2.0 would ignore it.
     run "solder gpio limit cellar/heater --while 'cellar/lamp on'"
     expect_refused 'apt-get install -qy --allow-downgrades'
     # A service that has not started since the boot has no copy of its configuration.
@@ -154,6 +174,8 @@ if [ -n "$old_package" ]; then
     run 'mv /root/solder-config.json /run; solder gpio limit cellar/heater --remove'
 
     say '== an override that has ended is no limit, even without a usable configuration'
+    # `off --keep` overrides all rules until the next command. Solder saves overrides and limits in guards.json, so that
+    # file exists, but the package's prerm script must allow the downgrade.
     run 'solder gpio set cellar/lamp off --keep; solder gpio set cellar/lamp on; systemctl stop solder'
     run 'test -e /var/lib/solder/past/guards.json; rm /run/solder-config.json; /var/lib/dpkg/info/solder.prerm upgrade 0.2.0'
 
@@ -170,11 +192,14 @@ fi
 say '== a board that waits for its cluster'
 run 'systemctl daemon-reload; systemctl restart solder'
 run "printf '[Service]\nWatchdogSec=10\n' >$drop_ins/watchdog.conf"
+# Erase the board, and let it join by an invitation to its own erased cluster, which never responds.
 run 'url=$(solder invite 2>/dev/null); systemctl stop solder; rm -r /var/lib/solder; mkdir -p /boot/firmware
     echo "discovery = \"$url\"" >/boot/firmware/solder.toml'
 power_cut
 soon ActiveState=active $cellar systemctl show --property ActiveState multi-user.target
 soon 'has not joined the cluster yet' $cellar cat /boot/firmware/solder-status.txt
+# wait-ready fails if the board still does not serve after 12 seconds. That is longer than WatchdogSec, so the next
+# check shows that a waiting board keeps notifying systemd's watchdog.
 run '! sh /usr/share/solder/wait-ready 12'
 expect NRestarts=0 $cellar systemctl show --property NRestarts solder
 expect 'has not joined the cluster yet' $cellar cat /boot/firmware/solder-status.txt

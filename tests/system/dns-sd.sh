@@ -5,6 +5,9 @@
 # Usage: tests/system/dns-sd.sh BINARY
 #
 # Requires root. The machines are network namespaces with no way out.
+#
+# Solder announces its registered services with DNS-SD over multicast DNS. It publishes them through avahi if avahi runs
+# on the board, and otherwise with its built-in responder. Its ordinary DNS server answers for NAME.solder.internal.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -47,6 +50,7 @@ connect() {
     on "$1" ip link set eth0 up
 }
 
+# create_machine NAME: creates a network namespace with its own D-Bus daemon, which avahi needs.
 create_machine() {
     ip netns add "$1"
     on "$1" ip link set lo up
@@ -58,6 +62,7 @@ END
     on "$1" dbus-daemon --fork --nopidfile --config-file="$work/$1.xml"
 }
 
+# start_avahi MACHINE: starts avahi with the machine's name as its host name.
 start_avahi() {
     printf '[server]\nhost-name=%s\n' "$1" >"$work/$1.conf"
     on "$1" sh -c "echo \$\$ >$work/$1-avahi.pid && mount -t tmpfs none /run &&
@@ -70,6 +75,7 @@ start_solder() {
     eventually "Solder is ready" on board curl -sf http://127.0.0.1:2379/readyz
 }
 
+# stop solder|MACHINE-avahi: stops that process, and waits until it has exited.
 stop() {
     local pid
     pid=$(cat "$work/$1.pid")
@@ -78,23 +84,29 @@ stop() {
 }
 
 browse() { on laptop avahi-browse --parsable --terminate --no-db-lookup "$@" >"$work/browse.log"; }
+# resolves PATTERN: succeeds if the laptop resolves a service whose line in avahi-browse's output matches.
 resolves() { browse --all --resolve && grep -q "^=.*$1" "$work/browse.log"; }
+# lists COUNT TYPE: succeeds if the laptop sees exactly COUNT instances of the service type.
 lists() { browse "$2" && [ "$(cut -d';' -f4 "$work/browse.log" | sort -u | wc -l)" = "$1" ]; }
+# 14E9 is port 5353, the port of multicast DNS, in hexadecimal.
 has_one_responder() { [ "$(on board grep -c ':14E9 ' /proc/net/udp)" = 1 ]; }
 
 # check_browsing HOST: HOST is a pattern for the host name that the board's responder uses.
 check_browsing() {
+    # avahi-browse prints a space as \032, so this matches an instance name that ends with " hall".
     eventually "web is listed at $1" resolves "032hall;_web._tcp;local;$1.local;10.0.0.1;80;\"path=/shop\""
     eventually "the NAS is listed with its own address" resolves "_smb._tcp;.*;10.0.0.9;445"
     eventually "the member is listed" lists 1 _solder._tcp
     eventually "the board has one responder" has_one_responder
 
+    # Draining hides a service from lookups, but keeps it registered.
     solder service drain web
     eventually "a drained service is withdrawn" lists 0 _web._tcp
     solder service undrain web
     eventually "an undrained service returns" lists 1 _web._tcp
 }
 
+# The container asks Solder first. dnsmasq stands for the second name server, which knows all other names.
 check_container() {
     connect container docker0 172.17.0
     on board ip address add 172.17.0.53/24 dev docker0
@@ -107,7 +119,8 @@ check_container() {
     eventually "a container resolves other names" on container getent hosts example.test
 }
 
-# Counts the queries that the board answers while one HTTP request waits. The board shares a core with its client
+# Keeps 100 DNS queries for web.solder.internal in flight, and sends one HTTP request after 200 responses. The HTTP
+# response must arrive before the 5000th DNS response. The board shares a core with its client
 # and has the lower priority, so that a query is always waiting.
 check_load() {
     on board python3 - "$(cat "$work/solder.pid")" <<'END' || die "FAILED: DNS load stalls the board"
@@ -137,6 +150,7 @@ sys.exit(1)
 END
 }
 
+# has_srv_records COUNT: checks the number of SRV records of the service `worker`.
 has_srv_records() { [ "$(on board dig +short @127.0.0.1 -p 8600 worker.solder.internal SRV | grep -c addr)" = "$1" ]; }
 
 for machine in board laptop container; do create_machine "$machine"; done
@@ -158,6 +172,8 @@ check_load
 stop solder
 eventually "avahi withdraws the services of a stopped server" lists 0 _web._tcp
 
+# With web, nas and laptop, these 997 instances reach the limit of 1000 per board. DNS returns them all, but a board
+# lists at most 100 instances with DNS-SD.
 for port in {9001..9997}; do
     printf '[service.worker-%d]\nname = "worker"\nport = %d\ncheck = "off"\n' "$port" "$port"
 done >>"$work/solder.toml"

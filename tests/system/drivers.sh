@@ -4,6 +4,9 @@
 # Usage: tests/system/drivers.sh PACKAGE_amd64.deb [TEST...]
 #
 # The tests are the functions test_NAME in tests/system/drivers. By default, all of them run.
+#
+# tests/tools/driver-vm boots the PC with a copy of that directory and the package, and runs guest.sh there. The chips
+# behind the drivers are simulated. guest.sh reads the names of the tests to run from the file `selected-tests`.
 set -euo pipefail
 here=$(dirname "$0")
 source "$here/../tools/common.sh"

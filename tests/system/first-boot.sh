@@ -5,6 +5,14 @@
 #
 # Requires root. The machines are containers run by tests/tools/debian-host, with Debian's cloud-init and no internet access.
 # A directory stands in for the FAT partition, and killing a machine stands in for a power cut.
+#
+# A new board can join a cluster without a keyboard. Its SD card's boot partition (the "card") gets a solder.toml with
+# an invite URL. Before the service starts, the package imports that file to /etc/solder, deletes it from the card, and
+# reports in solder-status.txt on the card. `solder invite --card` also arranges for the package to be installed, by
+# cloud-init or, on images without cloud-init, by firstrun.sh. The machine fbhub runs the cluster that the others join.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. A
+# failure prints the logs of the machines in `boards`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -14,13 +22,16 @@ require_root
 source tests/system/machines.sh
 machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
 all=(fbimage fbhub fbshed fbhall fbattic fbold fbhand)
+# The last byte of the next machine's address.
 next_id=201
 "$host" rm "${all[@]}"
 trap '"$host" rm "${all[@]}" >/dev/null' EXIT
 
+# card MACHINE: prints the host's path of the machine's boot partition.
 card() { echo "$machines/$1/boot/firmware"; }
 boot() { "$host" up "$1" >/dev/null; }
 power_cycle() { "$host" kill "$1" && boot "$1"; }
+# status_says MACHINE TEXT: waits until the status file on the card contains the text.
 status_says() { soon "$2" "$1" cat /boot/firmware/solder-status.txt; }
 
 # Creates the stopped machine fbimage, whose cloud-init reads /boot/firmware as in Raspberry Pi OS.
@@ -71,7 +82,8 @@ prepare() {
     mv "$machines/fbhub/root/card" "$(card "$1")"
 }
 
-# has_joined MACHINE NAME
+# has_joined MACHINE NAME: waits until the machine is the member NAME of fbhub's cluster, and the status file is the
+# only file of Solder on its card.
 has_joined() {
     status_says "$1" 'Solder is running'
     soon welcome "$1" solder get greeting
@@ -94,8 +106,11 @@ cut_power_at() {
     say "$1 was killed at $2"
 }
 
+# has_no_data MACHINE: a board that cannot join must not start a cluster of its own.
 has_no_data() { [ ! -e "$machines/$1/var/lib/solder/member.toml" ] || fail "$1 has created a cluster of its own"; }
 
+# fbshed boots normally, with a config file. fbhall loses power during the installation and during the import. fbattic
+# boots while fbhub is unreachable.
 test_cloud_init() {
     local machine
     printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines/fbhub/root/shed.toml"
@@ -130,6 +145,7 @@ test_cloud_init() {
     expect '' fbattic sh -c '! systemctl --failed | grep solder'
 }
 
+# Without cloud-init, the card's cmdline.txt makes the first boot run firstrun.sh, which must then remove its traces.
 test_firstrun() {
     local script
     boards=(fbold)
@@ -145,15 +161,18 @@ test_firstrun() {
     expect '' fbold test ! -e /etc/systemd/system/solder-install.service -a ! -e /boot/firmware/firstrun.sh
 }
 
-# write_on_windows MACHINE LINE...
+# write_on_windows MACHINE LINE...: writes the config file as Notepad can: UTF-16, CRLF, and the extension .txt.
 write_on_windows() { printf '%s\r\n' "${@:2}" | iconv -f UTF-8 -t UTF-16 >"$(card "$1")/solder.toml.txt"; }
 
+# has_no_secret MACHINE URL: the status file must not contain the secret of the URL, which ends with
+# #SECRET.FINGERPRINT. Also prints the status file.
 has_no_secret() {
     local fragment=${2#*#}
     ! grep -r "${fragment%.*}" "$(card "$1")/solder-status.txt" || fail "the status file has the secret"
     sed 's/^/       /' "$(card "$1")/solder-status.txt"
 }
 
+# A user writes the file by hand: with the wrong key, empty, with an expired invitation, and at last correctly.
 test_text_editor() {
     local url expired
     boards=(fbhand)
@@ -197,6 +216,8 @@ test_existing_data() {
     status_says fbhand 'unknown key'
     soon precious fbhand solder get own
 
+    # This file is valid, and starts with a UTF-8 byte order mark. The import must refuse it while the card is read-only
+    # or /etc/solder is in RAM, and must skip it while the server runs.
     printf '\xef\xbb\xbfdiscovery = "%s"\r\n' "$url" >"$(card fbhand)/solder.toml"
     on fbhand sh -c 'mount -o bind,ro /boot/firmware /boot/firmware && systemctl restart solder && umount /boot/firmware'
     soon 'is read-only' fbhand journalctl -u solder-import

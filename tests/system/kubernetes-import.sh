@@ -4,6 +4,10 @@
 # Usage: sudo tests/system/kubernetes-import.sh BINARY
 #
 # No object's resource version may change. The test runs in its own network namespace, and needs 2 GB of memory.
+#
+# tests/clients/kubernetes/run.sh runs the control plane on etcd and creates the objects. It then stops the API server,
+# calls this script's `move_to_solder`, starts the API server again, and compares the objects. A profile is a set of
+# defaults, such as memory limits, for one model of board.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 1 ] || usage
@@ -36,6 +40,7 @@ start_store() {
     return 1
 }
 
+# Stops the server, and waits for its lock. `wait` would not work, because another shell may have started the server.
 stop_store() {
     kill "$(cat "$work/store.pid")" || true
     flock "$work/store.lock" true
@@ -48,6 +53,7 @@ move_to_solder() {
     start_store "$solder" serve --data-dir "$work/solder" --board rpi-4b
 }
 
+# The runner calls move_to_solder in a new bash process.
 export etcd solder work
 export -f is_serving start_store stop_store move_to_solder
 start_store "$etcd" --data-dir "$work/etcd"

@@ -1,9 +1,13 @@
 # shellcheck shell=bash
 # Helpers for scripts that run commands on Debian machines. The script sets `boards` to the machines whose logs a failure prints.
+#
+# A machine is a container with systemd, which tests/tools/debian-host runs. Source this file from the repository's
+# root, after tests/tools/common.sh.
 host=tests/tools/debian-host
 boards=()
 
 say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
+# fail MESSAGE: prints the message and Solder's log on each machine in `boards`, and exits.
 fail() {
     say "FAILED: $*"
     for board in "${boards[@]}"; do
@@ -13,13 +17,14 @@ fail() {
     exit 1
 }
 
+# on MACHINE COMMAND...: runs a command as root on a machine.
 on() {
     local machine=$1
     shift
     "$host" exec "$machine" -- "$@"
 }
 
-# What a command prints must contain a text.
+# expect TEXT MACHINE COMMAND...: the command must succeed, and its output or error output must contain the text.
 expect() {
     local text=$1 told
     shift
@@ -28,7 +33,8 @@ expect() {
     say "${*:2}"
 }
 
-# Repeats a command until it prints a text.
+# soon TEXT MACHINE COMMAND...: repeats a command until it prints the text, for up to 90 seconds. The command's exit
+# status is ignored.
 soon() {
     local text=$1 begun=$SECONDS
     shift
@@ -39,6 +45,8 @@ soon() {
     say "${*:2}: after $((SECONDS - begun)) s"
 }
 
+# install MACHINE: installs /root/solder.deb, which the script has copied there. This also starts the service. The
+# function hides the program `install`.
 install() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $1"; }
 
 # install_from_debian MACHINE PACKAGE...: installs Debian's packages. Machines have no internet access, so the host downloads them.

@@ -5,6 +5,10 @@
 # Usage: tests/system/packages.sh DIRECTORY
 #
 # Run tests/tools/arm-toolchain first, which installs the emulators. Installing the amd64 package requires root.
+#
+# DIRECTORY holds the output of packaging/build: solder_VERSION_ARCHITECTURE.tar.gz for arm64 and armhf, and
+# solder_VERSION_amd64.deb. Each ARM binary must keep a value through `kill -9`. The Debian machine is a container run
+# by tests/tools/debian-host.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -13,12 +17,13 @@ cd "$(dirname "$0")/../.."
 tools=tests/tools
 require_programs curl qemu-aarch64-static qemu-arm-static
 passed=0
+# This sets the CARGO_TARGET_*_RUNNER variables, each of which holds the QEMU command for one architecture.
 eval "$("$tools/arm-toolchain" --env)"
 work=$(mktemp -d)
 server=
 trap '[ -z "$server" ] || kill -9 "$server" 2>/dev/null; rm -rf "$work"' EXIT
 
-# start PROGRAM...: starts a server on the data of the one before, and waits until it serves.
+# start PROGRAM...: starts a server on $port with the data in $work/data, sets `server`, and waits until it serves.
 start() {
     "$@" serve --data-dir "$work/data" --listen-client-urls "http://127.0.0.1:$port" >"$work/log" 2>&1 &
     server=$!

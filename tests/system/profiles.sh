@@ -4,6 +4,14 @@
 # Usage: tests/system/profiles.sh PACKAGE.deb
 #
 # Requires root. The machine is a container run by tests/tools/debian-host. It has a Pi Zero's memory size.
+#
+# A profile, the setting `board`, is a set of defaults for one model of board, such as a quota and how much history to
+# keep. An import is the step before the service starts that moves solder.toml from the boot partition to /etc/solder.
+# It adds `board = "auto"`, which selects rpi-zero-2w here. Version 0.2.0 did not, so an upgrade adds the setting to a
+# board that has had an import. If the profile conflicts with the settings or the data, Solder reports `no-profile`.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. The
+# machine is named `profile`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -16,6 +24,8 @@ config=/etc/solder/solder.toml
 "$host" rm profile
 trap '"$host" rm profile >/dev/null' EXIT
 
+# import_card LINE: imports a config file that has only this line. This leaves solder-status.txt on the boot partition,
+# by which later upgrades recognize a board that was set up from a card.
 import_card() { on profile sh -c "echo '$1' >/boot/firmware/solder.toml && systemctl restart solder"; }
 
 # upgrade_with LINE: upgrades a board whose config file has this line and no profile.
@@ -24,6 +34,7 @@ upgrade_with() {
         DPKG_MAINTSCRIPT_PACKAGE=solder /var/lib/dpkg/info/solder.postinst configure 0.2.0"
 }
 
+# has_setting LINE: the effective configuration must contain the line.
 has_setting() { expect "$1" profile solder check-config; }
 has_no_warning() { expect '' profile sh -c 'solder get key && ! solder status -w json | grep no-profile'; }
 
@@ -55,6 +66,7 @@ expect 'root:solder 640' profile stat -c '%U:%G %a' $config
 has_no_warning
 
 say "an upgrade reports a board with much data, unless its quota is explicit"
+# The data fits a profile only if it takes at most half of the profile's quota.
 on profile sh -c 'systemctl stop solder && truncate -s 200M /var/lib/solder/db/data.mdb'
 upgrade_with ''
 has_setting 'board = "none"'

@@ -5,6 +5,11 @@
 # Usage: tests/system/prometheus.sh BINARY [--boards N]
 #
 # N is between 5 (the default) and 100. Requires root, because the test runs in its own namespaces.
+#
+# The boards b1 to bN are Solder servers in network namespaces on one bridge. Some are voters, and the rest are
+# learners, which have the data but do not count for the quorum. Prometheus discovers all boards through b1. Most alerts
+# come from Solder's conditions: the problems that `solder status` lists, each with a code and a subject. The test
+# shortens the shipped scrape intervals to `interval_s`, and the alerts' `for:` delays to `delay_s`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
@@ -53,6 +58,8 @@ on() { ip netns exec "$1" "$solder" "${@:2}"; }
 # retry_on BOARD ARGUMENT...: repeats a command of Solder until it succeeds, because a busy machine causes elections.
 retry_on() { expect '' errors_on "$@"; }
 
+# errors_on BOARD ARGUMENT...: runs a command of Solder, and prints its output only if it fails. The output stays in
+# output.txt.
 errors_on() { on "$@" >output.txt 2>&1 || { cat output.txt && false; }; }
 
 # plug_in NUMBER: connects the board bNUMBER to the bridge. Prometheus runs in the bridge's namespace.
@@ -68,6 +75,7 @@ plug_in() {
     echo "name = \"$board\"" >"$board.toml"
 }
 
+# start BOARD [FLAG...]: starts the board's server, and waits until it is ready.
 start() {
     local data_dir=$work/$1
     [ "$1" != b2 ] || data_dir=$work/card/b2
@@ -102,6 +110,7 @@ start_prometheus() {
 # query EXPRESSION: prints each series of the result as "LABELS => VALUE".
 query() { promtool query instant "$prometheus_url" "$1" | sed 's/ @\[.*//; /^$/d' | sort; }
 
+# value EXPRESSION: prints only the values of the result.
 value() { query "$1" | sed 's/.*=> //'; }
 
 # boards_with ROLE_PATTERN: prints the names of the boards with such a role, according to b1.
@@ -158,6 +167,8 @@ mkdir etc
 for file in prometheus.yml solder-alerts.yml; do
     sed -E "s/(_interval:) [0-9]+[sm]$/\1 ${interval_s}s/; s/( for:) [0-9]+m$/\1 ${delay_s}s/" "$shipped/$file" >"etc/$file"
 done
+# Prometheus needs an access token and the cluster's CA. `solder login` prints the token and saves the CA. The login is
+# then deleted, so that later commands do not use the read-only token.
 access_url=$(on b1 access new prometheus --read-only 2>/dev/null)
 log_in() { env -u SOLDER_ENDPOINTS "$solder" login <<<"$access_url" >login.log 2>&1; }
 expect '' log_in
@@ -165,6 +176,7 @@ grep -o 'prometheus\.[0-9a-f]\+' login.log >etc/solder-token
 cp config/solder/ca.crt etc/solder-ca.crt
 rm -r config/solder
 
+# Check the shipped files without the shortened times too.
 cp -r etc unchanged
 cp "$shipped"/* unchanged
 promtool check config unchanged/prometheus.yml >/dev/null
@@ -182,6 +194,7 @@ for board in b1 "$learner"; do retry_on "$board" service add clock --check off; 
 
 expect "$board_count" value 'sum(up{job="solder-etcd"})'
 expect 1 value 'sum(up{job="solder-discovery"})'
+# The three instances are the shop and the two clocks.
 expect 3 value 'min(solder_cluster_services{state="healthy"})'
 expect_alerts
 healthy_since=$SECONDS
@@ -200,6 +213,7 @@ start "$leader"
 sleep $((delay_s + interval_s))
 expect_alerts
 expect '' alerts "max_over_time(${firing}[$((SECONDS - healthy_since))s])"
+# This query on etcd's metric finds each peer to which messages cannot be sent.
 send_failures="sum by (To) (rate(etcd_network_peer_sent_failures_total[${delay_s}s])) > 0.01"
 expect '' query "$send_failures"
 passed "no alert on a healthy cluster, or while its leader restarts"

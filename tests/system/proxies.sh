@@ -5,6 +5,10 @@
 # Usage: tests/system/proxies.sh BINARY
 #
 # Requires root, because the test runs in its own network namespace.
+#
+# Solder trusts a client on its own board without credentials, and a proxy on the board connects from loopback too. The
+# manual's configurations must not pass that trust on to the proxy's clients. The credential is an access token named
+# `tester`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
@@ -35,7 +39,7 @@ clean_up() {
 trap clean_up EXIT
 passed=0 failed=0
 
-# The block of this language in the manual.
+# printed LANGUAGE: prints the manual's code block that is marked with this language.
 printed() {
     awk -v language="$1" '$0 == "```" language { on = 1; next } /^```$/ { on = 0 } on' docs/operate/security.md | grep . ||
         {
@@ -44,6 +48,7 @@ printed() {
         }
 }
 
+# check DESCRIPTION EXPECTED ACTUAL
 check() {
     if [ "$2" = "$3" ]; then
         passed=$((passed + 1))
@@ -53,6 +58,7 @@ check() {
     fi
 }
 
+# status CURL_ARGUMENT...: prints the HTTP status, or 000 if nothing responds.
 status() {
     curl -s -m 10 -o /dev/null -w '%{http_code}' "$@"
 }
@@ -68,7 +74,8 @@ answers() {
     exit 1
 }
 
-# The changes that arrive while the watch is still open.
+# watched URL CURL_ARGUMENT...: opens a watch with curl, and changes the key `lamp`. Prints "streams" if the event
+# arrives while the watch is still open, and otherwise "silent", as with a proxy that buffers.
 watched() {
     local url=$1 out watch
     shift
@@ -89,6 +96,7 @@ watched() {
     wait "$watch" 2>/dev/null || true
 }
 
+# try NAME URL: runs all checks through one proxy. "bGFtcA==" is "lamp" in base64.
 try() {
     local name=$1 url=$2 credential=(-u "tester:$secret")
     answers "$url/version"
@@ -99,6 +107,7 @@ try() {
     check "$name, v3 with a credential" 200 "$(status "${credential[@]}" -d '{"key":"bGFtcA=="}' "$url/v3/kv/range")"
     check "$name, a watch" streams "$(watched "$url" "${credential[@]}" -d '{"create_request":{"key":"bGFtcA=="}}' "$url/v3/watch")"
     check "$name, server-sent events" streams "$(watched "$url" "${credential[@]}" "$url/kv/lamp?watch")"
+    # This is just below Solder's request limit of 1.5 MiB, and above nginx's default limit of 1 MiB.
     head -c 1400000 /dev/zero >"$work/value"
     check "$name, a large value" 200 "$(status "${credential[@]}" -X PUT --data-binary "@$work/value" "$url/kv/large")"
 }

@@ -5,6 +5,13 @@
 # Usage: tests/system/recover.sh PACKAGE.deb
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
+#
+# A wire is a rule by which an input switches an output. A cluster of two boards has one voter, at first the board that
+# created the cluster. Losing that board loses the quorum, but losing the other board does not. `solder recover` makes a
+# surviving board the only member of a new cluster, with its data. `solder join --fresh` joins without a board's old
+# data. The words in brackets, such as [no-quorum], are the codes of the problems that `solder status` reports.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -22,6 +29,7 @@ boot() {
     "$host" push "$1" "$package" /root/solder.deb
 }
 
+# new_board NAME: boots a new machine that runs Solder alone, with a simulated lamp and button.
 new_board() {
     boot "$1"
     install "$1"
@@ -36,10 +44,11 @@ direction = "input"
 CONFIG
 }
 
-# join BOARD CLUSTER [FLAG]
+# join BOARD MEMBER [FLAG]: joins BOARD to the cluster of MEMBER, with a new invitation.
 join() { expect "is a member of the cluster" "$1" sh -c "echo '$(on "$2" solder invite 2>/dev/null | tail -n 1)' | solder join ${3:-}"; }
 
-# The button of the last board switches the lamp of the first board.
+# new_cluster BOARD...: replaces all machines with a cluster of these boards, and a laptop that has only the CLI and an
+# access token. The button of the last board switches the lamp of the first board.
 new_cluster() {
     remove_all
     boards=("$@")
@@ -57,6 +66,7 @@ new_cluster() {
     check_cluster
 }
 
+# Checks that all `boards` are healthy, that their two devices each work, and that the wire works.
 check_cluster() {
     soon "$((2 * ${#boards[@]})) devices: good" $laptop solder status
     [ ${#boards[@]} -lt 3 ] || soon "3 boards, one may fail" $laptop solder status
@@ -70,6 +80,7 @@ check_cluster() {
     expect OK $laptop solder put checked yes
 }
 
+# recover BOARD: waits until the board advises `solder recover`, and runs it. The laptop must work without a new login.
 recover() {
     soon "[no-quorum]" "$1" solder status
     soon "sudo solder recover" "$1" solder status
@@ -125,5 +136,6 @@ on $hall sh -c 'cp /root/solder.toml /etc/solder; systemctl restart solder'
 
 say "-- the host name changes while the service runs"
 on $hall hostname rec-porch
+# The service must see the new name, so its sandbox must not have a private copy of the host name.
 expect rec-porch $hall nsenter -u -t "$(on $hall systemctl show -P MainPID solder)" hostname
 say "passed"

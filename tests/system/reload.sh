@@ -5,6 +5,20 @@
 #
 # With a package of version 0.2.0, it also tests a downgrade and an upgrade with files in conf.d.
 # Requires root. The machine is a container run by tests/tools/debian-host.
+#
+# Outputs, the devices that Solder switches, are programs here. Solder runs them through solder-command.socket, outside
+# the server's sandbox, as defined in a copy of the configuration that only root can write. The runtime copy is in /run,
+# and the durable copy survives a power cut. `solder copy-config --check` succeeds if the copy matches the files.
+#
+# A reload must change the server and the copy together. systemd runs `solder reload` as root ("root's command"), and:
+#   1. The server retires each removed or redefined output: it switches the output off with its old program.
+#   2. Root adds the new files to the durable copy, as "next".
+#   3. Root replaces the runtime copy. This is the commit. If root is killed earlier, the old definitions stay.
+#   4. Root replaces the durable copy, and the server applies the new definitions.
+#
+# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. The
+# tests build on each other's files.
+
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -24,9 +38,12 @@ durable_copy=/etc/solder/.last-start.json
 relays=/var/lib/relay
 trap '"$host" rm $shed' EXIT
 
+# run SCRIPT: runs a shell script on the machine, which must succeed. `wait_until` repeats the script until it does.
 run() { on $shed sh -ec "$1" || fail "$1"; }
 wait_until() { soon succeeded $shed sh -c "{ $1; } >/dev/null 2>&1 && echo succeeded"; }
+# expect_error TEXT SCRIPT: the script must fail, and print the text.
 expect_error() { expect "$1" $shed sh -c "! $2"; }
+# expect_relay RELAY LEVEL: checks the last level that the relay was given.
 expect_relay() { expect "$2" $shed tail -n 1 "$relays/$1"; }
 switch_on() { soon 'is on' $shed solder gpio set "shed/$1" on; }
 reload() { run 'systemctl reload solder'; }
@@ -36,16 +53,17 @@ power_cut() { "$host" kill $shed && "$host" up $shed >/dev/null; }
 # signal SIGNAL main|control: signals the server, or root's reload command.
 signal() { run "systemctl kill --signal $1 --kill-who $2 solder"; }
 
-# write FILE LINE...
+# write FILE LINE...: writes a file on the machine.
 write() { printf '%s\n' "${@:2}" | run "cat >$1; chmod 644 $1"; }
 
-# define_output NAME RELAY: `gpio list` hides arguments, so each relay gets a link to the program.
+# define_output NAME RELAY: writes conf.d/NAME.toml, with an output that switches RELAY. This does not reload. `gpio
+# list` hides arguments, so each relay gets a link to the program.
 define_output() {
     run "ln -sf relay /usr/local/bin/relay-$2"
     write "$conf_d/$1.toml" "[devices.$1]" "command = \"/usr/local/bin/relay-$2 $2\"" 'failsafe = "off"' 'time-limit = "40s"'
 }
 
-# define_sensor NAME SCRIPT
+# define_sensor NAME SCRIPT: writes conf.d/NAME.toml, with a sensor whose value is the output of the shell script.
 define_sensor() {
     write "/usr/local/bin/$1" '#!/bin/sh -e' "$2"
     run "chmod 755 /usr/local/bin/$1"
@@ -57,6 +75,8 @@ set_up() {
     "$host" up $shed 211 >/dev/null
     "$host" push $shed "$package" /root/solder.deb
     run "groupadd -fr i2c; install -d -m 777 $relays; mkdir -m 755 /etc/solder"
+    # `relay NAME LEVEL` blocks while NAME.hold exists, and shows that by creating NAME.waiting. It fails if NAME.broken
+    # exists.
     write /usr/local/bin/relay '#!/bin/sh' "cd $relays" \
         'while [ -e $1.hold ]; do touch $1.waiting; sleep 0.05; done' \
         '[ ! -e $1.broken ] && echo $2 >>$1'
@@ -119,6 +139,7 @@ test_invalid_reloads() {
 
 test_programs() {
     say '== programs have a writable directory and the hardware groups'
+    # mkfifo succeeds only in a writable working directory.
     define_sensor probe 'mkfifo pipe; id -Gn | grep i2c | grep dialout | grep -q video; echo 21'
     reload
     soon 21 $shed solder gpio get shed/probe
@@ -128,6 +149,7 @@ test_programs() {
     expect 'I am solder' $shed solder run-device user
     expect 'I am solder' $shed solder run-device user --config-file /etc/solder/solder.toml
     expect 'as root' $shed sh -c "cd /root; cp $conf_d/user.toml .; solder run-device user --config-file user.toml"
+    # `test/NAME` is the request that run-device sends. The service's own user must not be able to send it.
     expect 'only root' $shed runuser -u solder -- perl -MIO::Socket::UNIX -e \
         '$socket = IO::Socket::UNIX->new("/run/solder-command"); print $socket "test/user\n"; print <$socket>'
 
@@ -148,7 +170,8 @@ test_programs() {
 }
 
 # pause_reload STEP: moves the running pump from the relay `old` to `new`, and pauses that reload.
-# Root pauses if the temporary file that it opens is a named pipe.
+# STEP is `retiring` (the old relay's program blocks), `before-commit` or `after-commit`. Root writes each copy to
+# FILE.new first, and blocks if that file is a named pipe.
 pause_reload() {
     define_output pump old
     reload
@@ -171,6 +194,7 @@ pause_reload() {
     fi
 }
 
+# Stops root's reload command with SIGSTOP, and waits until it has stopped.
 freeze_root() {
     signal STOP control
     wait_until 'grep stopped /proc/$(systemctl show --value --property ControlPID solder)/status'
@@ -185,6 +209,7 @@ expect_pump_uses() {
     wait_until "solder gpio set shed/pump on && tail -n 1 $relays/$1 | grep on"
 }
 
+# test_killed_root STEP RELAY: kills root's command at a step of `pause_reload`. The pump must then use RELAY.
 test_killed_root() {
     local step=$1 relay=$2
     say "== root's command is killed: $step"
@@ -202,6 +227,7 @@ test_edit_during_reload() {
     expect_pump_uses new
 }
 
+# test_killed_server STEP: kills the server at a step of `pause_reload`. The restart reads the new files.
 test_killed_server() {
     say "== the server is killed: $1"
     pause_reload "$1"
@@ -229,6 +255,7 @@ test_import() {
     expect $conf_d/pump.toml $shed cat /boot/firmware/solder-status.txt
 
     write $conf_d/board.toml 'board = "none"' 'gpio = "simulated"'
+    # An import normally adds `board` and `gpio` to the config file, but must not repeat settings from conf.d.
     run 'cp /etc/solder/solder.toml /boot/firmware; systemctl restart solder; sh /usr/share/solder/import repair'
     run 'test ! -e /boot/firmware/solder.toml; ! grep -E "^(board|gpio)" /etc/solder/solder.toml'
 }

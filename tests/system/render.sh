@@ -5,6 +5,11 @@
 # Usage: tests/system/render.sh BINARY
 #
 # Requires root, because the test runs in its own namespaces.
+#
+# `solder render TEMPLATE FILE` writes FILE from keys, and again whenever the keys change. --check validates the new
+# file, --reload makes the program load it, and `solder status` reports failures. After any failure, the programs must
+# keep running with their last good files. nginx (port 8000) and HAProxy (port 8100) forward to the instances under
+# services/web/, which respond with "hall" or "shed". dnsmasq serves the names under hosts/.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
@@ -25,7 +30,7 @@ cd "$work"
 mkdir etc card
 mount -t tmpfs -o size=1m none etc
 
-# eventually TEXT COMMAND...: until the command prints that.
+# eventually TEXT COMMAND...: repeats the command until its output contains the text, for up to 90 seconds.
 eventually() {
     local ends=$((SECONDS + 90))
     until [[ "$("${@:2}" 2>&1)" == *"$1"* ]]; do
@@ -83,6 +88,7 @@ for port in 8000 8100; do eventually shed page "$port"; done
 eventually 10.0.0.9 address printer.lan
 
 echo 'a full disk'
+# Holding the directory's lock keeps a renderer from freeing space while the disk fills.
 flock etc cat /dev/zero >etc/filler 2>/dev/null || true
 put site/port 8001
 put balancer/port 8101
@@ -98,10 +104,13 @@ echo '{% endfor %}' >>nginx.j2
 eventually 'syntax error' "$solder" status
 eventually shed page 8001
 
-# A copy of a mounted image has what has reached the disk, and nothing of the kernel's cache.
+# To simulate a power cut, strace kills the renderer at the Nth use of a system call, and the mounted image is copied.
+# The copy has what has reached the disk, and nothing of the kernel's cache. The file must then be complete. Another run
+# must end with "new" in the file, or with "old" if the text is "bad", which the check rejects.
 echo 'power cuts'
 truncate -s 8M blank.img
 mkdir seed && echo old >seed/file && mkfs.ext4 -q -d seed blank.img
+# For strace, a leading slash starts a regular expression.
 calls=(fsync linkat /^rename /^unlink)
 if mount -o loop,ro blank.img card; then
     umount card
@@ -127,11 +136,13 @@ for text in new bad; do
             umount card
             mount -o loop after.img card
             grep -qxE "old|$text" card/file || { echo "FAILED: the file is not whole after a cut at $call $step" && exit 1; }
-            # At worst the program starts first.
+            # `loaded` stands for the text that the program uses. At worst, the program starts before the renderer, and
+            # loads whatever the cut has left.
             cp card/file loaded
             "${once[@]}" 2>cut.log || [ "$text" = bad ]
             for file in card/file loaded; do eventually "${text/bad/old}" cat "$file"; done
             umount card
+            # If the renderer was not killed, it makes fewer than `step` such calls, and all have been tried.
             [ "$status" -gt 128 ] || break
         done
         [ "$step" -gt 1 ] || { echo "FAILED: no cut at $call" && exit 1; }

@@ -5,6 +5,10 @@
 # Usage: tests/system/replace-etcd.sh BINARY
 #
 # Requires root. The machine is a container run by tests/tools/debian-host.
+#
+# Started under the name `etcd`, Solder runs as a server and reads etcd's ETCD_ variables. It cannot open etcd's data
+# directory, so the data moves in a snapshot. machines.sh provides `on`, `expect TEXT MACHINE COMMAND...`, and `soon`,
+# which retries until the text appears, and also accepts a command that fails.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 1 ] || usage
@@ -27,7 +31,7 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# certificate NAME [OPTION...]
+# certificate NAME [OPENSSL_OPTION...]: creates NAME.key and NAME.crt in /etc/etcd. Without -CA, it is self-signed.
 certificate() {
     on "$machine" openssl req -x509 -newkey rsa:2048 -nodes -subj "/CN=$1" \
         -keyout "/etc/etcd/$1.key" -out "/etc/etcd/$1.crt" "${@:2}" 2>/dev/null
@@ -65,6 +69,7 @@ ETCD_SNAPSHOT_COUNT=10000
 SETTINGS
 on "$machine" systemctl start etcd
 
+# The two puts create revisions 2 and 3. Changes of users and roles create no revision.
 while read -ra command; do
     on "$machine" "${etcdctl[@]}" "${command[@]}" >/dev/null </dev/null
 done <<'COMMANDS'
@@ -90,6 +95,7 @@ on "$machine" ln -s /usr/local/bin/solder /usr/bin/etcd
 say "-- it refuses etcd's files, and the command that it prints imports the snapshot"
 ! on "$machine" systemctl start etcd 2>/dev/null || fail "Solder has started on etcd's files"
 soon "solder snapshot restore" "$machine" journalctl -u etcd
+# The logged command is in backticks, and starts with the `mv` that moves etcd's files out of the way.
 import=$(on "$machine" journalctl -u etcd | grep -o 'mv [^`]*' | tail -n 1)
 expect "at revision 3" "$machine" env PATH=/usr/local/bin:/usr/bin sh -c "$import"
 on "$machine" systemctl start etcd

@@ -6,6 +6,10 @@
 #
 # Requires root. The test runs in its own namespaces, and installs the resolvers from Debian. It looks for Python 3.13
 # or newer in $PYTHON and in PATH, and otherwise installs Python with micromamba.
+#
+# Solder's DNS server, on port 8600, answers for SERVICE.solder.internal and TAG.SERVICE.solder.internal. Each resolver
+# in turn becomes the system's name server, and forwards that domain. The domain is not signed, so the resolvers run
+# with DNSSEC enabled to show that the manual's settings work anyway.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -16,7 +20,7 @@ resolved=$programs/resolved/lib/systemd/systemd-resolved
 install_what_is_missing() {
     mkdir -p "$programs"
     apt_install unbound bind9 iproute2 curl systemd
-    # Installed, it would take over this machine's own resolv.conf.
+    # Only unpack systemd-resolved. Installing it would take over this machine's own resolv.conf.
     if ! [ -x "$resolved" ]; then
         (cd "$programs" && apt-get download -q systemd-resolved && dpkg -x systemd-resolved_*.deb resolved)
     fi
@@ -25,7 +29,7 @@ install_what_is_missing() {
     fi
 }
 
-# The first Python that checks certificates strictly.
+# Prints the path of the first Python 3.13 or newer, or nothing.
 python() {
     local found
     for found in "${PYTHON:-}" python3 "$programs/python/bin/python"; do
@@ -86,7 +90,8 @@ within 30 curl -sf http://127.0.0.1:2379/readyz || {
 }
 "$binary" service add web --port 8080 --check tcp --tag v2 >/dev/null
 
-# try NAME: a program finds the service by the resolver that runs now, and reaches it.
+# try RESOLVER: checks that curl reaches the service by both names, and that an unknown service does not resolve.
+# RESOLVER names the resolver that is running, for messages and its log file.
 try() {
     local name page
     for name in web.solder.internal v2.web.solder.internal; do
@@ -106,6 +111,8 @@ stop() {
     wait "$1" || true
 }
 
+# The trust anchor is the DNS root's key, and enables DNSSEC validation. All other names also go to Solder, which
+# refuses them, so that the resolvers do not wait for the internet.
 cat >"$work/unbound.conf" <<END
 server:
     interface: 127.0.0.1
@@ -186,6 +193,7 @@ if [ -z "$python" ]; then
     exit "$failed"
 fi
 # The URL ends with #SECRET.FINGERPRINT.
+# `access new` creates an access token, and `login` saves the cluster's CA certificate, which Python needs.
 url=$("$binary" access new laptop 2>/dev/null)
 secret=${url#*#}
 within 20 env -u SOLDER_ENDPOINTS "$binary" login "$url" || fail "solder login"

@@ -5,6 +5,11 @@
 # Usage: tests/system/services.sh PACKAGE.deb
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
+#
+# kitchen (10.88.0.1) and hall (10.88.0.2) each register an instance of the service `web`, whose page is the board's
+# name. attic (10.88.0.3) has no instance. Solder publishes the healthy instances as web.local over multicast DNS, and
+# as web.solder.internal on its DNS port, 8600. An instance must disappear when its server, its board or its network
+# fails, and return afterwards. machines.sh provides `on MACHINE COMMAND...` and `install`.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -14,7 +19,7 @@ require_root
 source tests/system/machines.sh
 boards=(kitchen hall attic)
 
-# Repeats a command until it succeeds, and prints how long it took.
+# took DESCRIPTION COMMAND...: repeats a command until it succeeds, and prints how long it took.
 took() {
     local what=$1 begun=$SECONDS
     shift
@@ -25,9 +30,11 @@ took() {
     say "$what: after $((SECONDS - begun)) s"
 }
 
-# All addresses that a board's DNS has for the service, in order.
+# dns BOARD: prints the sorted addresses that the board has for the service, each followed by a space.
 dns() { on "$1" solder service resolve web 2>/dev/null | sort | tr '\n' ' '; }
+# names BOARD ADDRESSES: succeeds if the board has exactly these addresses for the service.
 names() { [ "$(dns "$1")" = "$2" ]; }
+# page MACHINE PATTERN: succeeds if the machine gets a matching page from web.local.
 page() { on "$1" curl -sS --max-time 3 http://web.local:8080/ | grep -q "$2"; }
 
 "$host" rm "${boards[@]}" laptop >/dev/null 2>&1 || true
@@ -44,7 +51,7 @@ for board in hall attic; do
 done
 say "three boards have joined by URL"
 
-# A server of pages that needs nothing: systemd starts the script for each connection.
+# A web server that needs no packages: systemd starts the script for each connection.
 files=$(mktemp -d)
 trap 'rm -rf "$files"; "$host" rm "${boards[@]}" laptop >/dev/null' EXIT
 printf '[Socket]\nListenStream=8080\nAccept=yes\n' >"$files/web.socket"

@@ -9,6 +9,16 @@
 # show whether two of them ever ran the unit or had the address at the same time.
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
+#
+# A singleton, solder-singleton@NAME, runs on every board and queues for a lock in the cluster. Only the board with the
+# lock, the holder, runs the unit NAME and has the floating IP. The unit here is a web server that responds with its
+# board's name. The variable `holder` names that board, and `standby` another board. The evidence is in /root:
+#   unit.log      On each board. The unit appends the time, its board and its run's ID every 50 ms.
+#   address.log   On each board. Records when an address is added or deleted.
+#   client.log    On the client. The time and the board of each response.
+#
+# machines.sh provides `on MACHINE COMMAND...`, `install`, and `soon TEXT MACHINE COMMAND...`, which waits for a text.
+
 # shellcheck disable=SC2016 # the machines expand the variables in single quotes
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
@@ -19,6 +29,7 @@ require_root
 source tests/system/machines.sh
 boards=(sg1 sg2 sg3)
 machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
+# The unit's name has dashes and an at sign, to test escaping. As a service name, it becomes my-web-a-b.
 address=10.88.0.253 name=my-web@a-b
 singleton=solder-singleton@$name.service settings=/etc/solder/singleton/$name
 work=$(mktemp -d)
@@ -48,7 +59,7 @@ boot() {
 # write MACHINE PATH: copies standard input to a file on the machine.
 write() { command install -D -m 644 /dev/stdin "$machines/$1$2"; }
 
-# wait_for DESCRIPTION COMMAND...
+# wait_for DESCRIPTION COMMAND...: repeats the command until it succeeds, for up to a minute.
 wait_for() {
     local deadline=$((SECONDS + 60))
     until "${@:2}" >/dev/null 2>&1; do
@@ -57,6 +68,8 @@ wait_for() {
     done
 }
 
+# set_up_board BOARD: installs Solder, the unit and the address log. The unit ignores SIGTERM while /root/ignore-sigterm
+# exists, and fails while /root/broken exists.
 set_up_board() {
     "$host" push "$1" "$package" /root/solder.deb
     "$host" push "$1" "$work"/iputils-arping_*.deb /root/arping.deb
@@ -90,6 +103,7 @@ StandardOutput=append:/root/address.log
 [Install]
 WantedBy=multi-user.target
 END
+    # The singleton must accept a byte order mark, lower case, quotes and CRLF in its settings.
     printf '\xef\xbb\xbffloating_ip = "%s/24"\r\n' "$address" | write "$1" "$settings"
     printf 'PORT=8080\nCHECK=tcp\nCHECK_INTERVAL=2s\n' >>"$machines/$1$settings"
     on "$1" systemctl -q enable --now addresses
@@ -124,6 +138,7 @@ END
     say "$holder runs the unit, in a cluster with an access token"
 }
 
+# The last column of `member list` says whether the member is a learner, which does not vote.
 has_three_voters() { [ "$(on sg1 solder member list | grep -c ', false')" = 3 ]; }
 
 # Succeeds if the client got a response after time $1 from a board other than $2. Sets `holder`.
@@ -133,7 +148,7 @@ is_served() {
     [[ ${time/./} -gt ${1/./} && $holder != "${2:-}" ]]
 }
 
-# Every board must be connected and in the queue.
+# Succeeds if every board runs its singleton, and sees three keys in the lock's queue.
 is_queued() {
     local board
     for board in "${boards[@]}"; do
@@ -142,12 +157,13 @@ is_queued() {
     done
 }
 
-# prints TEXT MACHINE COMMAND...
+# prints TEXT MACHINE COMMAND...: succeeds if the command's output contains the text.
 prints() { [[ $(on "${@:2}" 2>&1) == *"$1"* ]]; }
 
-# has_status BOARD UNIT TEXT
+# has_status BOARD UNIT TEXT: succeeds if the unit's status line in systemd contains the text.
 has_status() { prints "$3" "$1" systemctl show --property StatusText "$2"; }
 
+# Waits until all boards are in the queue and the unit serves the client. Sets `holder` and `standby`.
 settle() {
     wait_for 'three boards in the queue' is_queued
     wait_for 'a response' is_served "$EPOCHREALTIME"
@@ -184,7 +200,8 @@ check_overlaps() {
     [ -z "$found" ] || fail "$found"
 }
 
-# moves DESCRIPTION COMMAND...: the command breaks the board `old`, and another board must take over.
+# moves DESCRIPTION COMMAND...: the command breaks the holder, and another board must take over. Sets `old` to the
+# broken board, and `holder` to its successor. The gap is the client's longest time without a response.
 moves() {
     local begun=$EPOCHREALTIME gap
     old=$holder
@@ -198,6 +215,7 @@ moves() {
     check_overlaps
 }
 
+# cut_power BOARD: a killed machine cannot log the loss of its address, so this adds that line for it.
 cut_power() {
     "$host" kill "$1"
     echo "[$(date -u +%FT%T.%6N)] Deleted by a power cut: $address/32" >>"$machines/$1/root/address.log"
@@ -207,12 +225,14 @@ signal_main() { on "$1" systemctl kill --kill-who=main --signal "$3" "$2"; }
 
 ignore_sigterm() { touch "$machines/$holder/root/ignore-sigterm"; }
 
-# Repeated failures cause long pauses, which a restart ends.
+# skip_pause BOARD: succeeds if the board's singleton waits for the lock. After repeated failures, a singleton pauses
+# for a long time before it queues again, and a restart ends that pause.
 skip_pause() {
     if has_status "$1" "$singleton" Pausing; then on "$1" systemctl restart "$singleton"; fi
     has_status "$1" "$singleton" Waiting
 }
 
+# Repairs the board `old` after any failure, and waits until it is back in the queue.
 recover() {
     rm -f "$machines"/sg[123]/root/{ignore-sigterm,broken}
     "$host" link "$old" up
@@ -222,6 +242,7 @@ recover() {
     settle
 }
 
+# failover ROUND: causes the round's kind of failure, and repairs it. Every fifth round is a power cut.
 failover() {
     case $(($1 % 10)) in
         0 | 5) moves 'power cut' cut_power "$holder" ;;
@@ -340,6 +361,7 @@ child_page_faults() {
     on "$holder" sh -c 'cut -d" " -f1,11 "/proc/$(systemctl show --value -p MainPID "$1")/stat"' - "$singleton"
 }
 
+# Prints two numbers that change if the holder's singleton runs a process, or if anything writes to the store.
 idle_counters() {
     child_page_faults
     on "$holder" solder get nothing -w fields | grep Revision
@@ -361,6 +383,8 @@ test_idle_holder() {
 
 is_check_running() { on sg1 sh -c 'grep -qsa "^/bin/sleep.777" /proc/[0-9]*/cmdline'; }
 
+# A singleton whose unit cannot run must appear in `solder status`. The causes are an address that another machine has,
+# and a check that never passes. Disabling the singleton must also end a check that hangs.
 test_down_everywhere() {
     local unit=solder-singleton@idle.service mac
     mac=$(on sgclient cat /sys/class/net/host0/address)
@@ -386,6 +410,8 @@ test_down_everywhere() {
 
 downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downgrade" 2>&1; }
 
+# Downgrades the holder, which must warn about three things that the old version lacks. The old version's singleton, a
+# script, must then share the lock with the new singletons, and survive an upgrade.
 test_previous_release() {
     local board=$holder warning
     "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
@@ -403,6 +429,7 @@ test_previous_release() {
         moves 'restart in a mixed cluster' on "$holder" systemctl restart "$singleton"
         settle
     done
+    # The old version does not publish its board's name.
     soon '"holder":null,"is_running":true' "$standby" curl -s localhost:2379/singletons
 
     on "$board" dpkg --force-unsafe-io -i /root/solder.deb >/dev/null
@@ -427,7 +454,8 @@ test_authentication() {
     recover
 }
 
-# Starts a second holder on purpose.
+# Starts a second holder on purpose, to prove that this script detects overlaps. The file `held` is what allows the unit
+# to start.
 test_overlap_check() {
     local begun=$EPOCHREALTIME
     on "$standby" touch "/run/solder-singleton/$name/held"

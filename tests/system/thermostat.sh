@@ -7,6 +7,10 @@
 # The kernel has no sensor drivers. So the hwmon chip is a directory mounted in /sys/class, with another number after each boot.
 # Its value is an attribute of the kernel: the level of GPIO9, which reads as 19 or 22 degrees.
 # CUTS sets the number of power cuts of each board (default: 3). The boards are run by tests/tools/board-vm.
+#
+# An automation is a rule that switches an output. A wire makes cellar's heater (GPIO6) follow hall's sensor: on below
+# 20 degrees, off at 21, and off while the sensor's board is offline. A schedule keeps cellar's lamp (GPIO7) on all day,
+# but only if Solder trusts the clock. `board-vm gpio` drives and reads the lines in a board's kernel.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -44,8 +48,10 @@ soon() {
     done
 }
 
+# heater_is 0|1: waits until the heater's line has that level.
 heater_is() { "$vm" gpio cellar wait 6 "$1" --timeout 180 || fail "the heater's line is not $1"; }
 
+# set_warm 0|1: sets hall's sensor to 19 or 22 degrees.
 set_warm() { "$vm" gpio hall set-pull 9 "$1"; }
 
 # pulse LINE COUNT: sends pulses to a line of shed, as fast as possible.
@@ -54,6 +60,7 @@ pulse() {
         "/sys/devices/platform/gpio-sim.0/gpiochip0/sim_gpio$1/pull"
 }
 
+# serve BOARD [FLAG...]: starts Solder in the background. On hall, it first creates the fake hwmon chip.
 serve() {
     if [ "$1" = hall ]; then
         boots=$((boots + 1))
@@ -65,12 +72,14 @@ serve() {
         --heartbeat-interval 500 --election-timeout 5000 --name "$@" >/dev/null
 }
 
+# configure BOARD TEXT: writes the board's config file.
 configure() { on "$1" sh -c "printf '%s\n' '$2' >/var/lib/solder.toml; sync"; }
 
 "$vm" rm "${boards[@]}" >/dev/null 2>&1 || true
 for board in "${boards[@]}"; do
     "$vm" up "$board" --write-log --clock now --bin "$binary:solder" >/dev/null
 done
+# hwmon values are thousandths of a degree, so this scale makes the level 1 count as 3 degrees.
 configure hall '[devices.temp]
 sensor = "lm75/temperature"
 scale = 3000
@@ -93,6 +102,7 @@ soon OK hall solder put ready yes
 url=$(on hall solder invite 2>/dev/null | grep -o 'https\?://[^ ]*' | head -n 1)
 serve cellar --discovery "$url"
 serve shed --discovery "$url"
+# Wait for three voters. The last column of `member list` says whether the member is a learner.
 soon 3 hall sh -c "solder member list | grep -c ', false'"
 soon "Sensors found on hall: lm75/temperature" shed solder gpio list
 soon "hall/temp switches" hall solder gpio wire hall/temp cellar/heater --below 20 --until 21
@@ -113,6 +123,7 @@ for seed in $(seq "${CUTS:-3}"); do
     serve hall
     heater_is 1
 
+    # In odd rounds, the room gets warm while cellar is off. Its heater must then not come on, even briefly.
     "$vm" powercut cellar --lose-unflushed --seed "$seed"
     is_warm=$((seed % 2))
     set_warm "$is_warm"

@@ -4,6 +4,11 @@
 # Usage: tests/system/tls.sh BINARY ETCDCTL
 #
 # Requires root, because the test runs in its own network namespace.
+#
+# A recipe is a bash block in docs/operate/security.md or docs/use/integrations.md. The recipes use the address 10.0.0.5
+# and the data directory kitchen.data. An access token ("access" in commands) is Solder's own credential: a name and a
+# secret, which `solder access new` prints as a URL. `solder login URL` prints NAME:SECRET, and saves the token and the
+# cluster's CA in ~/.config/solder.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
@@ -39,7 +44,7 @@ clean_up() {
 trap clean_up EXIT
 passed=0 failed=0
 
-# check WHAT PATTERN COMMAND...: what the command prints, errors too, has to match.
+# check DESCRIPTION PATTERN COMMAND...: the command's output, including errors, must match the regular expression.
 check() {
     local what=$1 pattern=$2 printed
     shift 2
@@ -80,7 +85,7 @@ ready() {
     exit 1
 }
 
-# A watch has to print a change while it is still open.
+# check_watch DESCRIPTION CLIENT...: a watch by this client command must print a change while it is still open.
 check_watch() {
     local what=$1 watch
     shift
@@ -96,6 +101,8 @@ check_watch() {
     wait "$watch" || true
 }
 
+# The recipe creates ca.crt and the certificates kitchen, hall and laptop. It also defines `sign` and `key`, which
+# create four more here. `old` has no extensions, which makes it X.509 v1, and `stranger` is self-signed.
 bash -ec "$(recipe 'Create certificates')"'
 sign apiserver DNS:apiserver
 sign root DNS:root
@@ -162,6 +169,7 @@ check "a password" $'lamp\nwatched' "${with[@]}" --user root:secret get lamp
 check "a wrong password" 'invalid user ID or password' "${with[@]}" --user root:wrong get lamp
 stop_servers
 
+# Without TLS flags, Solder creates its own CA, and remote clients need an access token.
 serve board "solder serve"
 ready http://127.0.0.1:2379
 invited=$("$binary" access new laptop 2>/dev/null)

@@ -28,7 +28,7 @@ create_mirror() (
     dpkg-scanpackages . >Packages 2>/dev/null
 )
 
-# prepare_machine NAME ID
+# prepare_machine NAME ID: boots a machine at 10.88.0.ID, with the user `pi`, the local mirror and the package file.
 prepare_machine() {
     local file
     "$host" up "$1" "$2" >/dev/null
@@ -48,6 +48,7 @@ END
 # type_command MACHINE COMMAND: prints what the terminal shows, without colors and with the page's addresses.
 type_command() {
     local input=''
+    # `solder join` prompts for the URL that the last `solder invite` has printed.
     [[ $2 != *'solder join'* ]] || input=$invite_url$'\n'
     printf %s "$input" | on "$1" timeout 120 runuser -u pi -- env -C /home/pi SHELL=/bin/bash TERM=xterm script -qec "$2" /dev/null |
         sed -E 's/\x1b\[[0-9;?]*[a-zA-Z]//g; s/\r//g; s/10\.88\.0\./192.168.1./g'
@@ -56,7 +57,7 @@ type_command() {
 # Column widths depend on the other rows, so the number of spaces is ignored.
 normalize() { sed -E 's/ +/ /g; s/ $//' <<<"$1"; }
 
-# matches OUTPUT EXPECTED
+# matches OUTPUT EXPECTED: compares them as a glob in which only `...` is a wildcard. An empty EXPECTED always matches.
 matches() {
     local pattern
     pattern=$(normalize "$2" | sed 's/[][\\*?()]/\\&/g; s/\.\.\./*/g')
@@ -67,7 +68,7 @@ matches() {
 # Where the page tells the reader to wait, the next command is one of these. They change nothing, so they can be repeated.
 may_repeat() { [[ $1 =~ ^(solder\ status|solder\ service\ resolve|curl) ]]; }
 
-# run_step MACHINE COMMAND EXPECTED
+# run_step MACHINE COMMAND EXPECTED: runs one command of the page, and remembers any URL that a later step needs.
 run_step() {
     local output status deadline=$((SECONDS + 60))
     while true; do
@@ -108,6 +109,8 @@ run_block() {
     done
 }
 
+# Runs the page from top to bottom. Where the reader unplugs or plugs in a board, the page has an HTML comment that
+# tells this script to kill or boot the machine.
 run_page() {
     local lines line block=() in_block='' action='^<!-- tests/system/tutorial.sh: (unplug|plug in) ([a-z]+) -->$'
     mapfile -t lines <"$page"

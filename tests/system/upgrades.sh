@@ -4,6 +4,9 @@
 # Usage: tests/system/upgrades.sh PACKAGE.deb
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
+#
+# An upgrade restarts the service, and a cluster of three loses its quorum if two members are down. So the package makes
+# each board wait for its turn. A board that gives up waiting prints a message with "without waiting".
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
@@ -21,6 +24,7 @@ fail() {
     for board in "${boards[@]}"; do on "$board" journalctl -u solder --no-pager -n 30; done
     exit 1
 }
+# on MACHINE COMMAND...: runs a command as root on a machine.
 on() {
     local machine=$1
     shift
@@ -44,6 +48,7 @@ url=$(on kitchen solder invite 2>/dev/null | tail -n 1)
 for board in hall attic; do
     on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
 done
+# Wait up to a minute until all three boards vote.
 for _ in {1..120}; do
     if on kitchen solder status | grep 'boards[:,] one may fail' >/dev/null; then break; fi
     sleep 0.5
@@ -60,7 +65,8 @@ for upgrade in "${upgrades[@]}"; do wait "$upgrade" || { cat "$work"/*.log && fa
 say "all are upgraded"
 if grep -h 'without waiting' "$work"/*.log; then fail "a board did not wait for the others"; fi
 
-# From its last stop to its next start, in the order of their stops.
+# Print "STOPPED STARTED BOARD" for each board's last restart, sorted by time. The machines share one clock. No board
+# may stop before the previous board has started.
 for board in "${boards[@]}"; do
     on "$board" journalctl -u solder -o short-unix --no-pager |
         awk -v board="$board" '/Stopping/ { stopped = $1 } /Started/ { started = $1 } END { print stopped, started, board }'

@@ -7,6 +7,10 @@
 # Debian has no C library for ARMv6 with hardware floating point, so the test uses armel's. The two differ only in
 # functions that take floating-point arguments. The board is run by tests/tools/zero-board. Unlike a real board, it
 # keeps the whole binary in memory.
+#
+# MB is the board's memory, and CUTS is the number of power cuts. Every acknowledged write must survive. Each call of
+# zero-board boots the board again, runs a script, and succeeds if the console shows "ENDED 0". Only the SD card,
+# mounted at /card, keeps its contents between boots.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 2 ] || usage
@@ -22,6 +26,7 @@ dpkg-deb -x "$2" "$work/libc"
 mkdir -p "$work/card/load"
 cp -a "$work/libc/lib/arm-linux-gnueabi" "$work/card/lib"
 ln -s ld-linux.so.3 "$work/card/lib/ld-linux-armhf.so.3"
+# Write 800 transactions of 125 puts to the card. A transaction may have at most 128 operations.
 python3 - "$work/card/load" <<'END'
 import base64, json, sys
 text = lambda words: base64.b64encode(words.encode()).decode()
@@ -32,12 +37,14 @@ END
 truncate -s 256M "$ZERO_CARD"
 mkfs.ext4 -q -d "$work/card" "$ZERO_CARD"
 
+# Every boot starts with this script. It starts the server, waits until it is ready, and sets `url` and `server`.
 # shellcheck disable=SC2016 # for the board's shell
 start="dd if=/dev/zero of=/tmp/ballast bs=1M count=$((ZERO_MB - mb)) 2>/dev/null; "'ln -s /card/lib /lib; url=http://127.0.0.1:2379
 /solder serve --board rpi-zero-w --no-mdns --data-dir /card/data >/tmp/log 2>&1 & server=$!
 until wget -q -O /dev/null $url/readyz 2>/dev/null; do kill -0 $server || { cat /tmp/log; exit 1; }; sleep 1; done'
 
-# On a busy host the whole emulated board can stand still, its own `sleep` included. That is one more power cut.
+# on_board SCRIPT [TIMEOUT_SECONDS]: boots the board, starts the server, and runs the script. It tries eight times,
+# because on a busy host the whole emulated board can stand still. Such a timeout is one more power cut.
 on_board() {
     for _ in {1..8}; do
         "$board" "$work/package/usr/bin/solder" "$start; $1" "${2:-75}" && return
@@ -50,7 +57,8 @@ on_board() {
 on_board 'for part in $(find /card/load -type f); do wget -q -O /dev/null --post-file $part $url/v3/kv/txn && rm $part || exit 1; done
     grep -h -e MemTotal -e RssAnon /proc/meminfo /proc/$server/status; kill $server; wait $server'
 for cut in $(seq "${CUTS:-20}"); do
-    # The board stops without a sync while the client goes on.
+    # The client prints each key that was acknowledged. Up to 0.2 seconds after a random write, a background job reports
+    # success to zero-board, and powers off without a sync while the client continues.
     on_board "for n in \$(seq 1000); do
             wget -q -O /dev/null --post-data '{\"key\":\"'\$(printf cut/$cut/\$n | base64)'\"}' \$url/v3/kv/put && echo cut/$cut/\$n
             [ \$n -ne $((5 + RANDOM % 20)) ] || { usleep $((RANDOM * 6)); echo ENDED 0; poweroff -n -f; } &

@@ -25,6 +25,9 @@
 #include <time.h>
 #include <unistd.h>
 
+/* tests/tools/board-vm runs the board in QEMU. A control port is a virtio serial port, which the
+ * host sees as a Unix socket. Each port has its own process, so the variables below describe one
+ * port and its current command. MAXFRAME is the largest payload that the host may send. */
 #define MAXFRAME (1 << 20)
 static int port;
 static unsigned char *in; /* bytes read from the port, not yet handled */
@@ -38,6 +41,8 @@ static sigset_t quiet, awake; /* signals outside and inside of the wait */
 
 static int lost; /* nobody reads this port; until the next H */
 
+/* Writes all bytes to the port. If the host stays disconnected for about a second, sets `lost`
+ * and discards them. */
 static void put(const void *p, size_t n) {
     const char *c = p;
     int patience = 1000;
@@ -67,6 +72,8 @@ static void put(const void *p, size_t n) {
         }
     }
 }
+
+/* Sends one frame to the host. The payload must be at most 16384 bytes. */
 static void frame(char type, const void *p, size_t n) {
     static unsigned char buf[5 + 16384];
     uint32_t len = htonl((uint32_t)n);
@@ -75,6 +82,8 @@ static void frame(char type, const void *p, size_t n) {
     memcpy(buf + 5, p, n);
     put(buf, n + 5);
 }
+
+/* Closes a descriptor if it is open, and marks it as closed. */
 static void shut(int *fd) {
     if (*fd >= 0) {
         close(*fd);
@@ -82,6 +91,8 @@ static void shut(int *fd) {
     *fd = -1;
 }
 
+/* Sends one read of the command's output as a frame of this type, and closes the pipe at its
+ * end. Returns the result of the read. */
 static ssize_t forward(int *fd, char type) {
     char buf[16384];
     ssize_t n = read(*fd, buf, sizeof buf);
@@ -115,6 +126,8 @@ static void finish(int report) { /* the command has ended */
         frame('D', &v, 4);
     }
 }
+
+/* Kills the current command and its process group, without reporting a status. */
 static void stop(void) {
     if (child) {
         kill(-child, SIGKILL);
@@ -123,6 +136,7 @@ static void stop(void) {
     }
 }
 
+/* Starts the command of an X frame. `p` holds `n` bytes of arguments, each ended by a zero byte. */
 static void run(char *p, size_t n) {
     static char *argv[4096];
     int a = 0;
@@ -147,6 +161,7 @@ static void run(char *p, size_t n) {
         signal(SIGPIPE, SIG_DFL);
         signal(SIGTERM, SIG_DFL);
         sigprocmask(SIG_SETMASK, &awake, NULL);
+        /* A failure is harmless. The empty `if` silences the warning about an unused result. */
         if (chdir("/root")) {
         }
         execvp(argv[0], argv);
@@ -199,10 +214,14 @@ static int handle(void) { /* one frame from `in`; 0: incomplete */
     memmove(in, p + len, in_len);
     return 1;
 }
+
+/* A signal handler whose only purpose is to interrupt ppoll. */
 static void nothing(int s) {
     (void)s;
 }
 
+/* Serves control port `n`, and never returns. SIGCHLD and SIGIO are blocked except during ppoll,
+ * so that neither can arrive unnoticed just before it. */
 static void serve(int n) {
     char name[32];
     snprintf(name, sizeof name, "/dev/ctl%d", n);
@@ -225,6 +244,8 @@ static void serve(int n) {
     /* SIGIO reports that the host connected or disconnected. */
     fcntl(port, F_SETOWN, getpid());
     fcntl(port, F_SETFL, O_RDWR | O_NONBLOCK | O_ASYNC);
+    /* Set when the host has disconnected. The port would then report POLLHUP constantly, so the
+     * next ppoll leaves it out, and waits for a signal or for five seconds. */
     int gone = 0;
     for (;;) {
         siginfo_t si = {0};
@@ -275,6 +296,8 @@ static void serve(int n) {
         }
     }
 }
+
+/* The argument is the number of control ports. */
 int main(int argc, char **argv) {
     int n = argc > 1 ? atoi(argv[1]) : 4;
     pid_t pids[16];

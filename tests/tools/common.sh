@@ -65,6 +65,7 @@ apt_install() {
     # One unreachable source fails the update. The installation shows whether that source matters.
     as_root apt-get -qq update || echo "some package lists could not be updated" >&2
     if [ ! -e "$policy" ]; then
+        # While policy-rc.d exits with 101, Debian's packages do not start their services.
         own_policy=yes
         printf '#!/bin/sh\nexit 101\n' | as_root install -m 755 /dev/stdin "$policy"
     fi

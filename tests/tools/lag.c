@@ -1,4 +1,8 @@
-/* A preloaded library that stalls the threads of a Solder server at random. See with-lag. */
+/* A preloaded library that stalls the threads of a Solder server at random, to expose races in
+ * tests. tests/tools/with-lag compiles it, and runs a command with LD_PRELOAD set to it and
+ * LAG_MS set to the longest stall. Every process of the test loads the library, but only `solder
+ * serve` and `solder join` can lag. The functions at the end replace those of the C library, and
+ * each call of them stalls with a chance of one in four. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

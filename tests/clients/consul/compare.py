@@ -1,6 +1,9 @@
 """Starts Solder and Consul, makes each call in calls.txt on both, and compares the results.
 
 Usage: compare.py SOLDER CONSUL, in an empty network namespace.
+
+Solder serves a part of Consul's HTTP API. SOLDER and CONSUL are the paths of the two binaries. Each runs as a single
+node named `hall`. A line of calls.txt is `GET PATH`, `PUT PATH [BODY]`, or a command of Consul's CLI.
 """
 
 import json
@@ -60,11 +63,13 @@ def request(port: int, method: str, path: str, body: str = "") -> tuple[int, Any
 
     if text and response.getheader("Content-Type") == "application/json":
         return response.status, normalize(json.loads(text))
-    # Error messages are Solder's own.
+    # Solder words its error messages differently, so those are not compared. Consul uses 429 and 503 to
+    # report a service's state, so those bodies count.
     return response.status, text if response.status in (200, 429, 503) else ""
 
 
 def call(consul: str, port: int, line: str) -> tuple[int, Any]:
+    """Makes the call in one line of calls.txt. Returns the HTTP status or exit status, and the normalized output."""
     verb, rest = line.split(" ", 1)
     if verb == "GET":
         return request(port, verb, rest)
@@ -102,6 +107,7 @@ def is_ready(port: int) -> bool:
 
 @contextmanager
 def serve(command: list[str], port: int, log: Path) -> Iterator[None]:
+    """Runs a server for the duration of the block, which starts once the node `hall` has a health check."""
     with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
         try:
             deadline = time.monotonic() + TIMEOUT_S

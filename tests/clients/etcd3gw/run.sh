@@ -2,6 +2,9 @@
 # Runs the functional tests of etcd3gw, OpenStack's client for etcd's JSON gateway.
 #
 # Usage: tests/clients/etcd3gw/run.sh HOST PORT | --install
+#
+# The server at HOST:PORT must already run, with an empty store. --install only installs the client. expected.txt lists
+# the tests that must pass.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 

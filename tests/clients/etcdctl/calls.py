@@ -1,6 +1,12 @@
 """Runs the etcdctl commands in calls.txt, and compares their output with expected.txt.
 
 Usage: calls.py ETCDCTL_DIRECTORY HOST:PORT
+
+expected.txt holds the output of etcd 3.5, and RECORD=1 rewrites it from this run. solder.txt lists the intentional
+differences, as `COMMAND | PATTERN | REASON`. Every differing line of that command must match the pattern.
+
+In calls.txt, a prefix such as `2s` stops the command after that time, and `<<< TEXT` supplies its input. $LEASE is the
+last lease granted, $MEMBER the last member added, $SELF the server's member ID, and $DIR a temporary directory.
 """
 
 import difflib
@@ -20,6 +26,7 @@ words: dict[str, str] = {}  # The values of $LEASE and the other variables in ca
 
 
 def etcdctl(args: list[str], given: str | None = None, seconds: str = "12") -> tuple[int, bytes]:
+    """Runs etcdctl or etcdutl for at most `seconds`, with the input `given`. Returns its exit status and output."""
     tool = "etcdctl"
     if args[0] == "etcdutl":
         tool, args = args[0], args[1:]
@@ -55,6 +62,7 @@ def log_line(line: str) -> str:
 
 def normalize(args: list[str], output: bytes) -> str:
     """Removes the IDs, times, sizes and addresses that differ between runs or between correct servers."""
+    # The byte 0x0a starts protobuf field 1, the response header, and the next byte is the header's length.
     if "protobuf" in args and output[:1] == b"\n":
         output = repr(output[2 + output[1] :]).encode()  # without the header
     text = "\n".join(log_line(line.rstrip()) for line in output.decode(errors="replace").strip("\n").split("\n"))

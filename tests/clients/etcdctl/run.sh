@@ -2,6 +2,9 @@
 # Runs the etcdctl commands in calls.txt against a new single-member server, and compares the output with etcd's.
 #
 # Usage: tests/clients/etcdctl/run.sh HOST PORT | --install
+#
+# The server at HOST:PORT must already run, with an empty store. --install only downloads etcdctl. To update
+# expected.txt, run the script against etcd with RECORD=1.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 

@@ -18,7 +18,7 @@ micropython_dir=$cache_home/solder-clients/micropython-1.29.0
 
 install_python() { python_venv examples etcd3gw==2.7.0 aetcd==1.0.0 grpcio==1.86.1 protobuf==7.37.1; }
 
-# Compiling without optimization is faster.
+# go_build ARGUMENT...: runs `go build` on the unpacked Debian sources. Compiling without optimization is faster.
 go_build() {
     GO111MODULE=off GOFLAGS='' CGO_ENABLED=0 GOPATH=$go_dir/usr/share/gocode GOCACHE=$go_dir/cache \
         "$go_dir/usr/lib/go-1.24/bin/go" build -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$@"
@@ -74,6 +74,7 @@ extract_programs() {
     ' "$page"
 }
 
+# language_of FILE: prints the language of an extracted program.
 language_of() {
     case $1 in
         micro.py) echo micropython ;;
@@ -85,6 +86,7 @@ language_of() {
     esac
 }
 
+# rust_code FILE: prints the file without comments and blank lines.
 rust_code() { grep -vE '^ *(//|$)' "$1"; }
 
 # prepare_program FILE: builds the program, and sets `command`.
@@ -150,6 +152,7 @@ change_key_after_first_line() {
     cat
 }
 
+# Starts the server, and runs each program in one of the selected `languages`. Exits with 1 if any output differs.
 run_programs() {
     local programs program language passed=0 total=0
     work=$(mktemp -d)
@@ -191,6 +194,7 @@ for language in "${languages[@]}"; do
 done
 [ "$1" != --install ] || exit 0
 
+# The script runs itself again in a new network namespace.
 if [ -z "${EXAMPLES_NAMESPACE:-}" ]; then
     require_root
     require_programs curl ip unshare

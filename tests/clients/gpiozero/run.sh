@@ -4,6 +4,10 @@
 # Usage: tests/clients/gpiozero/run.sh HOST PORT | --install
 #
 # expected.txt lists the tests that must pass: all those that need no SPI device.
+#
+# gpiozero is the Raspberry Pi's Python library for GPIO, and pigpio is the protocol with which it drives remote pins.
+# Start the server with `solder serve --gpio simulated:GPIO22=GPIO27 --pigpio HOST:PORT`. RECORD=1 rewrites expected.txt
+# from this run.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 gpiozero=gpiozero==2.0.1.post3
@@ -30,6 +34,7 @@ if [ -n "${RECORD:-}" ]; then
 fi
 
 total=$(wc -l <"$expected")
+# These are the expected tests that did not pass.
 mapfile -t missing < <(sort "$expected" | comm -23 - "$work/passed")
 if [ "${#missing[@]}" -gt 0 ]; then
     printf 'BAD: %s did not pass\n' "${missing[@]}"

@@ -1,4 +1,12 @@
-"""Runs a Kubernetes control plane on a store, and compares its behavior with expected.txt. Started by run.sh."""
+"""Runs a Kubernetes control plane on a store, and compares its behavior with expected.txt. Started by run.sh.
+
+The store is the Solder or etcd server at HOST:PORT. This script starts an API server on it, then a controller manager
+and a scheduler. No kubelet runs: `Nodes` imitates three. Each entry of STEPS produces a text, which must equal the text
+that expected.txt has from a run on etcd. RECORD=1 rewrites that file. The steps build on each other, mostly in the
+namespace `t1`. The options --move, --restart and --idle add checks that print their own results.
+
+In Kubernetes, an object's resource version is the store's revision of its last change.
+"""
 
 import argparse
 import ctypes
@@ -40,6 +48,7 @@ options.add_argument("--move", metavar="COMMAND", help="first move the data to a
 options.add_argument("--store-flags", metavar="FLAGS", help="connect the API server with these flags instead")
 options.add_argument("--no-steps", action="store_true", help="skip the steps in expected.txt")
 options.add_argument("--pid", metavar="FILE", help="read the store's PID from FILE (default: the listener on PORT)")
+# `given.programs` is the directory of the Kubernetes binaries, which run.sh passes.
 given = options.parse_args()
 
 MAPS = "/api/v1/namespaces/{}/configmaps"
@@ -139,6 +148,7 @@ def store_flags() -> list[str]:
 
 
 def api_server(name: str, port: int, *more: str) -> None:
+    """Starts an API server with the extra flags `more`, and waits until it is ready."""
     start(
         name,
         "kube-apiserver",
@@ -206,8 +216,10 @@ class Watch(threading.Thread):
     def __init__(self, namespace: str) -> None:
         super().__init__(daemon=True)
         self.path = MAPS.format(namespace)
+        # The type of each event, and the name of its config map.
         self.seen: list[tuple[str, str]] = []
         self.problems: list[str] = []
+        # How often the watch had to list everything. An ERROR event, as after a compaction, causes another list.
         self.lists = 0
         self.start()
 
@@ -251,6 +263,7 @@ class Nodes(threading.Thread):
         self.start()
 
     def beat(self, api: Api, name: str, status: bool) -> None:
+        """Renews a node's lease, and creates the node if it is missing. With `status`, also reports it as ready."""
         now = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         begun = time.time()
         try:
@@ -326,6 +339,7 @@ def until(wanted: T, observe: Callable[[], T], seconds: float = 90) -> T:
 
 
 def five_hundred() -> str:
+    """Creates the config maps m000 to m499. The label `grp` divides them into five groups."""
     maps = [
         {
             "apiVersion": "v1",
@@ -339,6 +353,7 @@ def five_hundred() -> str:
 
 
 def lists() -> str:
+    """Lists with a limit: plainly, from the API server's cache (version 0), and with a label selector."""
     results = []
     queries: list[dict[str, Any]] = [
         {"limit": 100},
@@ -444,6 +459,7 @@ def compaction() -> str:
     api_server("second API server", given.base + 3, "--etcd-compaction-interval=2s")
     second = len(Api(given.base + 3).call("GET", EVENTS)[1]["items"]) >= 12
 
+    # Advances the revision, then requests the second page. That page expires once its revision is compacted.
     def turn() -> str:
         Api().call("PATCH", EVENTS + "/c00", {"message": str(time.time())}, "application/merge-patch+json")
         status, answer = Api().call("GET", EVENTS, limit=5, **{"continue": page["metadata"]["continue"]})
@@ -526,7 +542,10 @@ STEPS: list[str | tuple[str, dict[str, Any]] | Callable[[], str]] = [
 
 
 def restarts() -> list[str]:
-    """Config maps are written while the store is restarted three times."""
+    """Writes config maps while the store restarts three times, and 100 more afterwards. Returns the problems.
+
+    Every acknowledged config map must still exist, and a watch must have seen it exactly once.
+    """
     seen, kept, failed, slowest = Watch("default"), [], 0, 0.0
     until(1, lambda: seen.lists, 30)
     problems = []
@@ -597,6 +616,7 @@ def create_custom_resources(count: int) -> list[str]:
 
 
 def resource_versions(paths: list[str]) -> dict[str, str]:
+    """Returns the resource version of every object in these lists, by the object's path."""
     api = Api()
 
     def items(path: str) -> Any:
@@ -644,6 +664,7 @@ def store_pid() -> int | None:
     for table in ("tcp", "tcp6"):
         for line in pathlib.Path(f"/proc/net/{table}").read_text().splitlines()[1:]:
             fields = line.split()
+            # The state 0A is LISTEN, and field 9 is the socket's inode.
             if fields[3] == "0A" and int(fields[1].rsplit(":")[-1], 16) == given.port:
                 wanted.add(f"socket:[{fields[9]}]")
     for process in pathlib.Path("/proc").glob("[0-9]*"):
@@ -665,6 +686,7 @@ def counters(pid: int | None) -> tuple[dict[str, float], dict[str, str], dict[st
         return requests, {}, {}
     process = pathlib.Path(f"/proc/{pid}")
     memory = dict(re.findall(r"(VmRSS|RssAnon):\s+(\d+)", (process / "status").read_text()))
+    # After the command name, fields 11 and 12 are the user and system CPU time.
     ticks = (process / "stat").read_text().rsplit(")")[-1].split()
     return (
         requests,
@@ -677,6 +699,7 @@ def counters(pid: int | None) -> tuple[dict[str, float], dict[str, str], dict[st
 
 
 def idle(nodes: Nodes) -> None:
+    """Prints what the store consumes during --idle minutes of heartbeats. No value fails the test."""
     pid = int(pathlib.Path(given.pid).read_text()) if given.pid else store_pid()
     time.sleep(20)  # Let the work from earlier steps finish.
     nodes.slowest = 0

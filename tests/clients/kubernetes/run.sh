@@ -2,6 +2,9 @@
 # Runs a Kubernetes control plane on a new store, and compares its behavior with that on etcd.
 #
 # Usage: tests/clients/kubernetes/run.sh HOST PORT [OPTION]... | --install | --help
+#
+# The store is a Solder or etcd server that already runs at HOST:PORT. cluster.py runs the test, and --help lists its
+# options. --install only downloads Kubernetes.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 version=1.34.3

@@ -1,6 +1,9 @@
 """Times small gets in a process of its own, until its input closes. Prints each time in milliseconds.
 
 Usage: probe.py HOST:PORT
+
+stress.py starts this script to measure the latency that a light client sees under load, and has already written the key
+`value/small`. The first get opens the connection, and is not timed. The other gets are 20 ms apart.
 """
 
 import select

@@ -2,6 +2,8 @@
 # Runs a seeded gRPC stress test against a new cluster of three members. BINARY is solder or etcd.
 #
 # Usage: tests/clients/stress/run.sh BINARY [OPTION]... | --install | --help
+#
+# stress.py starts the cluster and runs the test, and --help lists its options. --install only downloads the clients.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 

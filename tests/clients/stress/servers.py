@@ -1,4 +1,8 @@
-"""Starts the processes of the stress test on loopback ports."""
+"""Starts the processes of the stress test on loopback ports.
+
+stress.py uses three members of Solder or etcd, named m0 to m2. It also uses two programs that contain etcd's Go client:
+etcdctl and etcd's grpc-proxy. Each process writes its output to NAME.log in the given folder.
+"""
 
 import os
 import pathlib
@@ -23,11 +27,13 @@ class Processes:
     def free_port(self) -> int:
         for port in self.ports:
             with socket.socket() as probe:
+                # The result is an error number, so a true value means that nothing listens.
                 if probe.connect_ex(("127.0.0.1", port)):
                     return port
         raise SystemExit("no free port")
 
     def start(self, name: str, *command: str, **more: Any) -> subprocess.Popen[bytes]:
+        """Starts a process under a name. `more` overrides the arguments of Popen."""
         with open(self.folder / f"{name}.log", "ab") as log:
             streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             self.running[name] = subprocess.Popen(command, **(streams | more))
@@ -87,6 +93,7 @@ class Processes:
         raise SystemExit(f"{self.log(name)[-2000:]}\nRESULT: FAIL: {name} did not become healthy")
 
     def peak_megabytes(self, name: str) -> int:
+        """Returns the highest resident memory that the process has had."""
         status = pathlib.Path(f"/proc/{self.running[name].pid}/status").read_text()
         return int(status.split("VmHWM:")[1].split()[0]) >> 10
 

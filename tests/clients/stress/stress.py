@@ -2,6 +2,14 @@
 
 It mixes sizes up to the request limit, hundreds of streams, slow readers, cancelled calls, stalled clients and leader
 changes. Every write has a unique key. The seed determines each client's choices, but not how they interleave.
+
+The load writes below `w/`, and reads the three fixed keys `value/SIZE`. It uses grpcio directly, and the Go client
+through etcd's grpc-proxy and an `etcdctl watch`. Four invariants must hold:
+
+- Calls succeed, unless they meet a leader change.
+- Writes apply once: the history has every acknowledged key, and no key twice.
+- Watches are complete: each watcher gets exactly the history of its prefix, and no revision is split.
+- Members survive.
 """
 
 import argparse
@@ -69,6 +77,7 @@ def get(size: str) -> Any:
 
 
 def after(prefix: bytes) -> bytes:
+    """Returns the end of the range that holds all keys with this prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
@@ -92,18 +101,20 @@ class Stress:
         return time.monotonic() < self.start + given.seconds
 
     def rounds(self, name: str) -> Iterator[random.Random]:
+        """Yields the same generator, seeded for the worker `name`, until the test's time is over."""
         rng = random.Random(f"{given.seed} {name}")
         while self.is_running():
             yield rng
 
     def reserve(self, size: int) -> int:
-        """Returns a small size if the writes are ahead of their even pace."""
+        """Returns the size to write: `size`, or a small size if `size` would use up WRITTEN_BYTES_MAX too early."""
         if self.written_bytes + size > WRITTEN_BYTES_MAX * (time.monotonic() - self.start + 2) / (given.seconds + 2):
             return SIZES["small"]
         self.written_bytes += size
         return size
 
     async def result(self, kind: str, call: Any) -> Any:
+        """Awaits a call, and counts it under `kind`. If the call fails, records that and returns None."""
         try:
             response = await call
         except grpc.aio.AioRpcError as error:
@@ -156,6 +167,7 @@ class Stress:
             await asyncio.sleep(rng.uniform(0, 3))
 
     async def cancel(self, name: str, channel: Any) -> None:
+        """Starts bursts of calls, and cancels them in flight. A cancelled write may or may not be applied."""
         for rng in self.rounds(name):
             kv = rpc.KVStub(channel)
             calls = [kv.Put(put(b"w/cancelled/%06d" % next(self.ids), 10).request_put) for _ in range(60)]
@@ -184,6 +196,7 @@ class Stress:
             self.problems["watches are complete"].append(f"{watcher.name}: {error.code().name} {error.details()}")
 
     async def stall_go_clients(self) -> None:
+        """Freezes the proxy or etcdctl for a while, so that the server meets a client that stops reading."""
         for rng in self.rounds("stalls"):
             await asyncio.sleep(rng.uniform(1, 3))
             process = self.processes.running[rng.choice(["proxy", "etcdctl"])]
@@ -208,6 +221,8 @@ class Stress:
 
     def start_watchers(self) -> list[asyncio.Task[None]]:
         tasks: list[asyncio.Task[None]] = []
+        # The prefix, the longest pause in seconds, and the number of watchers. Only `check` writes `w/end`, so those
+        # 300 streams are idle during the load.
         kinds = [(b"w/", 0.0, 4), (b"w/", 0.3, 4), (b"w/large/", 4.0, 4), (b"w/small/", 0.0, 8), (b"w/end", 0.0, 300)]
         for prefix, pause, count in kinds:
             for number in range(count):
@@ -248,6 +263,8 @@ class Stress:
             etcdctl.events = self.events_of_etcdctl()
         task.cancel()
         events = [event for event in history.events if event[0] <= revision]
+        # A new store is at revision 1, and the keys `value/SIZE` took the next revisions. All later revisions change a
+        # key below `w/`.
         if {event[0] for event in events} != set(range(len(SIZES) + 2, revision + 1)):
             problems.append("the history lacks revisions")
         for watcher in watchers:

@@ -2,6 +2,10 @@
 # Runs the coordination tests of tooz through its etcd3gw driver: groups, heartbeats, locks, elections, partitioning.
 #
 # Usage: tests/clients/tooz/run.sh HOST PORT | --install
+#
+# tooz is OpenStack's coordination library, and its etcd3gw driver uses etcd's JSON gateway. The server at HOST:PORT
+# must already run, with an empty store. --install only installs the client. expected.txt lists the tests that must
+# pass.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
 

@@ -1,7 +1,17 @@
 # shellcheck shell=bash
 # Tests of I2C chips. The drivers are real, and each test plays the chip by using its registers.
+#
+# guest.sh sources this file in an emulated PC, and runs each test_ function with no configuration and no chips. The
+# kernel module i2c-stub provides plain memory as the registers at each address. The helpers are in support.sh:
+# `add_chip` binds a driver to an address, `start_solder` takes the config file as its input, and `state` prints a
+# device's state. `expect OUTPUT COMMAND...` checks a command's output once, and `eventually` retries. After the values
+# of `write_register ADDRESS REGISTER`, `w` means a 16-bit word, and `i` means consecutive registers.
+#
+# The PCF8574 and MCP23017 are GPIO expanders, the PCA9685 is a PWM controller, the ADS1015 and ADS1115 are ADCs, and
+# the BME680 is an air sensor. In the config file, "0-0020:3" means pin 3 of the chip at address 0x20 on bus 0.
 
-# A PCF8574 has no registers. i2c-stub answers each read with its next register, so fill them all.
+# set_pcf8574_pins BYTE: sets the levels of the eight pins, one per bit. A PCF8574 has no registers. i2c-stub answers
+# each read with its next register, so fill them all.
 set_pcf8574_pins() {
     local first block=()
     for _ in {1..16}; do
@@ -27,6 +37,7 @@ debounce = "50ms"
 END
     eventually off state button
 
+    # Pin 3 goes low.
     set_pcf8574_pins 0xf7
     eventually on state button
 
@@ -47,6 +58,7 @@ END
     expect 0xff pcf8574_latch
 
     set_output relay on
+    # Only pin 1 is low.
     expect 0xfd pcf8574_latch
 
     systemctl stop solder
@@ -54,6 +66,7 @@ END
 }
 
 test_mcp23017_works_without_an_interrupt() {
+    # The chip's registers IODIR, GPIO and OLAT, with one bit per pin. After power-on, all pins are inputs.
     local directions=0x00 pins=0x12 latch=0x14
     write_register 0x21 "$directions" 0xffff w
     add_chip mcp23017 0x21
@@ -80,6 +93,7 @@ add_pca9685() {
 }
 
 # pca9685_pulse CHANNEL: prints the pulse length in 4096ths of the period.
+# Each channel has four registers. Registers 8 and 9 hold the time at which the pulse of channel 0 ends.
 pca9685_pulse() {
     local low high register=$((8 + 4 * $1))
     low=$(read_register 0x40 "$register")

@@ -1,5 +1,9 @@
 #!/usr/bin/env bash
 # Runs inside the machine that drivers.sh starts. Installs the package, and runs the tests.
+#
+# The working directory holds the files of tests/system/drivers, solder.deb, and `selected-tests`, a line of test names
+# that is empty to select all. A test is a function test_NAME in chips.sh or reloads.sh. Each test runs in a subshell,
+# after `reset_machine` has stopped Solder and removed its data and the simulated I2C chips.
 set -euo pipefail
 if [ ! -d /sys/module/i2c_stub ] || [ ! -f selected-tests ]; then
     echo "guest.sh: this script changes the system. Run tests/system/drivers.sh instead." >&2

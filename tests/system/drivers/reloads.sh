@@ -3,6 +3,10 @@
 #
 # Sampling a line could miss a short glitch. The kernel therefore traces every call that sets the
 # level or the direction of the two outputs, and there must be none.
+#
+# guest.sh sources this file in an emulated PC that has the package installed. The helpers are in support.sh:
+# `start_solder` takes the config file as its input, `state` prints a device's state, and `start_trace FILTER EVENT...`
+# starts the trace. `expect OUTPUT COMMAND...` checks a command's output once, and `eventually` retries.
 
 drop_in=/etc/solder/conf.d/fan.toml
 # The reloads write keys, so the store's buffers are still filling. About 600 kB is normal.
@@ -26,6 +30,7 @@ add_gpio_chip() {
     first_gpio=$(sed -n "s/^$chip: GPIOs \([0-9]*\)-.*/\1/p" /sys/kernel/debug/gpio)
 }
 
+# level LINE: prints 0 or 1, as the simulated chip sees the line.
 level() { echo "$(<"$lines$1/value")"; }
 
 # Sends up to five pulses a second to GPIO2 until /run/stop-pulses exists, and prints their number.
@@ -44,6 +49,7 @@ send_pulses() {
     echo "$count"
 }
 
+# define_fan LINE: writes the file in conf.d that every reload adds, changes or removes.
 define_fan() { printf '[devices.fan]\nline = "%s"\ninitial = "on"\n' "$1" >"$drop_in"; }
 
 reload_by_systemctl() { systemctl --quiet reload solder; }
@@ -96,6 +102,7 @@ descriptor_count() {
     echo "${#descriptors[@]}"
 }
 
+# descriptors_above COUNT: prints how many more descriptors than COUNT the server has, or 0.
 descriptors_above() {
     local count
     count=$(descriptor_count)
@@ -136,6 +143,7 @@ END
         four_reloads "${methods[round % 2]}"
         [ $((round % 5)) -ne 0 ] || echo "$((round * 4)) reloads"
 
+        # Leaks are measured from here, after 20 reloads have warmed up the server.
         if [ "$round" -eq 5 ]; then
             warm_descriptors=$(descriptor_count)
             warm_memory_kb=$(memory_kb)

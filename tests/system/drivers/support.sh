@@ -1,5 +1,9 @@
 # shellcheck shell=bash
 # Assertions, simulated I2C chips and kernel tracing for the tests inside the emulated machine.
+#
+# tests/system/drivers.sh boots that machine, and guest.sh sources this file there. Solder runs as the packaged service,
+# on a board named `board`. The kernel module i2c-stub provides plain memory as the registers of each chip, so a test
+# plays the chip by reading and writing the registers that the real driver uses.
 
 # Emulation on a busy host is slow. A counter also takes a minute to publish its value.
 timeout_seconds=150
@@ -51,6 +55,7 @@ start_solder() {
     systemctl start solder
 }
 
+# state DEVICE: prints the device's state, such as `on` or `20 °C`.
 state() { solder gpio get "board/$1"; }
 
 # set_output NAME LEVEL
@@ -65,7 +70,7 @@ add_chip() {
     udevadm settle
 }
 
-# i2c_tool TOOL ADDRESS REGISTER ARGUMENT...
+# i2c_tool TOOL ADDRESS REGISTER ARGUMENT...: runs i2cget or i2cset on bus 0, even if a driver owns the address.
 i2c_tool() {
     local register
     # BusyBox reads the register as hexadecimal, even without a prefix.
@@ -91,4 +96,5 @@ start_trace() {
     done
 }
 
+# Prints the events since `start_trace`, without the trace's header.
 traced_events() { sed '/^#/d' "$tracing/trace"; }

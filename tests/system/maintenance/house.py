@@ -1,4 +1,11 @@
-"""Three boards with heaters and pumps, and a model of what their owner expects of them."""
+"""Three boards with heaters and pumps, and a model of what their owner expects of them.
+
+This is the fixture of the maintenance test (see run.sh). A board is a Debian container with the package installed. Its
+outputs, the devices that Solder switches, are programs that append each level to a file outside the board's disk.
+
+The attributes of `Board` and `House` are the model. The steps in steps.py act on the boards and update the model, and
+invariants.py compares the two. The cluster has authentication enabled, with the users `root` and `guest`.
+"""
 
 import json
 import time
@@ -22,6 +29,8 @@ echo "$2" >>{HARDWARE_DIR}/$1
 SETTINGS = "bcrypt-cost = 4\n"
 
 # People switch the heater and the pump. Each boiler follows the temperature that another board measures.
+# An output with `failsafe = "off"` goes off when Solder stops, or when its board has been cut off from the cluster for
+# `failsafe-after`. `longest-on` limits how long the pump may run.
 OUTPUTS = ("heater", "pump", "boiler")
 DEVICES = f"""
 [devices.heater]
@@ -65,6 +74,7 @@ def require(condition: object, problem: str) -> None:
 class Board(Machine):
     def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool = False) -> None:
         super().__init__(lab, name, number, has_data_partition)
+        # Whether the board runs the previous release, is in the member list, and should respond to requests.
         self.is_downgraded = False
         self.is_member = True
         self.is_serving = False
@@ -89,9 +99,11 @@ class Board(Machine):
         return json.loads(result.stdout)
 
     def levels(self, output: str) -> list[str]:
+        """Returns every level that the output's relay has been given, oldest first."""
         return (self.hardware / output).read_text().split()
 
     def request(self, output: str) -> None:
+        """Notes in the model that the output may be on from now on. This sends no command."""
         self.requested.add(output)
         self.off_since.pop(output, None)
 
@@ -104,11 +116,13 @@ class Board(Machine):
             self.config_before_typo = None
 
     def install(self, package: str) -> None:
+        """Installs the package "current" or "previous", which also starts or restarts the service."""
         self.run(f"dpkg --force-unsafe-io --install {SHARED_DIR}/{package}.deb")
         self.sync()
         self.is_downgraded = package == "previous"
 
     def set_up_new_card(self) -> None:
+        """Boots a fresh Debian, and installs Solder with the devices. The board is then a cluster of its own."""
         self.flash()
         self.power_on()
         self.install("current")
@@ -133,6 +147,8 @@ class Board(Machine):
 
 @dataclass
 class Backup:
+    """A backup file, and the value of the key `counter` that it contains."""
+
     file: str
     counter: int
 
@@ -143,6 +159,7 @@ class House:
         # The last acknowledged value of the key `counter`.
         self.counter = 0
         self.backups: list[Backup] = []
+        # The URL of an access token, which must keep working through all steps.
         self.token_url = ""
         self.is_cold = False
 
@@ -163,6 +180,7 @@ class House:
         self.count(first)
 
     def add_thermostats(self) -> None:
+        """Adds a rule (a wire) for each boiler: on below 20 degrees at the neighbour's sensor, and off at 21."""
         def add_all() -> None:
             for index, board in enumerate(self.boards):
                 neighbour = self.boards[index - 1]
@@ -174,6 +192,7 @@ class House:
         return [other for other in self.boards if other is not board]
 
     def set_weather(self, is_cold: bool) -> None:
+        """Sets every sensor to a temperature at which the boilers must run, or must stop."""
         self.is_cold = is_cold
         for board in self.boards:
             if is_cold:
@@ -186,5 +205,6 @@ class House:
             reading.replace(board.hardware / "temperature")
 
     def count(self, board: Board) -> None:
+        """Increments the key `counter` through this board. The checks use that key to detect lost writes."""
         self.counter += 1
         eventually(lambda: board.solder(f"put counter {self.counter}"))

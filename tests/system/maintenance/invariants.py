@@ -1,4 +1,17 @@
-"""What must be true after every step, and in the middle of a step that takes a board down."""
+"""What must be true after every step, and in the middle of a step that takes a board down.
+
+These are the checks of the maintenance test (see run.sh), which crashes, upgrades and restores three boards with
+authentication enabled. They compare the real boards with the model in house.py. An output is a relay that Solder
+switches, and `board.levels(output)` is the list of all levels that the relay has been given. In the model:
+
+- `board.is_serving` says whether the board's server should respond.
+- `board.requested` holds the outputs that may be on.
+- `board.off_since[output]` is the position in the list of levels after which "on" must not appear.
+- `house.counter` is the last acknowledged value of the key `counter`.
+
+`board.solder` runs a command as the user root, and `board.attempt` runs a shell command that may fail. `require` raises
+a failure, and `eventually` retries a check for two minutes.
+"""
 
 from functools import partial
 
@@ -43,6 +56,7 @@ def check_level(board: Board, output: str, level: str) -> None:
 
 
 def check_login_required(board: Board) -> None:
+    """Neither an anonymous client nor `guest`, who has no role, may read. `--consistency s` needs no quorum."""
     for command in ("solder get counter --consistency s", "solder --user guest:visit get counter --consistency s"):
         require(board.attempt(command).returncode != 0, f"{board.name} allows `{command}`")
 
@@ -59,6 +73,7 @@ def check_data(house: House, board: Board) -> None:
 
 
 def check_status(house: House, board: Board) -> None:
+    """`solder status` must agree with the model. If all boards serve, it must also agree with the relays."""
     status = board.status()
     is_offline = sorted((item["name"], item["state"] == "away") for item in status.get("boards", []))
     expected = sorted((other.name, not other.is_serving) for other in house.boards if other.is_member)
@@ -82,5 +97,6 @@ def check_status(house: House, board: Board) -> None:
 
 
 def check_reports(board: Board, code: str) -> None:
+    """`solder status` on this board must list the condition (a problem or notice) with this code."""
     codes = [condition["code"] for condition in board.status()["conditions"]]
     require(code in codes, f"{board.name} does not report {code}, only {codes}")

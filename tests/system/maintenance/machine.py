@@ -1,4 +1,9 @@
-"""Debian machines whose SD cards are ext4 images, so that a card can fill up or lose its unsynced writes."""
+"""Debian machines whose SD cards are ext4 images, so that a card can fill up or lose its unsynced writes.
+
+The maintenance test (see run.sh) uses these machines as its boards. This module mounts a card's image at
+`Machine.root`, and tests/tools/debian-host boots that directory as a container with systemd. The test can therefore
+read and write a running machine's files directly.
+"""
 
 import errno
 import fcntl
@@ -64,6 +69,9 @@ class Lab:
 
 
 class Machine:
+    """One container. `number` is the last byte of its address. With `has_data_partition`, DATA_DIR has its own image.
+    """
+
     def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool) -> None:
         self.lab = lab
         self.name = name
@@ -80,9 +88,11 @@ class Machine:
             self.partitions[DATA_DIR] = lab.directory / f"{name}-data.img"
 
     def path(self, inside: str) -> Path:
+        """Returns the host's path for a path on the machine."""
         return self.root / inside.lstrip("/")
 
     def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
+        """Runs a shell script on the machine. Unlike `run`, it does not raise an error if the script fails."""
         return attempt(DEBIAN_HOST, "exec", self.name, "--", "sh", "-ec", script)
 
     def run(self, script: str) -> str:
@@ -109,6 +119,7 @@ class Machine:
         run("mount", "--mkdir", "--bind", self.lab.shared, self.path(SHARED_DIR))
         self.is_powered = True
 
+        # A new card needs its identity. debian-host takes the machine's address from /.id.
         if not self.path("/.id").exists():
             self.write("/.id", f"{self.number}\n")
             self.write("/etc/hostname", f"{self.name}\n")
@@ -116,6 +127,7 @@ class Machine:
             self.write("/etc/resolv.conf", "")
 
         cgroup = tempfile.mkdtemp(dir=self.lab.cgroup)
+        # Boot in a new control group, so that units with the same name on different machines do not share one.
         run("sh", "-ec", 'echo $$ >"$0/cgroup.procs"; exec "$@"', cgroup, DEBIAN_HOST, "up", self.name)
 
     def cut_power(self) -> None:

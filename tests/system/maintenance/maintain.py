@@ -1,4 +1,10 @@
-"""Chooses the steps from a seed, and checks the invariants after each. Start it with run.sh."""
+"""Chooses the steps from a seed, and checks the invariants after each. Start it with run.sh.
+
+The test puts a cluster of three Debian containers (the `House` in house.py) through maintenance. A step, from steps.py,
+is one event on one board, such as an upgrade, a power cut or a restore. STEPS maps each step to its weight. Before each
+step, `use_house` writes a key and switches relays. After it, `check_all` from invariants.py checks the data, the
+authentication, the relays and `solder status`. The `Lab` holds the containers' files.
+"""
 
 import argparse
 import shlex
@@ -39,6 +45,7 @@ def maintain(house: House, arguments: argparse.Namespace) -> None:
     deck = random.sample(kinds, len(kinds))
     weights = [STEPS[kind] for kind in kinds]
     for number in range(1, arguments.steps + 1):
+        # Each later round is a shuffled deck in which a step appears as often as its weight says.
         deck = deck or random.sample(kinds, sum(weights), counts=weights)
         step = deck.pop()
         board = random.choice(house.boards)
@@ -58,6 +65,7 @@ def print_logs(house: House) -> None:
 
 def main() -> None:
     arguments = parse_arguments()
+    # Treat SIGTERM like Ctrl-C, so that the containers are removed.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     with tempfile.TemporaryDirectory(prefix="maintenance-", dir="/var/tmp") as directory:
@@ -69,6 +77,7 @@ def main() -> None:
             maintain(house, arguments)
         except (Failure, subprocess.TimeoutExpired):
             print_logs(house)
+            # The first argument is --debian-root, which run.sh adds.
             print(f"To repeat: tests/system/maintenance/run.sh {shlex.join(sys.argv[2:])}", flush=True)
             raise
         finally:

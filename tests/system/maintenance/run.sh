@@ -6,6 +6,9 @@
 # Usage: tests/system/maintenance/run.sh PACKAGE.deb PREVIOUS.deb [--seed N] [--steps N] [--only STEP...]
 #
 # Requires root and loop devices. tests/tools/previous-package builds PREVIOUS.deb.
+#
+# An output is a relay that Solder switches, such as a heater's. maintain.py runs the test, steps.py has the steps, and
+# invariants.py has the checks. The machines' SD cards are made from the base image of tests/tools/debian-host.
 set -euo pipefail
 here=$(dirname "$0")
 source "$here/../../tools/common.sh"

@@ -1,4 +1,16 @@
-"""Maintenance steps. Each starts and ends with three serving boards. Typos and downgrades last into later steps."""
+"""Maintenance steps. Each starts and ends with three serving boards. Typos and downgrades last into later steps.
+
+maintain.py draws the steps from STEPS, and passes each the house (three Debian containers in one cluster), the board to
+act on, and the seeded generator. Every board has three outputs, which are relays that Solder switches. Commands switch
+the heater and the pump, and a thermostat rule runs the boiler while the weather is cold.
+
+A step must also update the model in house.py, because the checks in invariants.py compare the boards with it:
+
+- `board.requested` holds the outputs that may be on. All others must go off and stay off.
+- `board.is_serving` and `board.is_member` say what the cluster should report about the board.
+- `board.config_before_typo` is the valid config file while the board's file has a typo. `fix_typo` restores it.
+- `house.counter` is the expected value of the key `counter`. `house.count(board)` increments both.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -10,6 +22,7 @@ from machine import SHARED_DIR
 
 Step = Callable[[House, Board, Random], None]
 
+# An unknown key, an unclosed header, a duplicate device, and an unclosed string.
 TYPOS = (
     '[devices.lamp]\nline = "GPIO17"\ndirecton = "output"\n',
     "[devices.lamp\n",
@@ -38,6 +51,7 @@ def use_house(house: House, board: Board, random: Random) -> None:
 
     if not house.backups or random.random() < 0.3:
         file = f"{SHARED_DIR}/backup-{len(house.backups)}"
+        # --with-authority also saves the cluster's CA, so that a restored cluster keeps its identity and its tokens.
         eventually(lambda: sender.solder(f"backup {file} --with-authority"))
         house.backups.append(Backup(file, house.counter))
 
@@ -68,6 +82,7 @@ def ensure_upgraded(house: House, board: Board) -> None:
 
 
 def save_typo(house: House, board: Board, random: Random) -> None:
+    """Breaks the config file without a restart. The server keeps running, and a later step meets the typo."""
     ensure_upgraded(house, board)
     board.fix_typo()
     board.config_before_typo = board.config()
@@ -86,6 +101,7 @@ def edit_config(house: House, board: Board, random: Random) -> None:
     config = board.config()
 
     board.write(CONFIG_FILE, config[: config.index("\n[devices.heater]")])
+    # Solder runs the relay programs through solder-command.socket, and must switch off even if that stops too.
     board.attempt(random.choice(("systemctl stop solder", "systemctl stop solder solder-command.socket")))
     board.is_serving = False
     check_outputs(house)
@@ -106,6 +122,7 @@ def crash(house: House, board: Board, random: Random) -> None:
 
 
 def upgrade(house: House, board: Board, random: Random) -> None:
+    """Upgrades a downgraded board if there is one. Otherwise, reinstalls the current package."""
     board = next((other for other in house.boards if other.is_downgraded), board)
     board.install("current")
     after_restart(house, board)
@@ -177,6 +194,7 @@ def fill_disk(house: House, board: Board, random: Random) -> None:
 
 
 def remove_member(house: House, board: Board, random: Random) -> None:
+    """A removed board must keep its outputs off, also after a restart. It then joins again without its old data."""
     ensure_upgraded(house, board)
     member = random.choice(house.others(board))
     eventually(lambda: member.solder(f"member remove {board.name}"))
@@ -210,6 +228,7 @@ def restore(house: House, board: Board, random: Random) -> None:
     ensure_upgraded(house, board)
     board.fix_typo()
     backup = random.choice(house.backups)
+    # `--accesses all` keeps the backup's access tokens valid.
     board.run(f"solder restore {backup.file} --accesses all")
     house.counter = backup.counter
     board.requested -= {"heater", "pump"}
@@ -217,6 +236,7 @@ def restore(house: House, board: Board, random: Random) -> None:
     check_outputs(house)
 
     for other in house.boards:
+        # The restored board is a new cluster, and the other two still form the old cluster. Both sides must notice.
         if not other.is_downgraded:
             eventually(partial(check_reports, other, "cluster-split"))
 
