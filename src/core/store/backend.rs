@@ -2,7 +2,7 @@
 //! and one synced write transaction at a time.
 //!
 //! There are two implementations: LMDB (`lmdb`), and an in-memory database for tests
-//! (`tests/support/sim_backend.rs`). A backend does not interpret the bytes that it stores.
+//! (`sim_backend.rs`). A backend does not interpret the bytes that it stores.
 
 use std::fs::File;
 use std::io;

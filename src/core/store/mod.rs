@@ -70,7 +70,6 @@ mod sorted;
 mod state;
 mod transfer;
 mod validate;
-// Compiled here because the unit tests of several crates use it.
 #[cfg(feature = "testing")]
 mod sim_backend;
 #[cfg(feature = "testing")]

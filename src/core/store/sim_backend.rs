@@ -44,23 +44,23 @@ impl SimBackend {
 
     /// Another database with the current content of this one.
     pub fn copy(&self) -> SimBackend {
-        let tables = self.inner.read().expect("no panic while it is held").tables.clone();
+        let tables = self.inner.read().expect("not poisoned").tables.clone();
         SimBackend { inner: Arc::new(RwLock::new(Inner { tables, fault: None })) }
     }
 
     /// Makes every commit fail in this way, until it is set again.
     pub fn set_fault(&self, fault: Option<Fault>) {
-        self.inner.write().expect("no panic while it is held").fault = fault;
+        self.inner.write().expect("not poisoned").fault = fault;
     }
 }
 
 impl Backend for SimBackend {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        Ok(Box::new(SimReadTxn { inner: self.inner.read().expect("no panic while it is held") }))
+        Ok(Box::new(SimReadTxn { inner: self.inner.read().expect("not poisoned") }))
     }
 
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
-        let mut inner = self.inner.write().expect("no panic while it is held");
+        let mut inner = self.inner.write().expect("not poisoned");
         let fault = inner.fault;
         let mut txn = SimWriteTxn { tables: &mut inner.tables, undo: Vec::new() };
         let done = work(&mut txn).and_then(|()| fault.map_or(Ok(()), |fault| Err(fault.error())));
@@ -71,14 +71,14 @@ impl Backend for SimBackend {
     }
 
     fn reserve_space(&self) -> Result<(), StoreError> {
-        match self.inner.read().expect("no panic while it is held").fault {
+        match self.inner.read().expect("not poisoned").fault {
             Some(fault @ Fault::Full) => Err(fault.error()),
             _ => Ok(()),
         }
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
-        let inner = self.inner.read().expect("no panic while it is held");
+        let inner = self.inner.read().expect("not poisoned");
         let rows = inner.tables.iter().flatten();
         let used_bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Ok(Usage {
@@ -91,11 +91,7 @@ impl Backend for SimBackend {
     }
 
     fn make_copy(&self) -> Result<(), StoreError> {
-        self.inner
-            .read()
-            .expect("no panic while it is held")
-            .fault
-            .map_or(Ok(()), |fault| Err(fault.error()))
+        self.inner.read().expect("not poisoned").fault.map_or(Ok(()), |fault| Err(fault.error()))
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
@@ -106,9 +102,9 @@ impl Backend for SimBackend {
 impl Fault {
     fn error(self) -> StoreError {
         match self {
-            Fault::Full => StoreError::Full { what: "the twin was told to be full".into() },
+            Fault::Full => StoreError::Full { what: "injected fault".into() },
             Fault::Io => StoreError::Io {
-                what: "the twin was told to fail".into(),
+                what: "injected fault".into(),
                 error: io::Error::from(io::ErrorKind::Other),
             },
         }

@@ -115,6 +115,13 @@ impl DeviceRegistry {
         Some(state)
     }
 
+    /// Tells whether a command waits for its board. The command may be for a free line, which has
+    /// no state.
+    pub fn has_pending_command(&self, name: &DeviceName) -> bool {
+        let acknowledges = self.acknowledges(&name.board);
+        self.entry(name).is_some_and(|device| device.pending_command(acknowledges).is_some())
+    }
+
     /// Explains why the state of another board's device may be out of date. `None`: it is current.
     fn stale_reason(&self, board: &str, has_report: bool, state: &DeviceState) -> Option<String> {
         if self.is_cut_off {

@@ -81,9 +81,7 @@ impl View {
     /// Withdraws a command that its board has not seen yet. Returns false if there is none.
     pub async fn cancel(&self, device: &DeviceName) -> Result<bool, CommandError> {
         let (registry, set_revision) = self.read_board(device).await?;
-
-        let wanted = registry.state(device).and_then(|state| state.wanted);
-        if !wanted.is_some_and(|wanted| wanted.waits) {
+        if !registry.has_pending_command(device) {
             return Ok(false);
         }
 
