@@ -274,7 +274,14 @@ impl Cli {
     /// Returns the command without starting it, for a test that connects its streams in another
     /// way.
     pub fn command(&self, args: impl Args) -> Command {
-        let words = [self.wrapper.as_slice(), &self.program, &args.into_words()].concat();
+        let mut words = [self.wrapper.as_slice(), &self.program, &args.into_words()].concat();
+
+        // To search a changed `PATH`, the standard library would fork the whole test program.
+        let search_path = self.env.get("PATH").cloned().unwrap_or_default();
+        if let Some(path) = program::find(&words[0], &search_path) {
+            words[0] = path.display().to_string();
+        }
+
         let mut command = program::command_from_words(&words);
         command.env_clear().envs(&self.env).stdin(Stdio::null());
         if let Some(dir) = &self.current_dir {

@@ -66,6 +66,14 @@ pub(crate) fn command_from_words(words: &[String]) -> Command {
     command
 }
 
+/// Looks for a program in the directories of `search_path`, unless `name` is a path already.
+pub(crate) fn find(name: &str, search_path: &OsStr) -> Option<PathBuf> {
+    if name.contains('/') {
+        return None;
+    }
+    env::split_paths(search_path).map(|dir| dir.join(name)).find(|path| path.is_file())
+}
+
 /// Creates an executable script.
 ///
 /// A child process writes the file. If this process opened it, a concurrent fork in another test

@@ -10,6 +10,8 @@ use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
 use std::{env, thread};
 
+use crate::program;
+
 static SKIPPED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Skips for lack of something that CI provides: root, a program or a setting. With `CI=true`, the
@@ -43,9 +45,7 @@ pub fn require_root(purpose: &str) -> bool {
 #[track_caller]
 pub fn require_programs(programs: &[&str]) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
-    let is_installed =
-        |program: &str| env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    let absent = programs.iter().find(|program| !is_installed(program));
+    let absent = programs.iter().find(|name| program::find(name, &path).is_none());
     if let Some(program) = absent {
         missing(&format!("the program {program}"));
     }

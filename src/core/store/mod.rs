@@ -65,16 +65,16 @@ mod receive;
 mod record;
 mod row_cache;
 mod row_changes;
+#[cfg(feature = "testing")]
+mod sim_backend;
 mod slice_reader;
 mod sorted;
 mod state;
-mod transfer;
-mod validate;
-#[cfg(feature = "testing")]
-mod sim_backend;
 #[cfg(feature = "testing")]
 mod test_access;
+mod transfer;
 mod txn;
+mod validate;
 mod versions;
 mod view;
 mod walk;

@@ -203,7 +203,7 @@ fn closes_idle_connections_unless_they_are_kept_alive() {
 }
 
 #[test]
-fn simultaneous_connections_are_reduced_to_one() {
+fn nodes_that_connect_simultaneously_report_one_connection() {
     run(async {
         let mut rounds_with_two_connections = 0;
         for _ in 0..10 {
