@@ -51,6 +51,7 @@ fn reads_the_database_of_0_1_0() {
     assert_eq!(Vec::from_iter(store.alarms()), [(NodeId(1), AlarmKind::NoSpace)]);
 
     assert_eq!(store.lease(LEASE).unwrap().unwrap().ttl_s, 60);
+    // List up to 10 keys, from the first one on.
     let lease_keys = store.lease_keys(LEASE, None, 10).unwrap();
     assert_eq!(lease_keys, ["boards/a", "boards/b"].map(Bytes::from));
 

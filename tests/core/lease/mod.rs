@@ -20,6 +20,7 @@ const D: LeaseId = LeaseId(4);
 
 #[test]
 fn revokes_a_lease_once_when_it_expires() {
+    // A expires at 6 s, and B at 7 s. `deadline` is the next time at which a command is due.
     let mut lessor = leading_lessor();
     lessor.apply(&granted(A, 5), secs(1));
     lessor.apply(&granted(B, 4), secs(3));
@@ -31,7 +32,8 @@ fn revokes_a_lease_once_when_it_expires() {
     assert_eq!(lessor.take_due(secs(6)), []);
     assert_eq!(lessor.deadline(), Some(secs(7)));
 
-    // Once the revocation is applied, only B is left, with one of its four seconds.
+    // Once the revocation is applied, only B is left, with one of its four seconds. `time_to_live`
+    // returns the remaining time and the full TTL.
     lessor.apply(&LeaseChange::Revoked { id: A }, secs(6));
     assert_eq!(lessor.time_to_live(A, secs(6)), None);
     assert_eq!(lessor.time_to_live(B, secs(6)), Some((secs(1), 4)));
@@ -119,7 +121,7 @@ fn checkpoints_long_leases_in_batches() {
     lessor.apply(&granted(C, 2000), secs(60));
     lessor.apply(&granted(D, 3000), secs(100));
 
-    // A is too short to need a checkpoint.
+    // Only a lease that lasts longer than the interval of 300 s gets a checkpoint, so A does not.
     assert_eq!(lessor.take_due(secs(300)), [revoke(A)]);
 
     // B is due at 310 s. A checkpoint also takes the leases that are due in the next 60 s. That
@@ -133,7 +135,7 @@ fn checkpoints_long_leases_in_batches() {
     // D has 2699.5 s left. Rounding up ensures that a lease never expires early.
     assert_eq!(lessor.take_due(millis(400_500)), [checkpoint(&[(D, 2700)])]);
 
-    // Checkpoints repeat while a lease has enough time left.
+    // One interval later, B and C get their next checkpoint. They expire at 1010 s and 2060 s.
     assert_eq!(lessor.take_due(secs(611)), [checkpoint(&[(B, 399), (C, 1449)])]);
 }
 
@@ -219,6 +221,7 @@ fn handles_the_maximum_number_of_leases() {
     for id in 1..=COUNT {
         assert!(matches!(lessor.keep_alive(LeaseId(id), secs(50)), Renewal::Renewed(_)));
     }
+    // The shortest TTL is 100 s, and all leases were renewed at 50 s.
     assert_eq!(lessor.deadline(), Some(secs(150)));
     assert_eq!(lessor.ids().len(), COUNT as usize);
 
@@ -263,6 +266,8 @@ fn millis(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
+/// Returns the change that results from applying a grant. The lease's timer starts at the time that
+/// the test passes to `Lessor::apply`.
 fn granted(id: LeaseId, ttl_s: i64) -> LeaseChange {
     LeaseChange::Granted { id, ttl_s }
 }

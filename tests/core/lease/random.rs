@@ -75,7 +75,10 @@ struct SimLeader {
     lessor: Lessor,
     now: Duration,
     term: Term,
+    /// Lease ids are never reused within a run.
     next_lease_id: i64,
+    /// The leases in the imaginary store. They survive a restart, which restores the lessor from
+    /// them.
     leases: BTreeMap<LeaseId, LeaseModel>,
     /// Proposals that are in the Raft log but not applied yet.
     unapplied: VecDeque<Proposal>,
@@ -159,6 +162,8 @@ impl SimLeader {
                 lease.expires_by = self.now + secs(ttl_s as u64);
                 lease.promised_until = lease.expires_by;
             }
+            // The lessor has restarted the timer, but the client gets its promise only when the
+            // command that resets the stored checkpoint is applied.
             Renewal::NeedsCheckpoint(ttl_s, command) => {
                 lease.expires_by = self.now + secs(ttl_s as u64);
                 let renews_until = Some(lease.expires_by);
@@ -231,7 +236,8 @@ impl SimLeader {
             }
             Command::LeaseRevoke { id, only_in } => {
                 if self.leases.remove(&id).is_none() {
-                    // The lease is already gone, so the store would reject this revocation.
+                    // The lease is already gone, so the store would reject this revocation. The
+                    // second argument is the earliest time for a retry.
                     self.lessor.on_rejected(&proposal.command, self.now + secs(60));
                     return;
                 }

@@ -21,7 +21,9 @@ pub(super) const ALL: usize = usize::MAX;
 pub(super) struct SimNode {
     pub(super) raft: Node,
     pub(super) disk: Disk,
+    /// The store in memory. It is ahead of `disk.store` until the next `flush`.
     pub(super) store: Store,
+    /// Writes that the node has requested, but that are not on `disk` yet. Oldest first.
     pub(super) unsynced: VecDeque<PendingWrite>,
     /// Committed entries that the store has not applied yet.
     pub(super) unapplied: VecDeque<Entry>,
@@ -102,6 +104,7 @@ impl SimNode {
     pub(super) fn begin_catch_up(&mut self) {
         self.raft.begin_catch_up();
         self.disk.catching_up = true;
+        // The copy will replace the store, so the queued entries must not be applied to it.
         self.unapplied.clear();
     }
 
@@ -117,12 +120,18 @@ impl SimNode {
 /// The state that survives a crash.
 #[derive(Clone, Default)]
 pub(super) struct Disk {
+    /// The current term and vote.
     pub(super) hard_state: HardState,
     /// The entry just before `entries`.
     pub(super) log_base: EntryId,
     pub(super) entries: Vec<Entry>,
+    /// The store as of the last flush or catch-up.
     pub(super) store: Store,
+    /// Whether a catch-up has begun but not finished. A restarted node is told so.
     pub(super) catching_up: bool,
+    /// The marks of the node's process starts. The node compares them with what its peers remember,
+    /// to detect that its disk has gone back to an older state. The scripts set them with
+    /// `starts=`.
     pub(super) starts: StartHistory,
 }
 
@@ -199,6 +208,7 @@ impl Store {
         let mut members = self.initial_members.clone();
         for entry in &self.history {
             if let Payload::Membership { change, .. } = entry.payload {
+                // An invalid change, such as removing the last voter, has no effect.
                 members = members.with_change(change).unwrap_or(members);
             }
         }

@@ -85,6 +85,7 @@ fn detects_truncation_at_any_length() {
 
         let case = format!("truncated to {length} bytes");
         assert_invalid(file.verify(), &case);
+        // Without the hash check, a file that lacks only padding or the hash need not be rejected.
         if length < blocks_end {
             assert_invalid(verify_without_hash(&file), &case);
         }
@@ -106,6 +107,7 @@ fn detects_trailing_bytes() {
 #[test]
 fn accepts_a_file_without_padding() {
     let padded = snapshot_bytes(&sample_store().store);
+    // The hash follows the padding, which ends at a multiple of 512 bytes.
     assert_eq!(padded.len() % 512, SHA256_BYTES);
 
     let unpadded = with_sha256(without_padding_and_hash(&padded).to_vec());

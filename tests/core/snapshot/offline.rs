@@ -125,6 +125,7 @@ impl CrashedServer {
         for n in 0..50 {
             let command = put_with_lease(format!("late/{n}"), "x", SAMPLE_LEASE);
             let entry = fixture.next_entry(command_payload(&command));
+            // The put is never flushed, so the database does not get it.
             fixture.store.apply_fully(&entry).unwrap();
             entries.push(entry);
         }

@@ -70,6 +70,7 @@ fn restored_store_belongs_to_a_new_cluster() {
     assert_eq!(store.cluster(), NEW_CLUSTER);
     assert_eq!(*store.membership(), Membership::from_voters([NEW_MEMBER]));
     assert_eq!(store.members().unwrap(), restore_options().members);
+    // The sample's alarm is about a member of the old cluster, so it is not restored.
     assert_eq!(store.alarms().count(), 0);
     // The store is not marked as an incomplete copy.
     assert_eq!(store.receive_mark(), None);
@@ -88,6 +89,7 @@ fn restores_users_but_not_members() {
     let [(NEW_MEMBER, _), (USERS_ROW, users_row)] = &rows[..] else { panic!("{rows:?}") };
     let auth = AuthState::decode(users_row).unwrap();
     assert!(auth.users.contains_key("alice"));
+    // The revision of the users and roles starts at 1, and adding Alice has raised it.
     assert_eq!(auth.revision, 2);
 }
 
@@ -130,6 +132,7 @@ fn replaces_internal_keys_on_request() {
     original.apply_ok(&grant_lease(LeaseId(51), 100));
     original.apply_ok(&put_with_lease("/_solder/access/new", "2", LeaseId(51)));
     let current_keys = InternalKeys::from_store(&original.store).unwrap();
+    // The current tokens are `phone` and `new`. Only `new` has a lease.
     assert_eq!(current_keys.rows.len(), 2);
     assert_eq!(current_keys.leases.len(), 1);
 
@@ -167,7 +170,7 @@ fn restored_wal_starts_where_the_store_ends() {
     assert!(matches!(open_wal(OLD_CLUSTER, NEW_MEMBER), Err(WalError::Foreign { .. })));
     assert!(matches!(open_wal(NEW_CLUSTER, OLD_MEMBER), Err(WalError::Foreign { .. })));
 
-    // It is empty.
+    // The WAL is empty. It has the term of the snapshot's last entry, and no vote.
     let (mut wal, recovered) = open_wal(NEW_CLUSTER, NEW_MEMBER).unwrap();
     assert_eq!(recovered.start, applied);
     assert_eq!(recovered.entries, []);
@@ -185,6 +188,7 @@ fn restored_wal_starts_where_the_store_ends() {
     assert_eq!(recovered.entries, [entry]);
 
     // A server that starts on this directory finds no gap between the store and the WAL.
+    // `log_start` would be set if the server had to restart the log at the store's last entry.
     let log = RecoveredLog {
         hard_state: recovered.hard_state,
         start: recovered.start,

@@ -66,6 +66,7 @@ fn failure_in_the_callback_leaves_no_directory() {
 #[test]
 fn does_not_overwrite_a_data_directory() {
     let file = sample_file();
+    // An empty directory is a valid destination, but a directory with a store is not.
     fs::create_dir(&file.data_dir).unwrap();
     file.restore().unwrap();
 
@@ -138,7 +139,7 @@ fn interrupted_restore_can_be_repeated() {
     let is_complete = false;
     assert!(!clean_up_unfinished(&file.data_dir, is_complete));
 
-    // A new restore only deletes the files that the marker lists.
+    // A new restore may delete only the files that the marker lists, so any other file stops it.
     let unrelated = file.data_dir.join("unrelated");
     fs::write(&unrelated, "x").unwrap();
     let error = file.restore().unwrap_err();

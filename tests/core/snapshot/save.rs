@@ -34,6 +34,7 @@ fn concurrent_writes_and_flushes_do_not_change_a_snapshot() {
 }
 
 /// Alternates between reading five chunks of a snapshot, and changing and compacting the store.
+/// Each chunk has at most `chunk_bytes` bytes. `after_writes` runs after each round of changes.
 fn check_snapshot_during_writes(chunk_bytes: usize, after_writes: fn(&mut StoreFixture)) {
     let mut fixture = writable_sample_store();
     for n in 0..300 {
@@ -110,6 +111,7 @@ fn unpinned_stream_fails_instead_of_omitting_records() {
         fixture.put("a", [n; 100]);
     }
     let mut cursor = SnapshotCursor::begin(&fixture.store, SnapshotScope::Full).unwrap();
+    // Read only the start of the stream: three chunks of at most 64 bytes.
     read_chunks(&fixture.store, &mut cursor, 3, 64);
 
     fixture.compact_all();

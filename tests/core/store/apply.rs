@@ -81,11 +81,13 @@ fn rejects_a_write_if_users_changed_since_it_was_authorized() {
     }
     assert_eq!(fixture.store.revision(), Revision(2));
 
+    // A write now needs a user, whose permissions were checked at the current auth revision.
     assert_eq!(put_authorized_at(&mut fixture, 0), rejected(AuthError::UserNameEmpty));
     assert_eq!(put_authorized_at(&mut fixture, 2), rejected(AuthError::OldRevision));
     assert!(matches!(put_authorized_at(&mut fixture, 3), Outcome::Put(_)));
 
-    // The checks also work after the users have been flushed to the database.
+    // The checks also work after the users have been flushed to the database. Adding Alice raises
+    // the auth revision to 4, which makes revision 3 stale.
     fixture.flush();
     assert_eq!(fixture.apply(&add_user(ROOT)), rejected(AuthError::UserExists));
     fixture.apply_ok(&add_user("alice"));
@@ -98,7 +100,7 @@ fn rejects_a_write_if_users_changed_since_it_was_authorized() {
 #[test]
 fn stops_at_an_entry_with_an_unknown_encoding() {
     let mut fixture = StoreFixture::new();
-    // The first byte of a command is the version of its encoding.
+    // The first byte of a command is the version of its encoding, and there is no version 9.
     let payload = Payload::Command { id: ProposalId::default(), data: b"\x09".into() };
 
     let error = fixture.try_apply_payload(payload).unwrap_err();

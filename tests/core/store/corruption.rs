@@ -61,6 +61,8 @@ fn corrupt_rows_do_not_cause_a_panic() {
     }
 }
 
+/// The receiver ignores an invalid slice without returning an error. Corrupt data may also look
+/// valid, so this checks only that no stored row has an oversized key or a negative revision.
 #[test]
 fn invalid_transfer_data_is_not_stored() {
     let mut sender = sample_store().store;
@@ -103,6 +105,7 @@ fn valid_transfer_data_is_stored() {
     let base = sender.pin_transfer(TransferId(1)).unwrap();
     let mut cursor = receiver.store.receive_begin(base).unwrap();
     loop {
+        // A limit of 150 bytes splits the records into several slices.
         let slice = sender.transfer_slice(cursor, 150).unwrap();
         cursor = receiver.store.receive_slice(&slice).unwrap();
         assert_eq!(cursor, slice.next);

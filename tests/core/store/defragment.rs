@@ -85,6 +85,7 @@ fn puts_and_reads_continue_during_the_copy() {
     let hash = fixture.hash();
     fixture.store.finish_defragment(copy_thread.join().unwrap()).unwrap();
     assert_eq!(fixture.hash(), hash);
+    // The new file has only what was flushed before the copy. The next flush adds the rest.
     assert_eq!(fixture.store.flushed(), flushed);
 
     fixture.flush();
@@ -140,6 +141,7 @@ fn failed_job_can_be_retried() {
 
     put_and_flush(&mut fixture, "more", b"1");
     defragment(&mut fixture).unwrap();
+    // The hash differs because of the new key, which the second defragmentation has kept.
     assert_ne!(fixture.hash(), old_hash);
 }
 

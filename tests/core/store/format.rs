@@ -90,7 +90,8 @@ fn format_1_database_accepts_new_writes() {
     let mut fixture = StoreFixture::try_open(Arc::new(sim), Options::default()).unwrap();
     assert_hashes_match(&fixture.store, &dump);
 
-    // Add versions to two keys that have rows in the old format.
+    // Add versions to two keys that have rows in the old format. The sample's alarm would reject
+    // puts.
     fixture.apply_ok(&clear_alarm(ALARM_MEMBER, AlarmKind::NoSpace));
     for _ in 0..100 {
         fixture.put("a", "more");
@@ -99,9 +100,10 @@ fn format_1_database_accepts_new_writes() {
     fixture.flush();
 
     assert_hashes_match(&fixture.store, &dump);
+    // The sample put the second version of "a" at revision 3, and the third only at revision 6.
     let old = fixture.get_at("a", Revision(5)).unwrap();
     assert_eq!((old.version, old.value), (2, "2".into()));
-    // The sample ends with "a" deleted by the revocation of its lease, so its versions restart at
+    // Revoking its lease deleted "a" at the end of the sample, so the 100 puts start from version
     // 1.
     let latest = fixture.get("a").unwrap();
     assert_eq!((latest.version, latest.value), (100, "more".into()));

@@ -26,6 +26,7 @@ fn collects_the_keys_deleted_at_the_compacted_revision() {
     }
     fixture.apply_ok(&delete_range(KeyRange::all()));
     let revision = fixture.store.revision();
+    // Nothing is compacted yet, so the delete alone gives GC no work.
     assert!(fixture.store.is_gc_done(fixture.store.compacted()));
     assert!(!fixture.store.is_gc_pending());
 

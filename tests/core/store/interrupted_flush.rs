@@ -24,6 +24,7 @@ const KEYS: u32 = 300;
 
 #[test]
 fn restart_deletes_orphan_rows() {
+    // Build the expected rows without a power loss (`None`), and count the pauses of a flush.
     let mut uninterrupted = open(&SimBackend::new());
     let empty_rows = uninterrupted.rows();
     put_all_keys(&mut uninterrupted, "old");
@@ -35,6 +36,8 @@ fn restart_deletes_orphan_rows() {
     for pause in 1..=pauses {
         let mut fixture = open(&SimBackend::new());
         put_all_keys(&mut fixture, "lost");
+        // The later entries never write this key, so they cannot hide an orphan row by overwriting
+        // it.
         fixture.put("also", "");
         assert_eq!(flush_with_power_loss(&mut fixture, Some(pause)), pause);
         assert_ne!(fixture.rows(), empty_rows);
@@ -162,6 +165,7 @@ fn half_flushed_store() -> StoreFixture {
     put_all_keys(&mut fixture, "new");
 
     let job = fixture.store.start_flush(ALL_SYNCED).unwrap();
+    // The callback runs at each pause, so the disk is full from the second transaction on.
     let result = job.run_with_pauses(&sim, &mut || sim.set_fault(Some(Fault::Full)));
     sim.set_fault(None);
 

@@ -79,6 +79,7 @@ fn reports_a_full_map_while_there_is_still_space_to_delete() {
     assert!(puts > 500, "only {puts} puts");
 
     // The headroom is enough to delete and compact. One large delete would change too many pages.
+    // The prefixes `key-10` to `key-99` cover all keys but the first ten.
     for prefix in 10..100 {
         fixture.apply_ok(&delete_range(KeyRange::prefix(format!("key-{prefix}").as_bytes())));
         fixture.flush();

@@ -63,6 +63,7 @@ fn large_transaction_has_the_same_result_in_parts() {
     let mut success =
         vec![delete_op(0, 700), put_op(KEYS + 2), delete_op(0, 1500), TxnOp::Txn(Box::new(nested))];
     success.extend((KEYS + 10..KEYS + 60).map(put_op));
+    // Both comparisons hold: key 1 has version 1, and a missing key counts as version 0.
     let compare = vec![version_is(1, 1), version_is(KEYS, 0)];
     let txn = TxnRequest { compare, success, failure: Vec::new() };
 
@@ -106,6 +107,7 @@ fn rejects_a_different_entry_while_one_is_partly_applied() {
     let entry = fixture.next_entry(command_payload(&delete_range(KeyRange::all())));
     assert!(matches!(fixture.store.apply(&entry), Ok(ApplyStatus::Paused)));
 
+    // This entry has the same index as the paused one, but another term.
     let in_later_term = Entry { id: EntryId { term: Term(2), ..entry.id }, ..entry };
     let error = fixture.store.apply(&in_later_term).unwrap_err();
 
@@ -213,11 +215,13 @@ fn put_op(n: usize) -> TxnOp {
     TxnOp::Put(put_request(key(n), "value"))
 }
 
+/// Deletes the keys with the numbers `start..end`.
 fn delete_op(start: usize, end: usize) -> TxnOp {
     let range = KeyRange::new(key(start), key(end));
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: true })
 }
 
+/// Checks that key number `n` has this version.
 fn version_is(n: usize, version: i64) -> Compare {
     Compare {
         range: KeyRange::single(key(n)),

@@ -45,6 +45,7 @@ fn simulation_covers_all_cases() {
     random::run_seeds(0..SEEDS, |seed| simulate(seed, Bugs::default()), |run| total.add(run));
 
     let starts = SEEDS * STARTS_PER_SEED;
+    // These are lower bounds for the test's coverage, and not limits of the WAL.
     assert!(total.torn_batches > starts / 200, "{total:?}");
     assert!(total.repaired_headers > starts / 1000, "{total:?}");
     assert!(total.writes_per_file > SEEDS * 10, "{total:?}");
@@ -141,6 +142,7 @@ impl CrashSimulation {
             return Ok(opened);
         }
 
+        // `crash` also restores the power, so the second attempt runs without faults.
         self.disk.crash(&mut self.rng);
         open(self.disk.clone(), &self.options, self.applied, seed)
             .map_err(|error| format!("cannot open the WAL: {error}"))
@@ -151,6 +153,7 @@ impl CrashSimulation {
         self.coverage.torn_batches += u64::from(recovered.warning.is_some());
         self.coverage.repaired_headers += u64::from(!recovered.repaired.is_empty());
 
+        // Recovery omits the entries that the store has applied, so compare without them.
         let actual = Model::from(recovered);
         let mut allowed = iter::once(&self.synced).chain(&self.unsynced);
         let Some(state) = allowed.find(|state| state.without_applied(self.applied) == actual)
@@ -195,6 +198,7 @@ impl CrashSimulation {
 /// The workload.
 impl CrashSimulation {
     fn append_random_records(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), Crashed> {
+        // A crash may keep the first few batches of this write, so each prefix is an allowed state.
         let records = self.random_records();
         let mut model = self.synced.clone();
         for batch in split_into_batches(&records, &self.options) {

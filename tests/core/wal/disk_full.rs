@@ -8,7 +8,8 @@
 //! blocks of 4096 bytes. The fixture's `write` does not sync. Its `append` writes, syncs, and adds
 //! the records to a model of the expected content. The first argument of `recover`, `reopen` and
 //! `assert_recovers_model` is the last index that the store has applied. Recovery returns only
-//! later entries. `clear_faults` gives the disk unlimited space.
+//! later entries. `open` and `reopen` take a random seed after that index. `clear_faults` gives the
+//! disk unlimited space.
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
@@ -59,6 +60,7 @@ fn check_fill_and_resume(mut fixture: WalFixture, segments: u64) {
     }
     let next_index = 2 * segments + 1;
     assert_disk_full(fixture.write(&entry_pair(1, next_index)));
+    // Less than the three record blocks of a segment are free, so there is no spare segment.
     assert!(fixture.wal.available_bytes() < 3 * BLOCK as u64);
 
     // The last segment has one block left, which is enough for a vote.

@@ -55,6 +55,7 @@ fn failed_read_prevents_opening() {
     let fixture = WalFixture::new(options(5));
 
     fixture.disk.set_faults(Faults { read_fails: true, ..Faults::default() });
+    // The store has applied nothing (0), and the random seed is 1.
     let error = open(fixture.disk, &fixture.options, 0, 1).err();
 
     assert!(

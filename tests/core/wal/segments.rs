@@ -10,7 +10,7 @@
 //! `entry(term, index, bytes)` is a log entry with that much data. The fixture's `append` writes,
 //! syncs, and adds the records to a model of the expected content. The first argument of `recover`,
 //! `reopen` and `assert_recovers_model` is the last index that the store has applied. Recovery
-//! returns only later entries.
+//! returns only later entries. The second argument of `reopen` is a random seed.
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};

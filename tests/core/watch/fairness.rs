@@ -28,6 +28,7 @@ struct ReplayFixture {
 }
 
 impl ReplayFixture {
+    /// Creates a history up to `REVISIONS`, in which each revision changes this many keys.
     fn new(keys_per_revision: u8) -> ReplayFixture {
         let mut fixture = HubFixture::new(Options::default());
         fixture.store.scan_limit = EVENTS_PER_SCAN;
@@ -91,6 +92,7 @@ impl ReplayFixture {
 #[test]
 fn recent_watch_does_not_wait_for_replays() {
     let mut replays = ReplayFixture::new(1);
+    // Start 20 long replays. The recent watch below must not wait for a scan of each of them.
     for start in (2..500).step_by(25) {
         replays.watch_on_new_stream(start);
     }
@@ -122,6 +124,8 @@ fn fragmented_replay_yields_to_another_watch_on_its_stream() {
         let mut replays = ReplayFixture::new(keys_per_revision);
         let replay = replays.watch_on_new_stream(2);
         replays.scans_until(replay, 2);
+        // The replay is now inside this revision. The recent watch shares its stream, so it has to
+        // wait for the end of that revision, but not for any later one.
         let in_progress = replays.received[replay] + 1;
 
         let recent = replays.watch_on_last_stream(REVISIONS);

@@ -104,6 +104,7 @@ pub(super) struct FakeStore {
     pub(super) compacted: Revision,
     /// Compacted history after this revision is pinned: watchers that still need it can read it.
     pub(super) pinned_after: Option<Revision>,
+    /// The keys that the hub named in its last scan. `apply` reports only changes to these keys.
     watched: KeyInterest,
     /// The most events that one scan returns.
     pub(super) scan_limit: usize,
@@ -160,6 +161,8 @@ impl FakeStore {
     pub(super) fn execute(&mut self, scan: &Scan) {
         self.watched = scan.interest.clone();
 
+        // A scan that the hub sent before it learned of the last compaction must not release
+        // history.
         let knows_last_compaction = scan.compacted >= self.compacted;
         if knows_last_compaction {
             self.pinned_after = match (self.pinned_after, scan.pinned_from) {
@@ -191,6 +194,7 @@ impl FakeStore {
         self.pinned_after.map_or(self.compacted, |pinned| pinned.min(self.compacted))
     }
 
+    /// Returns up to `limit` events for the keys in `interest`, and the position to continue from.
     fn read(&self, from: KeyRev, interest: &KeyInterest, limit: usize) -> ScanSlice<Event> {
         let mut events = Vec::new();
         for &(rev, ref change) in &self.history {

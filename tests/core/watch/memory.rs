@@ -83,6 +83,7 @@ fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usi
     for stream in hub.woken() {
         while hub.next_message(stream).is_some() {}
     }
+    // All events have been delivered, so none of the measured memory is buffered events.
     assert_eq!(hub.held_bytes(), 0);
     assert_eq!(hub.watchers(), count);
 

@@ -71,6 +71,7 @@ fn writes_resume_when_a_full_disk_has_space_again() {
     }
     assert!(saw_rejection, "the server never ran out of space");
 
+    // A restart must change nothing. There are no new puts to check.
     fixture.server.kill();
     fixture.server.start();
     fixture.check(&PutResults::default());
@@ -109,7 +110,7 @@ fn mount_disk() -> Option<SmallDisk> {
     SmallDisk::mount(DISK_BYTES)
 }
 
-/// Leaves no space, less than a page, or a little more.
+/// Fills the disk, and leaves between 0 bytes and 1 MiB free.
 fn fill_disk(disk: &SmallDisk, rng: &mut Rng) {
     let free_bytes = rng.choice([0, 1000, 4096, 64 << 10, 1 << 20]).unwrap();
     disk.fill(free_bytes);

@@ -53,7 +53,7 @@ impl CrashFixture {
         RunningWriters::start(&self.writers, self.server.address())
     }
 
-    /// Waits until the store has applied a good number of puts since the last check.
+    /// Waits until the store has applied `PROGRESS_PUTS` puts since the last check.
     pub(super) fn wait_for_progress(&self) {
         let target_revision = self.checker.revision() + PROGRESS_PUTS;
         wait::until("the writers have made progress", || {

@@ -132,6 +132,7 @@ impl<'a> HistoryClient<'a> {
             }
             _ => {
                 let revision = (self.last_revision - RETAINED_REVISIONS).min(watched_revision);
+                // Revision 1 is the empty store.
                 if revision < 2 {
                     return None;
                 }

@@ -39,6 +39,7 @@ fn history_is_linearizable_across_crashes() {
         }
         crash_repeatedly(&mut server, seed);
     });
+    // `CLIENTS` is the first client id that is still unused.
     HistoryClient::new(CLIENTS, &addresses, seed, &recorder).read_all_keys();
 
     let last_revision = server.client().get(KEYS[0]).unwrap().revision;
@@ -63,6 +64,7 @@ fn run_client(mut client: HistoryClient<'_>, watch: &ResumingWatch, stop: &StopF
 
 fn crash_repeatedly(server: &mut Server, seed: u64) {
     let mut rng = fastrand::Rng::with_seed(seed);
+    // There are five restarts, with or without `THOROUGH=1`.
     for _ in 0..random::rounds(5, 5) {
         // Vary both the uptime and the downtime.
         thread::sleep(Duration::from_millis(rng.u64(100..1000)));

@@ -72,6 +72,7 @@ fn delete_stays_atomic_across_repeated_kills() {
     assert_eq!(events.len(), KEYS);
     assert!(events.is_sorted_by(|a, b| a.key < b.key));
     assert!(events.iter().all(|event| event.revision == delete_revision && event.value.is_none()));
+    // `put` returns its revision, which shows that the delete took only one.
     assert_eq!(client.put(b"x", b"1").unwrap(), delete_revision + 1);
 }
 
@@ -128,6 +129,7 @@ fn put_and_flush_keys(server: &mut Server) -> i64 {
     client.retry(DELETE_TIMEOUT, |client| client.get(b"x")).revision
 }
 
+/// Sends the delete from another thread, because the call blocks while the server is held.
 fn delete_in_background(server: &Server) -> JoinHandle<Result<Value, CallError>> {
     let mut client = server.client();
     thread::spawn(move || delete_keys(&mut client))

@@ -67,6 +67,7 @@ fn background_allocation_can_be_aborted_and_retried() {
 
     pending.create(&mut || true).unwrap();
     assert_eq!(disk.list().unwrap(), [(Slot(3), MIB)]);
+    // The buffer starts with ones, so any zeros come from the file.
     let mut bytes = vec![1; MIB as usize];
     disk.read(Slot(3), 0, &mut bytes).unwrap();
     assert!(bytes.iter().all(|&byte| byte == 0));
@@ -104,7 +105,7 @@ fn full_file_system_leaves_no_partial_file() {
     assert_eq!(needed_bytes, u64::from(options.segment_bytes));
     assert!(read_files(&wal_dir).keys().eq(["00.seg"]));
 
-    // These entries fill the first file.
+    // Each of these entries needs about one block, so they fill the eight blocks after the headers.
     let entries: Vec<Record> = (1..=8).map(|index| entry(1, index, 4000)).collect();
     write_and_sync(&mut wal, &entries[..7]).unwrap();
     write_and_sync(&mut wal, &entries[7..]).unwrap();

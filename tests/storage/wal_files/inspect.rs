@@ -79,6 +79,8 @@ fn verify_does_not_mistake_concurrent_writes_for_damage() {
         for index in 1..=ENTRIES {
             let bytes = index as usize * 997 % 7000;
             write_and_sync(&mut wal, &[entry(1, index, bytes)]).unwrap();
+            // Also record the commit index without a sync, as version 0.1 did. Then let the WAL
+            // reuse the files of all but the last eight entries.
             wal.write_unsynced_mark(EntryId::new(1, index)).unwrap();
             wal.release(Index(index.saturating_sub(8)));
             wal.ensure_spare().unwrap();

@@ -54,6 +54,7 @@ fn discards_the_damaged_part_and_keeps_backups() {
 
     files.cli().ok(SALVAGE);
 
+    // Entry 4 is corrupt, so only entries 1 to 3 remain. The intact later entries are lost too.
     assert_eq!(files.recover().entry_ids(), first_term_entries(3));
     assert_eq!(fs::read(files.path("01.seg.before-salvage-1")).unwrap(), damaged_file);
     assert!(files.path("03.seg.before-salvage-1").exists());
@@ -70,6 +71,7 @@ fn repairs_a_truncated_file() {
 
     files.cli().ok(SALVAGE);
 
+    // The file has its full size again. Without term 2, the original entries 5 and 6 are back.
     assert_eq!(fs::metadata(files.path("02.seg")).unwrap().len(), SEGMENT_BYTES as u64);
     assert_eq!(files.recover().entry_ids(), first_term_entries(6));
 }

@@ -3,7 +3,8 @@
 //! Each test runs one real node, and makes up the messages of its peers. A Raft node does no I/O.
 //! It returns its work as a `Ready`: a write for the disk, messages to send, and committed entries
 //! to apply. `SimNode` queues the writes in `unsynced` until `sync`, and the entries until `apply`.
-//! `EntryId::new` takes a term and an index.
+//! `EntryId::new` takes a term and an index. The last argument of `SimNode::start` is a random
+//! seed.
 
 mod generate;
 

@@ -33,8 +33,10 @@ const RETRY_TICKS: u32 = 50;
 pub(super) struct RandomCluster {
     rng: Rng,
     workload: Workload,
+    /// The options of all nodes, apart from the id.
     options: Options,
     nodes: BTreeMap<NodeId, SimNode>,
+    /// The disks of the nodes that are not running. A restart moves a node back to `nodes`.
     crashed: BTreeMap<NodeId, Disk>,
     in_flight: Vec<Envelope>,
     /// Links that drop all messages, as (sender, receiver).
@@ -116,6 +118,7 @@ impl RandomCluster {
             if proposal.is_some_and(|request| self.is_applied_by_all(leader, request)) {
                 return Ok(());
             }
+            // Give up on this proposal, so that the next tick makes a new one.
             if (tick + 1) % RETRY_TICKS == 0 {
                 proposal = None;
             }
@@ -203,7 +206,8 @@ impl RandomCluster {
 
     fn reconfigure(&mut self, id: NodeId) {
         if self.rng.u32(..4) == 0 {
-            // This fails unless the node is the leader and has a voter to transfer to.
+            // `None` lets the node choose the target. This fails unless the node is the leader and
+            // has a voter to transfer to.
             let _ = self.node(id).raft.transfer_leader(None);
             return;
         }
@@ -289,6 +293,7 @@ impl RandomCluster {
             self.node(from).raft.pin_log_for(to, store.applied().index);
             self.node(to).finish_catch_up(store);
         }
+        // The sender learns that the catch-up is over, whether it succeeded or failed.
         if let Some(sender) = self.nodes.get_mut(&from) {
             sender.raft.catch_up_ended(to);
         }
@@ -308,6 +313,7 @@ impl RandomCluster {
         for (&id, node) in &mut self.nodes {
             if node.raft.has_ready() {
                 let ready = node.ready();
+                // One `Ready` must contain all the work that the node has.
                 if node.raft.has_ready() {
                     return Err(format!("n{id} still has work after {ready:?}"));
                 }

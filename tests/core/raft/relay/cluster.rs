@@ -34,6 +34,7 @@ pub(super) struct RelayCluster {
     pub(super) blocked_disk: Option<u64>,
     /// All messages so far, including dropped ones.
     pub(super) sent: Vec<Envelope>,
+    /// The events that any node has reported to its server, such as a source with a different log.
     pub(super) notices: Vec<Notice>,
     /// The errors of all rejected requests.
     pub(super) errors: Vec<Error>,
@@ -54,6 +55,7 @@ impl RelayCluster {
         for id in membership.members() {
             let state = InitialState { membership: membership.clone(), ..InitialState::default() };
             let mut node = Node::new(options(id), state, fastrand::Rng::with_seed(id.0));
+            // There are no real connections, so report the handshake of each peer here.
             for peer in membership.members() {
                 let relays = !old_versions.contains(&peer.0);
                 node.on_handshake(peer, PeerMemory { relays, ..PeerMemory::NONE });

@@ -124,6 +124,7 @@ fn leader_and_learner_both_notice_a_partition() {
     cluster.commit_entries(1);
 
     cluster.tick(3 * ELECTION_TICKS);
+    // Learner 4 reaches nobody, so both sides notice within a few election timeouts.
     assert!(!cluster.node(LEADER).is_responsive(NodeId(4)));
     assert_eq!(cluster.node(4).leader(), None);
 
@@ -159,6 +160,8 @@ fn old_versions_take_no_part_in_relaying() {
 
     let cluster = RelayCluster::start_with_old_versions(size, &old_versions);
 
+    // The leader feeds its followers 2 and 3, and also the old learner 4. Follower 2 is too old to
+    // be a source, so follower 3 feeds both of the other learners.
     assert_eq!(cluster.fed_by(LEADER), [2, 3, 4]);
     assert_eq!(cluster.fed_by(3), [5, 6]);
     for envelope in cluster.sent.iter().filter(|envelope| old_versions.contains(&envelope.to.0)) {
@@ -177,7 +180,7 @@ fn learner_returns_to_the_leader_before_its_promotion() {
     assert_eq!(cluster.node(LEARNER).membership().voters.len(), 3);
     assert_eq!(cluster.source_of(LEARNER), Some(LEADER));
 
-    // The second attempt succeeds.
+    // The second attempt succeeds, so `errors` has only the rejection of the first.
     cluster.change_members(promotion);
     cluster.tick(3 * ELECTION_TICKS);
     assert_eq!(cluster.node(LEARNER).membership().voters.len(), 4);
@@ -189,6 +192,8 @@ fn learner_returns_to_the_leader_before_its_promotion() {
 fn learner_rejects_relayed_entries_after_a_gap() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 1 });
 
+    // The learner's log ends at index 1, so it cannot append an entry that follows index 5. It
+    // falls back to the leader. A gap does not prove that the logs differ, so there is no notice.
     relay_entry_after(&mut cluster, EntryId { index: Index(5), ..FIRST_ENTRY });
 
     assert_eq!(cluster.node(LEARNER).last(), FIRST_ENTRY);
@@ -200,6 +205,7 @@ fn learner_rejects_relayed_entries_after_a_gap() {
 fn learner_rejects_and_reports_a_source_with_a_different_log() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 1 });
 
+    // Sources relay only committed entries, so another term at index 1 means that one log is wrong.
     let first_entry_with_wrong_term = EntryId::new(0, 1);
     relay_entry_after(&mut cluster, first_entry_with_wrong_term);
 
@@ -261,6 +267,7 @@ fn source_relays_a_burst_that_exceeds_its_log_tail() {
     cluster.stabilize();
 
     assert_none_lagging(&cluster);
+    // The leader feeds only the other voter, so no learner had to fall back to the leader.
     assert_eq!(cluster.fed_by(LEADER), [2]);
 }
 

@@ -24,6 +24,7 @@ pub(super) struct ScriptCluster {
     /// The options of all nodes, apart from the id. The `cluster` command sets them.
     options: Option<Options>,
     pub(super) nodes: BTreeMap<NodeId, SimNode>,
+    /// The disks of the crashed nodes, from which `restart` starts them.
     pub(super) crashed: BTreeMap<NodeId, Disk>,
     pub(super) in_flight: Vec<Envelope>,
     /// Links that drop all messages, as (sender, receiver).
@@ -61,6 +62,7 @@ impl ScriptCluster {
         // A fixed seed gives the node the same election timeouts in every run.
         let seed = id.0;
         self.nodes.insert(id, SimNode::start(Options { id, ..options }, disk, seed));
+        // Forget the role of the node's previous process.
         self.roles.remove(&id);
         Ok(())
     }
@@ -174,6 +176,7 @@ impl ScriptCluster {
     fn print_role_change(&mut self, id: NodeId) -> ScriptResult {
         let raft = self.raft(id)?;
         let current = format::role(id, raft.term(), raft.role(), raft.leader());
+        // Every node starts as a follower without a leader, so that state is not printed at first.
         let initial = format::role(id, raft.term(), Role::Follower, None);
 
         let previous = self.roles.insert(id, current.clone()).unwrap_or(initial);

@@ -82,6 +82,7 @@ impl ScriptCluster {
             "restart" => self.restart(args)?,
             "begin_catch_up" => self.node(next_id(args)?)?.begin_catch_up(),
             "finish_catch_up" => self.finish_catch_up(args)?,
+            // The sender learns that the catch-up is over, but the receiver has installed nothing.
             "fail_catch_up" => self.raft(next_id(args)?)?.catch_up_ended(next_id(args)?),
 
             // Inspection

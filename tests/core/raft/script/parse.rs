@@ -146,6 +146,7 @@ pub(super) fn envelope(args: &mut Args) -> ScriptResult<Envelope> {
     })
 }
 
+/// Parses the name of an injected message, and the arguments that follow it.
 fn message(args: &mut Args) -> ScriptResult<Message> {
     let message = match args.required()?.as_str() {
         "append" => {

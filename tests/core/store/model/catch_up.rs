@@ -64,6 +64,7 @@ const LEADER: NodeIndex = 0;
 struct Transfer {
     sender: NodeIndex,
     id: TransferId,
+    /// The position up to which the receiver has the records. The next slice starts after it.
     cursor: KeyRev,
 }
 
@@ -72,7 +73,9 @@ struct CatchUpSim {
     nodes: [FaultyStore; 3],
     /// The other sender, which lags a few entries behind the leader.
     follower: NodeIndex,
+    /// The store that falls behind and catches up.
     receiver: NodeIndex,
+    /// The transfer in progress. A crash of either side resets it to `None`.
     transfer: Option<Transfer>,
     last_transfer_id: u64,
 }
@@ -165,6 +168,7 @@ impl CatchUpSim {
         if has_faults && self.driver.generator.one_in(6) {
             self.flush_random_nodes();
         }
+        // Drop the slice if such a crash has ended the transfer.
         if self.transfer.is_none() || self.store(self.receiver).receive_mark().is_none() {
             return None;
         }
@@ -314,6 +318,8 @@ impl CatchUpSim {
         }
 
         let receiver = self.store_mut(self.receiver);
+        // The receiver ignores a slice after a gap, so its cursor stays before the end of the lost
+        // one.
         assert!(receiver.receive_slice(next).unwrap() < lost.next);
         if let Some(tail) = tail {
             let result = receiver.receive_finish(tail).unwrap();

@@ -86,6 +86,7 @@ impl Driver {
         let compacted = self.model.compacted;
         let request = self.generator.range_request(latest);
         if request.range.key.is_empty() {
+            // This `check_range` is the store's validation of a request, and not the method below.
             assert_eq!(check_range(&request), Err(Error::EmptyKey));
             return;
         }

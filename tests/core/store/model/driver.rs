@@ -68,6 +68,7 @@ pub(super) struct Driver {
     pub(super) generator: Generator,
     pub(super) model: Model,
     pub(super) log: Log,
+    /// The term of new entries. It sometimes rises, as after an election.
     term: Term,
 }
 
@@ -122,7 +123,8 @@ impl Driver {
         let id = EntryId { term: self.term, index: self.log.last_index().next() };
         let entry = Entry { id, payload };
 
-        // The model goes last. While a store is paused, its reads must match the old model.
+        // The model goes last. While a store is paused between the parts of a large entry, its
+        // reads must match the model as it was before the entry.
         let mut outcomes = Vec::new();
         for node in nodes.iter_mut() {
             outcomes.push(self.apply_with_faults(&entry, node));
@@ -163,6 +165,8 @@ impl Driver {
             if power == Power::Lost {
                 node.crash();
                 self.log.replay(node.store_mut());
+                // The log does not have this entry yet, so the replay stops before it. Parts of the
+                // entry that were flushed survive the crash, and the loop continues from there.
                 if let Some((paused_entry, _)) = node.store().partly_applied() {
                     assert_eq!(paused_entry, entry.id);
                 }

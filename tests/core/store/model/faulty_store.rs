@@ -122,6 +122,8 @@ impl FaultyStore {
         match store.finish_flush(result) {
             Ok(()) => {
                 let flushed = store.flushed();
+                // A flush must not get ahead of the WAL. An earlier flush may already be beyond
+                // `synced`, because each call draws a new lag.
                 let is_behind_wal = flushed == flushed_before || flushed.index <= synced;
                 assert!(is_behind_wal, "flushed {flushed}, but the WAL only synced {synced}");
             }

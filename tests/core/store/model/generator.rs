@@ -121,6 +121,7 @@ impl Generator {
 // Requests about keys and leases.
 impl Generator {
     pub(super) fn command(&mut self, latest: Revision, compacted: Revision, term: Term) -> Command {
+        // Only revocations and checkpoints use this condition.
         let only_in = self.term_condition(term);
         match self.rng.u8(..68) {
             0..=27 => Command::Put(self.put()),
@@ -221,6 +222,8 @@ impl Generator {
         }
     }
 
+    /// Usually returns a revision in the older half of the history, so that some history remains.
+    /// The revision may also be the latest, already compacted, or in the future.
     fn compaction_revision(&mut self, latest: Revision, compacted: Revision) -> Revision {
         match self.rng.u8(..8) {
             0 => Revision(self.rng.i64(-2..latest.0 + 3)),

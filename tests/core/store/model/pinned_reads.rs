@@ -27,12 +27,14 @@ pub(super) struct PinnedReads {
 
     range: RangeAt,
     range_cursor: RangeCursor,
+    /// The rows of the range that have been read so far.
     rows: Vec<RevRecord>,
 
     hash_cursor: HashCursor,
     expected_hash: RevisionHash,
 
     snapshot_cursor: SnapshotCursor,
+    /// The bytes of the snapshot that have been read so far.
     snapshot: Vec<u8>,
     expected_snapshot: Vec<u8>,
 }
@@ -52,6 +54,7 @@ impl PinnedReads {
         let range_cursor = RangeCursor::new(range.clone());
         let hash_cursor = store.hash_at(LATEST).unwrap();
         let snapshot_cursor = SnapshotCursor::begin(store, SnapshotScope::Full).unwrap();
+        // One pin at the oldest of the three revisions protects all three reads.
         let oldest = range_cursor.at().main.min(hash_cursor.pinned()).min(snapshot_cursor.pinned());
 
         Some(PinnedReads {

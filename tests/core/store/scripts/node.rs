@@ -19,7 +19,9 @@ pub(super) struct ScriptNode {
     pub(super) fixture: StoreFixture,
     /// The entries that the script has written to this store. Like a WAL, they survive a crash.
     pub(super) log: Vec<Entry>,
+    /// The fixture's database, through which `disk_full` injects its fault.
     sim: SimBackend,
+    /// The pins that `pin` has created, for `unpin` to release.
     pins: Vec<PinId>,
 }
 

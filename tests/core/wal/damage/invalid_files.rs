@@ -36,6 +36,7 @@ fn rejects_a_file_truncated_at_any_length() {
                 continue;
             }
 
+            // In every other case, the error names the file and the offset at which it ends.
             let Err(WalError::Damaged { file, offset, .. }) = result else {
                 panic!("slot {slot}, {length} bytes: {result:?}");
             };

@@ -79,6 +79,7 @@ fn damage_each_chunk(chunk_bytes: usize, change: fn(&mut [u8])) {
         for start in (0..file.len()).step_by(chunk_bytes) {
             let chunk = start..start + chunk_bytes;
             let damage = Damage::new(*slot, file, chunk.clone(), change);
+            // Skip a change that has no effect, such as zeroing a byte that is already zero.
             if damage.offsets.is_empty() {
                 continue;
             }

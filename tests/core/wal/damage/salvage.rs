@@ -34,6 +34,7 @@ fn salvage_restores_an_earlier_state() {
 
         let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
         if needs_salvage(&sample, &disk) {
+            // The last argument is only a seed for the power cuts.
             check_salvage(&sample, disk, 1);
             salvaged += 1;
         }
@@ -57,6 +58,7 @@ fn check_salvage(sample: &SampleWal, mut disk: SimDisk, seed: u64) {
 /// first attempt, during the second operation of the second attempt, and so on.
 fn salvage_with_power_cuts(disk: &mut SimDisk, seed: u64) {
     for attempt in 1..12 {
+        // The callback would receive the items that the plan discards.
         let Some(plan) = SalvagePlan::build(disk, &mut |_| {}).unwrap() else {
             return;
         };

@@ -49,6 +49,7 @@ impl SampleWal {
         let disk = SimDisk::new();
         let batches = RefCell::new(Vec::new());
         let recording_disk = RecordingDisk { inner: disk.clone(), batches: &batches };
+        // The store has applied nothing yet (0), and the random seed is 1.
         let (mut wal, _) = open(recording_disk, &options, 0, 1).unwrap();
 
         let mut model = Model::default();
@@ -97,6 +98,7 @@ impl SampleWal {
 
     /// Opens a copy of the WAL. This may repair the copy.
     pub(super) fn recover(&self, disk: &SimDisk) -> Result<Recovered, WalError> {
+        // The last argument is an arbitrary random seed.
         let (_, recovered) = open(disk.clone(), &self.options, APPLIED, 2)?;
         Ok(recovered)
     }

@@ -6,11 +6,11 @@
 //! must stay within its limit. At the end all clients read, and every watch must catch up.
 //!
 //! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
-//! connection, and carries any number of watches. It buffers recent events in a *window* of limited
-//! size. For older events it sends a *scan* to the store, here a fake. The store queues *reports*
-//! for the hub: new events, scan results and compactions. Compacted history stays *pinned* while a
-//! watch that was once up to date (*live*) still needs it. A stream is *synced* if all its watches
-//! have received everything.
+//! connection, and carries any number of watches. The hub buffers recent events in a *window* of
+//! limited size. For older events it sends a *scan* to the store, here a fake. The store queues
+//! *reports* for the hub: new events, scan results and compactions. Compacted history stays
+//! *pinned* while a watch that was once up to date (*live*) still needs it. A stream is *synced* if
+//! all its watches have received everything.
 
 mod model;
 
@@ -50,6 +50,7 @@ fn watches_receive_exactly_their_events() {
 
     // Guard against a workload that tests nothing.
     assert!(total.events > 100, "{total:?}");
+    // A compaction rarely cancels a watch, so only a run of all seeds must have such a case.
     if runs_all_seeds {
         assert!(total.compacted_watches > 0, "{total:?}");
     }
@@ -63,6 +64,7 @@ struct WatchSimulation {
     now: Duration,
     /// In every other run, the store sometimes drops history that the hub has pinned.
     may_drop_pinned: bool,
+    /// Once this is set, the model allows a compaction to cancel a watch that was live.
     has_dropped_pinned: bool,
     coverage: Coverage,
 }
@@ -277,6 +279,7 @@ impl WatchSimulation {
     fn receive(&mut self, stream: StreamId) -> bool {
         let model = &mut self.clients.get_mut(&stream).unwrap().model;
         let is_synced = self.fixture.hub.synced_revision(stream).is_some();
+        // These watches are up to date, so from now on a compaction must not cancel them.
         if is_synced {
             model.mark_all_live();
         }

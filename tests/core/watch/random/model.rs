@@ -31,6 +31,8 @@ impl StreamModel {
     }
 
     pub(super) fn create(&mut self, id: WatchId, request: WatchRequest, current: Revision) {
+        // Revision 0 means "from now on". A watch that starts after `current` is already up to
+        // date.
         let start = if request.start == Revision(0) { current.next() } else { request.start };
         let watch = WatchModel { request, next: revision_start(start), was_live: start > current };
         self.watches.insert(id, watch);
@@ -77,6 +79,7 @@ impl StreamModel {
                 watch.receive_fragment(events, message.revision, store);
                 self.fragmented = Some(message.watch);
             }
+            // A progress message promises that the watch has no pending events up to its revision.
             HubPayload::Progress => watch.receive_all(&[], message.revision, store),
             HubPayload::Compacted(revision) => {
                 assert!(watch.next.main < *revision, "{text}, but {watch:?} needs nothing older");
@@ -142,6 +145,7 @@ impl WatchModel {
             return;
         }
         for event in events {
+            // A compaction may have deleted the previous value, so the event may lack it.
             let may_be_compacted = event.rev.main <= store.compacted;
             if may_be_compacted && event.prev_value.is_none() {
                 continue;

@@ -39,7 +39,8 @@ impl Model {
     pub(super) fn execute_cluster_command(&mut self, command: &Command) -> Result<(), Error> {
         match command {
             Command::Publish { member, name, client_urls, level, incarnation } => {
-                // Once a member has published an incarnation, no other may use its ID.
+                // Once a member has published an incarnation, no other data directory may use that
+                // member's ID. 0 means that the member has not published one.
                 let published = self.member_row(*member)?.incarnation;
                 if published != 0 && published != *incarnation {
                     return Err(Error::MemberNotFound);

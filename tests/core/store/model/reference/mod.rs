@@ -271,6 +271,8 @@ fn is_blocked_by_corrupt_alarm(command: &Command) -> bool {
     }
 }
 
+/// Deletes and compactions are still allowed, so that clients can free space. A put in a nested
+/// transaction is allowed too, because version 0.1 applied it and all members must agree.
 fn is_blocked_by_no_space_alarm(command: &Command) -> bool {
     match command {
         Command::Txn(txn) => top_level_ops(txn).any(|op| matches!(op, TxnOp::Put(_))),

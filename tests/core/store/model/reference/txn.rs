@@ -143,6 +143,7 @@ fn holds(compare: &Compare, row: Option<&RevRecord>) -> bool {
         CompareResult::Greater => order.is_gt(),
         CompareResult::Less => order.is_lt(),
         CompareResult::NotEqual => order.is_ne(),
+        // As in etcd, a comparison with an undefined operator is true.
         CompareResult::Unknown => true,
     }
 }
