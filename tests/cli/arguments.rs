@@ -36,6 +36,7 @@ fn a_misspelled_flag_is_a_value_only_after_two_dashes() {
         assert_message(flag, &cli.fails_with(EXIT_PARSE_ERROR, ["put", "temp", flag]));
     }
 
+    // `--` ends the flags.
     cli.ok("put temp -- --prevkv");
     assert_eq!(cli.ok("get temp --print-value-only"), "--prevkv\n");
 }
@@ -73,6 +74,7 @@ fn a_value_keeps_its_typographic_dash() {
     cli.ok("put b —Ann");
     assert_eq!(cli.ok("get b"), "b\n—Ann\n");
 
+    // After `--`, even the name of a flag stays as it was typed.
     cli.ok("put b -- —prefix");
     assert_eq!(cli.ok("get b"), "b\n—prefix\n");
 }
@@ -82,6 +84,7 @@ fn accepts_durations_in_many_forms() {
     let server = Server::new().started();
     let cli = server.cli();
 
+    // A bare number is in seconds. A lease has whole seconds, so 1.5 s is rounded up.
     for (duration, seconds) in
         [("60", 60), ("10min", 600), ("1 Day", 86_400), ("“1h30m”", 5400), ("1500ms", 2)]
     {
@@ -100,6 +103,7 @@ fn accepts_enum_values_in_any_case_and_with_quotes() {
     let cli = server.cli();
 
     cli.ok("put k v -w JSON");
+    // `S` is short for serializable.
     assert_eq!(cli.ok("get k --keys-only=yes --consistency S"), "k\n\n");
     cli.ok("get k --consistency Serializable --sort-by “key”");
 }

@@ -103,6 +103,7 @@ fn snapshot_status_detects_a_flipped_bit() {
     cli.ok("snapshot save saved");
 
     let mut bytes = fs::read(server.path("saved")).unwrap();
+    // The offset is arbitrary, because a hash covers the whole file.
     bytes[20] ^= 1;
     fs::write(server.path("saved"), bytes).unwrap();
 
@@ -128,6 +129,7 @@ fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
     let cli = server.cli();
 
     let (_test_end, terminal) = open_terminal();
+    // A snapshot is binary, so it must not go to a terminal.
     let output = cli.command("backup -").stdout(terminal).output().unwrap();
     assert_eq!(output.status.code(), Some(EXIT_BAD_ARGUMENTS));
 

@@ -22,8 +22,8 @@ fn lines_containing(report: &str, text: &str) -> String {
     report.split_inclusive('\n').filter(|line| line.contains(text)).collect()
 }
 
-/// Each case has a file in the style of INI, YAML, JSON or a shell, and the setting as it is
-/// printed.
+/// Each case has a config file that is written loosely, as in INI, YAML, JSON or a shell script,
+/// and the setting as the report prints it.
 #[test]
 fn accepts_the_syntax_of_other_config_formats() {
     for (content, setting) in [

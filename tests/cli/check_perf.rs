@@ -41,7 +41,8 @@ fn wait_for_complete_report(cli: &Cli) -> Value {
         !board(&report, "hall")["round_trip_ms"]["attic"].is_null()
     });
 
-    // A quorum can commit all puts of a check during a single slow sync of the third board.
+    // A quorum can commit all puts of a check during a single slow sync of the third board. That
+    // board then has no `sync_ms`, so try again.
     wait::until_ok(wait::TIMEOUT, || {
         let report = cli.json("check perf");
         let all_synced = BOARDS.iter().all(|name| !board(&report, name)["sync_ms"].is_null());
@@ -71,6 +72,7 @@ fn assert_describes_healthy_cluster(report: &Value) {
 #[test]
 fn reports_every_board_even_without_a_quorum() {
     let mut cluster = Cluster::named(&BOARDS).bootstrap();
+    // Member 0 is `hall`.
     cluster.move_leader_to(0);
     let cli = cluster.cli("hall");
     assert_describes_healthy_cluster(&wait_for_complete_report(&cli));
@@ -103,6 +105,7 @@ fn earlier_syncs_do_not_hide_a_stalled_disk() {
     let report = cluster.cli("hall").run("check perf -w json").json();
 
     assert!(board(&report, "attic")["rss_kb"].is_number(), "{report}");
+    // `sync_ms` covers only syncs that finish during the check, and `attic` has finished none.
     assert!(board(&report, "attic")["sync_ms"].is_null(), "{report}");
     assert!(board(&report, "shed")["sync_ms"].is_number(), "{report}");
 }

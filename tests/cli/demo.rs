@@ -57,13 +57,15 @@ fn verbose_prints_the_log() {
 
 #[test]
 fn prints_the_log_of_a_member_that_fails() {
-    // The file `ports` assigns two ports to each member. The first one is already in use.
+    // The demo reads the two ports of each member from the file `ports`, if it exists. Make the
+    // first port one that is already in use, so that the only member cannot start.
     let dir = TempDir::new().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let used_port = listener.local_addr().unwrap().port().to_string();
     let ports = format!("{used_port} {}\n", free_address().port());
     fs::write(dir.path().join("ports"), ports).unwrap();
 
+    // The demo ends normally once all of its members have exited, whatever their exit status.
     let output = start_demo(&dir, "--size 1").wait();
 
     assert!(output.is_success(), "{output:?}");

@@ -69,6 +69,7 @@ fn offline_defrag_shrinks_the_database_of_a_stopped_server() {
     let data_dir = server.data_dir();
     write_4_mb(&server);
     cli.ok("put kept 1");
+    // Delete the 4 MB and their history. The database file keeps its size until it is defragmented.
     cli.ok("del k00 k40");
     cli.ok(format!("compaction --physical {}", current_revision(&cli)));
 
@@ -158,6 +159,7 @@ fn defrag_on_a_full_disk_fails_and_changes_nothing() {
     // A restart flushes the pending changes to the database.
     server.terminate();
     server.start();
+    // A defrag writes a copy of the database, and the 4 MB do not fit into 1 MiB.
     disk.fill(MIB);
 
     let online = cli.run("defrag");

@@ -63,6 +63,7 @@ fn retries_a_read_after_a_broken_connection() {
 
 #[test]
 fn retries_a_read_if_the_server_has_no_leader() {
+    // Code 14 is gRPC's `UNAVAILABLE`.
     let error = json!({ "code": 14, "message": "etcdserver: no leader" });
     let leaderless = Scripted::new(vec![reply(503, error)]);
     let cli = cli_with_endpoints(&[leaderless.address, server_with_key().address]);
@@ -70,6 +71,8 @@ fn retries_a_read_if_the_server_has_no_leader() {
     assert_eq!(cli.ok("get k"), "k\nv\n");
 }
 
+/// The first server may have applied the put before the connection broke, so a retry could apply it
+/// twice.
 #[test]
 fn does_not_retry_a_write_with_an_unknown_outcome() {
     let broken = Scripted::new(vec![Reply::Nothing]);

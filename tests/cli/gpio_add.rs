@@ -165,6 +165,8 @@ fn rejects_a_device_if_gpio_is_off() {
     assert_contains(&service.cli().fails(ADD_LAMP), "gpio = \"off\"");
 }
 
+/// The commands manage only files that define a single device, so they cannot destroy other
+/// settings that a user has written.
 #[test]
 fn does_not_change_a_file_with_several_devices() {
     let service = start();

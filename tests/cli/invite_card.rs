@@ -246,6 +246,8 @@ fn rejects_invalid_flags() {
 fn rejects_a_package_for_another_architecture() {
     let card = CardFixture::new(&[]);
     // On a Raspberry Pi, `kernel7.img` is a 32-bit kernel, and `kernel8.img` is a 64-bit kernel.
+    // The 32-bit Raspberry Pi OS has both, so an image with both needs armhf. `config.txt` marks a
+    // Raspberry Pi image, which never takes amd64.
     let both_kernels: Files<'_> = &[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")];
 
     for (label, image, flags) in [
@@ -265,8 +267,11 @@ fn rejects_an_unsuitable_partition() {
     let cases: [(&str, Files<'_>, &str); 6] = [
         ("empty", &[], "--name shed"),
         ("no way to run a script", &[("config.txt", "")], ARM64),
+        // Windows editors often append `.txt` to a file name.
         ("misnamed config", &[("config.txt", ""), ("solder.toml.txt", "")], "--name shed"),
+        // A board writes `solder-status.txt`, so this card is past its first boot.
         ("booted", &[("user-data", ""), ("solder-status.txt", "Solder is running")], ARM64),
+        // In the last two cases, the place for the hook is taken by something that is not Solder's.
         ("foreign vendor-data", &[("user-data", ""), ("vendor-data", "#cloud-config\n")], ARM64),
         ("foreign script", &[("cmdline.txt", "systemd.run=/boot/mine.sh")], ARM64),
     ];

@@ -26,10 +26,12 @@ struct JoinFixture {
     service: Service,
     /// A well-formed invite URL that leads to no server.
     url: String,
+    /// Responds at the service's address, so the command finds a member called `kitchen` there.
     _server: Server,
 }
 
 impl JoinFixture {
+    /// `systemd_state` is what `systemctl show` prints from now on. A restart starts no process.
     fn new(systemd_state: &str) -> JoinFixture {
         let server = Server::new().args("--name=kitchen").started();
         let service = Service::stopped(server.address(), "");
@@ -67,6 +69,7 @@ fn adds_the_url_to_the_config_file_and_restarts_the_service() {
 
     assert!(output.is_success() && output.stderr.is_empty(), "{output:?}");
     golden::assert_message("result", &output.stdout);
+    // The new setting goes below its commented-out example, and the other lines are unchanged.
     assert_eq!(fixture.config(), format!("{head}discovery = \"{url}\"\n{tail}"));
     assert_eq!(fs::metadata(service.path("solder.toml")).unwrap().mode() & 0o777, CONFIG_MODE);
     assert_eq!(service.start_count(), 1);
@@ -122,6 +125,7 @@ fn restores_the_config_file_if_the_server_fails_to_join() {
 
 #[test]
 fn rejects_an_unusable_url_without_restarting_the_service() {
+    // The state is irrelevant, because the command must fail before it restarts the service.
     let fixture = JoinFixture::new("");
     let JoinFixture { service, url, .. } = &fixture;
     let config = format!("initial-cluster = 'a=http://{}'\nname = 'a'\n", free_address());

@@ -52,6 +52,8 @@ fn ls_shows_keys_as_a_tree() {
         cli.ok(["put", key, "v"]);
     }
 
+    // A name that ends in `/` is a directory. `a` is both a key and a directory, so it appears
+    // twice.
     assert_eq!(cli.ok("ls"), "/c/\n/jobs/\na\na/\n");
     assert_eq!(cli.ok("ls /c"), "/c/d\n/c/d/\n/c/f\n");
     assert_eq!(cli.ok("ls -r /c/"), "/c/d\n/c/d/e\n/c/f\n");
@@ -76,7 +78,7 @@ fn ls_reads_a_tree_of_several_pages() {
     let server = Server::new().started();
     let cli = server.cli();
     // `ls` reads 500 keys per request. With three directories of 400 keys, a page ends inside a
-    // directory.
+    // directory. The batches stay below the limit of 128 operations in a transaction.
     let keys: Vec<String> = (0..1200).map(|n| format!("/t/{:02}/{n:04}", n / 400)).collect();
     for batch in keys.chunks(100) {
         let puts: String = batch.iter().map(|key| format!("put {key} v\n")).collect();

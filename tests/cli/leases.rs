@@ -111,6 +111,7 @@ fn a_lease_has_its_full_ttl_after_a_crash() {
 
     for lease in [long, short] {
         let remaining_s = lease.remaining_s(&server);
+        // The extra second allows for rounding.
         let elapsed_s = restart.elapsed().as_secs() as i64 + 1;
         let expected = lease.ttl_s - elapsed_s..=lease.ttl_s;
         assert!(expected.contains(&remaining_s), "{remaining_s} is not in {expected:?}");

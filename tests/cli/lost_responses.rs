@@ -21,8 +21,11 @@ use super::locks::{HeldLock, wait_for_contenders};
 /// alive, so that the command has to notice the fault in the request under test.
 struct DroppingProxy {
     server: SocketAddr,
+    /// The URL path of the first request whose response is dropped.
     trigger_path: &'static str,
+    /// Set for all connections once any of them has sent the trigger. It is never cleared.
     is_dropping: AtomicBool,
+    /// Set by the first lease renewal, so that only one connection becomes exempt.
     has_seen_renewal: AtomicBool,
 }
 
@@ -53,6 +56,7 @@ impl DroppingProxy {
         let server = TcpStream::connect(self.server).unwrap();
         let is_exempt = AtomicBool::new(false);
 
+        // Every request is forwarded. This closure only updates the flags.
         let inspect_request = |bytes: &[u8]| {
             let request = String::from_utf8_lossy(bytes);
             let is_renewal = request.contains("/v3/lease/keepalive");

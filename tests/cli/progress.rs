@@ -145,5 +145,6 @@ fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
     let error_start = stderr.find("Error: ").unwrap();
     golden::assert_message("interrupted", &stderr[error_start..]);
     assert!(service.path("data/marker").exists(), "the old data is back");
+    // The second start is the one with the old data.
     assert_eq!(service.start_count(), 2);
 }

@@ -46,8 +46,9 @@ fn jobs_are_taken_in_order_and_leave_no_keys() {
     let server = Server::new().started();
     let cli = server.cli();
     cli.ok("queue put q first");
-    // Any client can add a job with a plain put. Its ID must not affect the order, and the stale
-    // counter of an earlier job with that ID must be ignored.
+    // Any client can add a job with a plain put. Jobs are taken in order of creation, whatever
+    // their IDs. A `tries` key that is older than its job belongs to an earlier job with that ID,
+    // so the job's first attempt still has the number 1.
     cli.ok("put queues/q/tries/0-plain-put '5 of an earlier job'");
     cli.ok("put queues/q/jobs/0-plain-put second");
     server.cli().stdin("thi\0rd").ok("queue put q");
@@ -84,6 +85,8 @@ fn a_job_is_marked_as_failed_after_its_last_attempt() {
     // After a retry, the count starts again. An attempt that kills its worker counts too.
     assert_message("retry", &cli.ok("queue retry q"));
     cli.run("queue take q --tries=1 -- sh -c 'kill -9 $PPID'");
+    // When the dead worker's lease expires, this worker finds that the job's only attempt is used
+    // up. It marks the job as failed without running it.
     let worker = cli.spawn("queue take q --tries=1 --forever");
     wait_for_stderr(&worker, DEAD_WORKER_MARKER);
     let failed = json!({ "value": "bad", "state": "failed", "tries": 1 });
@@ -146,6 +149,7 @@ fn a_worker_releases_its_job_when_it_is_stopped_or_loses_its_lease() {
     let server = Server::new().started();
     let cli = server.cli();
     cli.ok("queue put q long");
+    // The script logs "begun", and then runs until it gets SIGTERM.
     let endless_job = "trap 'kill $!; exit 0' TERM; sleep 600 & echo begun >&2; wait";
 
     // An interrupted attempt does not count.
@@ -232,6 +236,7 @@ fn every_job_is_completed_while_workers_are_killed_at_random() {
         sleep 0.3
         echo $SOLDER_JOB_ID $PPID done";
     let read_log = || fs::read_to_string(server.path("jobs.log")).unwrap_or_default();
+    // Each kill can use up an attempt, so allow enough attempts that no job is marked as failed.
     let new_worker = || spawn_worker(&cli, "--tries=99", script);
     let mut workers: Vec<Process> = (0..WORKERS).map(|_| new_worker()).collect();
 

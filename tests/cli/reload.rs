@@ -29,6 +29,7 @@ const MQTT_RESTARTED_MARKER: &str = "updated MQTT";
 
 #[test]
 fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
+    // Start two boards. Only `m0` has the config file, and `cli(1)` talks to the other board.
     let Some(board) = ReloadFixture::start_cluster(2, PUMP) else { return };
     board.switch_on("pump");
 
@@ -110,6 +111,7 @@ fn signals_during_a_reload_cause_one_more_reload() {
 
     board.switch_on("lamp");
     board.cluster.terminate(0);
+    // The blocked reload counts as one, and the 50 signals together cause the other.
     assert_eq!(board.reload_count(), 2);
 }
 
@@ -202,6 +204,7 @@ fn a_new_alert_program_continues_where_the_old_program_stopped() {
 
     board.reload("");
     wait::until("the board no longer sends alerts", || {
+        // The board that sends the cluster's alerts holds this key.
         board.cluster.value(0, "solder/alerts/sender").is_none()
     });
 }
@@ -235,6 +238,7 @@ fn mqtt_reconnects_only_if_its_settings_change() {
     // This returns when the board closes the connection.
     old_connection.read_to_end(&mut Vec::new()).unwrap();
     drop(accept(&new_broker));
+    // Dropping the connection makes the MQTT client fail, which the board reports.
     board.server().wait_for_condition("mqtt-not-running");
 
     board.reload("");

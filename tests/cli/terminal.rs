@@ -90,6 +90,7 @@ fn echo_is_off_when_the_password_prompt_appears() {
         assert!(!tcgetattr(&terminal).unwrap().local_modes.contains(LocalModes::ECHO));
 
         terminal.write_all(b"secret\n").unwrap();
+        // Authentication is off, so any password works.
         assert!(get.wait().is_success());
     }
 }

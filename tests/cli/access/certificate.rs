@@ -31,7 +31,7 @@ fn the_first_token_waits_for_the_certificate() {
     let url = create_token_without_waiting(&server, "");
     assert!(start.elapsed() >= HTTPS_READY_TIMEOUT, "the URL was printed before it could work");
 
-    // Unblock the server.
+    // Unblock the server. It finds no certificate in the FIFO, and then the URL starts to work.
     fs::write(&certificate, "").unwrap();
     server.cli().endpoint(&url).retry("get key");
 }

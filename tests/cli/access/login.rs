@@ -102,6 +102,7 @@ fn tls_config_with_new_key(data_dir: &Path) -> Arc<ServerConfig> {
     let settings = ServerTlsSettings {
         chain,
         key,
+        // The listener does not ask for client certificates.
         client_authorities: Vec::new(),
         policy: Default::default(),
     };

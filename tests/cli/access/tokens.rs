@@ -39,6 +39,7 @@ fn a_token_for_a_board_controls_its_devices_and_nothing_else() {
 
     assert_contains(&guest.ok("gpio list"), "kitchen/GPIO17");
     guest.ok("gpio set kitchen/GPIO17 on");
+    // Make a line an input, simulate a button press on it, and wire it to the output.
     guest.ok("gpio set kitchen/GPIO4 input");
     guest.ok("gpio press kitchen/GPIO4");
     guest.ok("gpio wire kitchen/GPIO4 kitchen/GPIO17");

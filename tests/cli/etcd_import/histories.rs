@@ -48,6 +48,7 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
         // Later writes must have the same effects too. For example, revoking an imported lease
         // must delete the same keys.
         for server in [&etcd.server, &solder] {
+            // Both servers get the same writes, which differ from those of the first history.
             write_history(&mut server.client(), &mut Rng::with_seed(!seed));
             server.client().put(LAST_KEY, b"").unwrap();
         }
@@ -81,6 +82,7 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     assert_eq!(solder.cli().error_code("get a --rev=110"), "out-of-range");
     wait::until("the old versions are deleted", || {
         let status = call(&mut client, "maintenance/status", json!({}));
+        // The import has all ten versions of the value, so this size shows that some are gone.
         number(&status["dbSizeInUse"]).unwrap() < 8 * VALUE_BYTES as i64
     });
 }
@@ -97,6 +99,7 @@ fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
     let members = cluster.initial_cluster(&cluster.all());
     for name in ["a", "b"] {
         let flags = format!("--name={name} --initial-cluster={members}");
+        // Each member imports the snapshot separately, before its first start.
         offline_cli().ok(import_args(&snapshot, &cluster.data_dir(name), &flags));
     }
     let mut cluster = cluster.bootstrap();

@@ -98,7 +98,8 @@ fn rejects_data_beyond_the_quota() {
 fn names_an_unsupported_key_and_suggests_a_fix_that_works() {
     let Some(etcd) = Etcd::start("") else { return };
     let mut client = etcd.server.client();
-    // One byte more than Solder's limit of 1024.
+    // The long key has one byte more than Solder's limit of 1024. The other key is below
+    // `/_solder/`, which Solder reserves for itself.
     let long_key = format!("long/{}", "x".repeat(1020));
 
     for (label, key) in [("too long", long_key.as_str()), ("reserved", "/_solder/access/x")] {

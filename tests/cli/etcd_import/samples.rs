@@ -78,6 +78,8 @@ fn accepts_the_flags_of_etcdutl_with_https_peers() {
     assert_contains(&stdout, "revision 1013");
 }
 
+/// The cluster ID depends on the imported data. Members with different IDs do not replicate to each
+/// other, so members that import different snapshots cannot form one inconsistent cluster.
 #[test]
 fn members_that_import_different_data_get_different_cluster_ids() {
     let members = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2";
@@ -90,6 +92,8 @@ fn members_that_import_different_data_get_different_cluster_ids() {
     assert_ne!(cluster_id("a", "3.5"), cluster_id("b", "3.4"));
 }
 
+/// An administrator imports with `sudo`, but the server runs as another user and must own its
+/// files.
 #[test]
 fn root_gives_the_files_to_the_owner_of_the_nearest_existing_directory() {
     const OWNER: u32 = 1234;

@@ -30,7 +30,8 @@ const HEATER_TO_SWITCH: &str = "devices/home/switch/wire/home/heater";
 const ALLOW_MISSING: &str = "--allow-missing-devices";
 
 /// A limit with a condition of each kind: a level, a threshold, and a time of day. The threshold
-/// holds from when the reading falls below 28 until it reaches 30.
+/// holds from when the reading falls below 28 until it reaches 30. No board has `bath/floor`, so
+/// importing this limit needs `ALLOW_MISSING`.
 const FULL_LIMIT: &str = "home/window off; bath/floor below 28 until 30; 22:00 to 06:00";
 
 /// Starts the board `home`, with the virtual outputs `heater`, `lamp`, `switch` and `window`.
@@ -83,6 +84,7 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
     assert_eq!(old.cli().ok("export"), exported);
 
     let new = start_with_devices();
+    // The four keys are the wire, the limit, `combine` and the label.
     import(&new.cli(), &exported, "--prune").assert_changes(Changes { created: 4, ..NO_CHANGES });
 
     // The label, the wire and the limit all take effect. The lamp stays off.
@@ -111,16 +113,19 @@ fn detects_whether_a_changed_limit_is_weaker() {
         ("until 30", "until 31"),
         ("below 28 until 30", "above 28 until 26"),
         ("06:00", "07:00"),
+        // This window runs past midnight, and lasts almost the whole day.
         ("22:00 to 06:00", "23:00 to 22:30"),
     ] {
         let result = dry_run_replacing(old, weaker);
         assert_eq!(result.report["changes"][0]["weakens_limit"], true, "{weaker}");
+        // Without `--remove-limits`, even a dry run fails for a weaker limit.
         result.assert_error("rejected");
     }
 
     for (old, stricter) in [
         ("below 28 until 30", "below 27 until 29"),
         ("22:00 to 06:00", "23:00 to 05:00"),
+        // `closed` is another word for `off`, so this only adds a condition.
         ("window off", "window closed; home/lamp on"),
     ] {
         let result = dry_run_replacing(old, stricter);
@@ -152,8 +157,10 @@ fn removing_or_weakening_a_limit_needs_a_flag() {
 fn rejects_automations_that_cannot_work() {
     let server = start_with_devices();
 
+    // An output must not depend on itself, whether through wires or through a limit.
     let cycle_of_wires = [(SWITCH_TO_HEATER, "follow"), (HEATER_TO_SWITCH, "follow")];
     let cycle_through_limit = [(HEATER_TO_SWITCH, "follow"), (HEATER_LIMIT, "home/switch off")];
+    // A threshold needs a numeric reading, and `sunset` needs the board's `location` setting.
     let threshold_on_a_switch = [(SWITCH_TO_HEATER, "below 20 until 21")];
     let sunset_without_location = [("devices/home/lamp/schedule", "sunset to 23:00")];
     let misspelled_device = [("devices/home/haeter/limit", "home/window off")];
@@ -177,6 +184,7 @@ fn checks_for_cycles_with_the_stored_wires_that_remain() {
 
     import_devices(&server, &reverse_wire, "").assert_error("invalid-input");
 
+    // Pruning deletes the stored wire, so no cycle remains.
     let result = import_devices(&server, &reverse_wire, "--prune");
     result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
 }
@@ -255,6 +263,7 @@ fn a_limit_is_added_before_its_rules_and_removed_after_them() {
 
     let added = import_devices(&server, &entries, &flags);
     added.assert_changes(Changes { created: 201, ..NO_CHANGES });
+    // The report lists the changes in the order in which they are applied.
     assert_eq!(added.report["changes"][0]["key"], HEATER_LIMIT);
     assert!(mod_revision(&server, HEATER_LIMIT) <= mod_revision(&server, first_wire));
 
@@ -272,6 +281,7 @@ fn rejects_wires_combined_with_all_that_need_several_transactions() {
     entries.push(("devices/home/heater/combine".to_owned(), "all"));
 
     let flags = format!("{ALLOW_MISSING} --prune --remove-limits");
+    // This error code refers to the size of a transaction, and not to the heater's limit.
     import_devices(&server, &entries, &flags).assert_error("limit-reached");
 }
 

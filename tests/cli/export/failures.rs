@@ -1,8 +1,9 @@
 //! Exports and imports while another client writes, and imports that stop halfway.
 //!
 //! `solder export` prints keys as a file, and `solder import` applies such a file. An import first
-//! reads the current keys. Then it writes the differences in key order, in transactions of 128
-//! keys. A transaction fails if another client has changed one of its keys since the read.
+//! reads the current keys. Then it writes the differences in transactions of 128 keys, in key order
+//! for the plain keys used here. A transaction fails if another client has changed one of its keys
+//! since the read.
 //!
 //! `numbered_entries("k/", n)` returns `n` keys from `k/0000` on. `import` returns the command's
 //! JSON report and error.
@@ -90,6 +91,7 @@ fn a_concurrent_write_stops_the_import_at_its_transaction() {
     // The first four transactions are applied. The fifth, with the other 88 keys, is not.
     assert_contains(result.assert_error("condition-failed"), "k/0599");
     assert_fields(&result.report, &json!({"created": 4 * KEYS_PER_TXN, "remaining": 88}));
+    // The extra key is `k/0599`, from the other client.
     assert_eq!(stored_keys(&server, "k/").len(), 4 * KEYS_PER_TXN + 1);
     assert_eq!(stored_value(&server, "k/0599").as_deref(), Some("theirs"));
 
@@ -103,7 +105,8 @@ fn the_keys_of_a_transaction_without_a_response_are_reported_as_uncertain() {
     let empty = Reply::Whole(200, json!({"header": {"revision": "1"}}).to_string());
     let applied = json!({"header": {"revision": "1"}, "succeeded": true});
     let server = Scripted::new(vec![
-        // The import reads the current keys, and checks each of its three transactions.
+        // The import reads the current keys. Then it sends each of its three transactions with a
+        // condition that is never true, so that the server checks permissions and limits.
         empty.clone(),
         empty.clone(),
         empty.clone(),

@@ -176,6 +176,8 @@ fn state_commands_and_secrets_are_not_exported_imported_or_pruned() {
     let exported_keys: Vec<&String> = exported["keys"].as_object().unwrap().keys().collect();
     assert_eq!(exported_keys, CONFIGURATION);
 
+    // A file may not list any of those keys, nor a key that is leased in the store or that holds an
+    // access token.
     for key in OMITTED.iter().chain(&["leased", "/_solder/access/phone"]) {
         let result = import(&cli, export_file("", &[(key, "off")]), "");
         assert_contains(result.assert_error("invalid-input"), key);

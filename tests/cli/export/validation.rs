@@ -55,6 +55,7 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
     // The valid entries are on lines 4 to 203, and need more than one transaction.
     let valid = export_file("d", &numbered_entries("data/", 200));
     // By default, a key may have 1024 bytes, and a request 1.5 MiB.
+    // The file's prefix is just `d`, so that it covers this key, `data/` and `devices/`.
     let long_key = format!("{:?} = '1'", "d".repeat(1025));
     let large_value = format!("'data/x' = '{}'", "x".repeat(1600 << 10));
 

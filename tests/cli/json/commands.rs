@@ -362,7 +362,7 @@ fn every_command_reports_an_unknown_flag_in_json() {
     }
 }
 
-/// `Script` checks the other client commands without a server.
+/// `Script` repeats `Run` and `Retry` steps without a server, but not `Follow` steps such as these.
 #[test]
 fn streams_and_locks_report_an_unreachable_server_in_json() {
     for line in ["watch k", "lock door", "elect chair me", "lease keep-alive 1"] {

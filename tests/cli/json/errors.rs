@@ -33,6 +33,7 @@ fn codes_tell_failures_apart() {
     let cli = json_cli().endpoint(server.address());
     cli.ok("put k 1");
     cli.ok("put k 2");
+    // The puts are revisions 2 and 3, so this makes revision 2 unavailable.
     cli.ok("compaction 3");
     cli.ok("role add reader");
 
@@ -56,6 +57,7 @@ fn codes_tell_failures_apart() {
         ("put k 3 --if-absent", "condition-failed", 1),
         ("get k --rev 2", "out-of-range", 1),
         ("watch k --rev 2", "out-of-range", 5),
+        // Authentication needs a user called root.
         ("auth enable", "rejected", 1),
         ("queue take jobs --wait 10ms", "timeout", 1),
         ("lock door -- sh -c 'exit 7'", "command-failed", 7),
@@ -84,6 +86,7 @@ fn a_missing_login_differs_from_a_missing_permission() {
 fn only_a_write_that_times_out_has_an_unknown_outcome() {
     let server = Server::new().started();
     let cli = json_cli().endpoint(server.address());
+    // A paused server accepts connections but never responds. It may still apply the put later.
     server.pause();
 
     assert_json_error(&cli.run("get k --command-timeout 100ms"), "timeout", 1);
@@ -143,6 +146,7 @@ fn a_result_that_cannot_be_written_is_a_json_error() {
         stdout: String::new(),
         stderr: String::from_utf8(result.stderr).unwrap(),
     };
+    // A full disk has this code.
     assert_json_error(&output, "limit-reached", 1);
 }
 

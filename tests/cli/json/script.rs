@@ -1,7 +1,7 @@
 //! Runs a list of commands with `SOLDER_WRITE_OUT=json`, as a user's script would.
 //!
-//! Each command must succeed and print only JSON. A client command then runs a second time without
-//! a server, and must report that as a JSON error.
+//! Each command must succeed and print only JSON. The command of a `Run` or `Retry` step then runs
+//! a second time without a server, and must report that as a JSON error.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -86,6 +86,7 @@ impl Script {
         let results = match step {
             Step::Run(_) => self.run_to_end(&line)?,
             Step::Retry(_) => wait::until_ok(TIMEOUT, || self.run_to_end(&line)),
+            // These two kinds may print several results, and are not repeated without a server.
             Step::Follow(_) => return self.run_until_first_event(&line),
             Step::Local(_) => return self.run_to_end(&line),
         };

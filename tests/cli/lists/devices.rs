@@ -148,6 +148,7 @@ fn only_a_malformed_device_name_is_a_usage_error() {
     cli.fails("gpio get shed/lamp");
 }
 
+/// In natural order, digits compare as numbers, so `n2` comes before `n10`.
 #[test]
 fn devices_and_lines_are_listed_in_the_natural_order_of_their_boards() {
     let server = Server::new().args("--name=kitchen --gpio=simulated").started();

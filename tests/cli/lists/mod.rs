@@ -12,6 +12,7 @@ use super::help_text::Help;
 use super::helpers::etcdctl;
 
 struct ListCase {
+    /// The list command.
     list: &'static str,
     /// The JSON pointer to the items in the result. It is empty if they are the whole result.
     items: &'static str,

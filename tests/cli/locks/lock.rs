@@ -64,6 +64,7 @@ fn exits_with_the_status_of_the_command() {
     for (command, status) in [
         ("lock door -- sh -c 'exit 7'", 7),
         ("lock door sh -c 'exit 7'", 7),
+        // As in etcdctl, the status is 255 if a signal has killed the command.
         ("lock door -- sh -c 'kill -9 $$'", 255),
         ("lock door /no/program", 1),
         ("lock", EXIT_BAD_ARGUMENTS),
@@ -164,6 +165,7 @@ fn terminates_the_command_when_the_lock_is_lost() {
         trap 'echo terminated; exit 0' TERM
         echo $SOLDER_LOCK_KEY
         while :; do sleep 0.1; done";
+    // The holder renews its lease after a third of the TTL, and notices the revocation then.
     let holder = server.cli().spawn(["lock", "--ttl", "6s", "door", "--", "sh", "-c", script]);
     let [key] = first_lines(&holder);
 
@@ -255,6 +257,8 @@ fn a_waiter_fails_over_from_a_paused_member() {
     held_lock.release();
     let released_at = Instant::now();
 
+    // The waiter's lease renewal times out at the paused follower and moves to the leader. Its wait
+    // for the lock then moves there too.
     let [key] = first_lines(&waiter);
     assert!(key.starts_with("door/"), "{key}");
     let delay = released_at.elapsed();

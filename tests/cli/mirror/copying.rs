@@ -37,7 +37,8 @@ fn write_many_keys(server: &Server) {
 
 #[test]
 fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
-    // The checkpoint lists at most 32 ranges of revisions that other clients wrote. Exceed that.
+    // To know which keys it may delete, the mirror records in its checkpoint the ranges of target
+    // revisions that other clients wrote. It keeps at most 32 ranges, and this test exceeds that.
     const UPDATES: i64 = 40;
     let source = Server::new().started();
     let target = Server::new().started();
@@ -164,6 +165,7 @@ fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     let stderr = cli.fails(["mirror", &token, "--once", "--prefix=s/out/", "--overwrite"]);
     golden::assert_message("cycle", &stderr);
 
+    // This prefix is outside the token's prefix.
     let stderr = cli.fails(["mirror", &token, "--once", "--prefix=t/"]);
     assert_contains(&stderr, "permission denied");
     assert!(!stderr.contains("/access/"), "the error shows the token's URL: {stderr}");

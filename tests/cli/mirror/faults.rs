@@ -30,7 +30,9 @@ const OWN_KEY: &str = "s/own";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
+    /// Kills the server at this position, `SOURCE` or `TARGET`.
     KillServer(usize),
+    /// Disconnects the server at this position from the network.
     Unplug(usize),
     KillMirror,
     /// The source also compacts its history, so the next mirror must compare all keys.
@@ -148,6 +150,7 @@ fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
         // A write may fail because of the fault. The check uses whatever the source has stored.
         let _ = match rng.u8(..20) {
             0 => {
+                // Delete all keys that sort before `dir`.
                 let range = json!({"key": b64(b"s/"), "range_end": b64(dir.as_bytes())});
                 client.call("/v3/kv/deleterange", &range)
             }

@@ -55,6 +55,7 @@ fn a_lost_renewal_is_not_taken_for_an_expired_lease() {
     }
     let proxy = start_lossy_proxy(target.address());
 
+    // The mirror must notice the missing responses, and renew those leases in smaller batches.
     let output = source.cli().run(format!("mirror --to http://{proxy} --once -w json"));
 
     assert!(output.is_success() && output.stderr.is_empty(), "{output:?}");

@@ -25,6 +25,8 @@ fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
     grant(&source, 7, 600);
     source.cli().ok("put s/leased 1 --lease=7");
 
+    // Revoking the lease at the target deletes the copy. The source still has both, so the second
+    // run copies them again.
     for _ in 0..2 {
         assert_eq!(target.cli().json(once(&source, ""))["written"], 1);
         assert_eq!(contents(&target), "s/leased=1");

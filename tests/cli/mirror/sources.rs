@@ -66,7 +66,8 @@ fn a_source_with_a_new_sd_card_does_not_empty_the_only_copy() {
     source.start();
 
     // The emptied source starts at revision 1. `compact` writes one key and deletes the history, so
-    // the source's revision is first below, then at, and then past the checkpoint.
+    // the source's revision is first below, then at, and then past the checkpoint. Each time, the
+    // mirror must refuse to delete the target's keys without `--overwrite`.
     for _ in 0..6 {
         assert_contains(&target.cli().fails(once(&source, "--prefix=s/")), "--overwrite");
         compact(&source);

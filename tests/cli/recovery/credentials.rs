@@ -63,6 +63,8 @@ fn deleted_users_stay_deleted_and_new_users_are_kept() {
     golden::assert_message("revived users", line_containing(&output.stderr, "alice, bob"));
 }
 
+/// The data on a new SD card belongs to another cluster, so the users and tokens come from the
+/// backup. The notes name the credentials that are lost.
 #[test]
 fn the_backup_replaces_credentials_that_were_created_on_a_new_sd_card() {
     let board = start_board("kitchen", "");
@@ -84,6 +86,8 @@ fn the_backup_replaces_credentials_that_were_created_on_a_new_sd_card() {
     golden::assert_message("lost user", line_containing(&notes, "guest"));
 }
 
+/// Authentication stays on if it is on in either the backup or the current data. Here only the
+/// current data has it on, so the backup's users are skipped unless `--auth-from-backup` is given.
 #[test]
 fn a_backup_of_another_cluster_turns_authentication_off_only_on_request() {
     let other = start_board("hall", "");
@@ -165,6 +169,9 @@ fn revocations_survive_any_order_of_restores() {
     }
 }
 
+/// A restore records the names of the tokens that it has left out but that nobody has revoked, so
+/// that a later restore can bring them back. That record must not revive a new token of the same
+/// name.
 #[test]
 fn a_revoked_token_with_the_name_of_a_lost_token_stays_revoked() {
     let board = start_board("kitchen", "");

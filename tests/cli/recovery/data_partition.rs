@@ -160,6 +160,7 @@ fn crash_restore(service: &Service, backup: &str, step: &str) {
     // A core dump would go to the current directory.
     let cli = service.cli().current_dir(service.dir()).env(CRASH_AT, step);
     let output = cli.run(["restore", backup]);
+    // A process that a signal has ended has no exit code.
     assert_eq!(output.code, None, "{step} was not reached: {output:?}");
 }
 
@@ -179,6 +180,8 @@ fn value_after_crash(service: &Service, backup: &str, step: &str) -> String {
 fn a_crash_while_exchanging_directories_leaves_the_old_or_the_new_data() {
     let (service, backup) = service_with_backup();
 
+    // The first crash point is after the new directory is complete, and the second is after the
+    // exchange.
     assert_eq!(value_after_crash(&service, &backup, "exchange-filled"), "current");
     assert_eq!(value_after_crash(&service, &backup, "exchange-done"), "restored");
 }
@@ -212,6 +215,7 @@ fn a_full_partition_keeps_its_data() {
     let (service, backup) = service_with_backup();
     move_data(&service, disk.path());
 
+    // Leave 32 KiB free. A restore needs space for both the old and the new data.
     disk.fill(32 << 10);
     let stderr = service.cli().fails(["restore", &backup]);
     // The rest of the line has the free space, which depends on the file system.
@@ -344,5 +348,6 @@ fn purge_empties_a_mount_point() {
 
     purge(parent.path());
 
+    // Unlike the target of a link, the data directory itself is emptied even of `notes.txt`.
     assert_eq!(file_names(&partition.dir), ["lost+found"]);
 }

@@ -32,6 +32,7 @@ fn error_of(board: &Service, command: &str) -> String {
 /// Checks that the status warns that only `kitchen` votes, and suggests a third board.
 fn assert_warns_about_single_voter(board: &Service) {
     wait_for_condition(board, "no-failover");
+    // `no-failover` is only informational, so the status is still healthy.
     let status = wait_for_healthy_status(board);
 
     let (_, risk) = line_containing(&status, "kitchen fails").split_once("boards, ").unwrap();

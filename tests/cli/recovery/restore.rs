@@ -24,6 +24,7 @@ fn restores_a_backup_and_keeps_the_old_data() {
 
     assert!(output.is_success(), "{output:?}");
     assert_eq!(value_of(&service, "a"), "before");
+    // The result reports the number of restored keys.
     assert_eq!(output.json()["keys"], cli.json("get '' --prefix")["count"]);
 
     // The list of local services is carried over, so that the server publishes `web` again.

@@ -26,12 +26,13 @@ const SYNTAX: [&str; 14] =
 struct Entry {
     name: String,
     value: String,
+    /// False if the name or the value has inserted syntax.
     is_valid: bool,
 }
 
 impl Entry {
-    /// Returns the entry with a malformed name or value in one of five cases. Otherwise the entry
-    /// is valid, and its value may end in a line break.
+    /// Returns the entry with a malformed name or value, with a probability of one in five.
+    /// Otherwise the entry is valid, and its value may end in a line break.
     fn random(rng: &mut Rng, name: &str, value: &str) -> Entry {
         let bad_name = insert_syntax(rng, name);
         let bad_value = insert_syntax(rng, value);
@@ -120,6 +121,7 @@ impl Model {
             servers += &format!("    server {endpoint};\n");
         }
         if servers.is_empty() {
+            // nginx rejects an empty upstream, so the template adds a placeholder.
             servers += "    server 127.0.0.1:9 down;\n";
         }
 

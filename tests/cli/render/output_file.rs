@@ -112,6 +112,7 @@ fn a_failed_check_keeps_the_old_file() {
 #[test]
 fn fails_if_another_process_keeps_the_directory_locked() {
     let fixture = fixture_with_linked_output();
+    // `solder render` locks the output file's directory while it replaces the file.
     let dir = File::open(&fixture.dir).unwrap();
     flock(&dir, FlockOperation::LockShared).unwrap();
 
@@ -126,6 +127,7 @@ fn keeps_the_link_the_mode_and_the_owner() {
     let real = fixture.path("real");
     fs::set_permissions(&real, Permissions::from_mode(0o640)).unwrap();
     if rustix::process::geteuid().is_root() {
+        // Any IDs other than root's will do.
         chown(&real, Some(33), Some(34)).unwrap();
     }
     let before = fs::metadata(&real).unwrap();
@@ -147,6 +149,7 @@ fn an_unchanged_file_is_neither_checked_nor_reloaded() {
     let fixture = fixture_with_linked_output();
     fixture.cli().ok("render in.j2 out --once --check true");
 
+    // This check would fail if it ran, and a reload would create `loaded`.
     fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once --check false"));
 
     assert_eq!(fixture.read("loaded"), "");
@@ -161,7 +164,8 @@ fn reloads_again_after_being_killed_during_a_reload() {
         fixture.cli().run("render in.j2 out --once --reload 'cp out loaded; kill -9 $PPID'");
     assert!(!killed.is_success(), "{killed:?}");
 
-    // The text now equals the last confirmed content, but the program has loaded `new`.
+    // The next run rolls back to `old`, and the template gives `old` too. The program has loaded
+    // `new`, however. A marker file from the killed run records that a reload is still needed.
     fixture.write("in.j2", "old");
     fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once"));
 

@@ -168,6 +168,8 @@ fn lists_all_services_with_ids_and_free_form_tags() {
          {{ self.services['web-2'].port }}",
     );
 
+    // `db` is listed without its unhealthy instance, and the invalid name is skipped. An instance's
+    // ID is the fourth part of its key, or else the service's name.
     assert_eq!(text, r#"db:;web: web["traefik.enable=true"] web-2[];82"#);
 }
 

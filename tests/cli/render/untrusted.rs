@@ -176,7 +176,8 @@ fn invalid_instances_are_skipped_and_add_no_lines() {
     let unhealthy = r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#;
     fixture.put("services/db/hall", unhealthy);
 
-    // Each of the five invalid instances of `web` causes a warning of one line.
+    // Each of the five invalid instances of `web` causes a warning of one line. `self.services` is
+    // empty, because no instance is on the local board, `kitchen`.
     let output = fixture.cli().run("render in.j2 -");
     assert!(output.is_success(), "{output:?}");
     assert_eq!(output.stdout, "valid;0");

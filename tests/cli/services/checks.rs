@@ -97,6 +97,7 @@ fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
             "check=http://10.77.0.2/",
             "check=[::ffff:10.77.0.2]:80",
             "address=10.77.0.2&port=80&check=/health",
+            // This is the broadcast address of the simulated network.
             "address=10.77.0.255&check=dns",
         ] {
             let response = http_request(&server, "PUT", "/services/web", definition);
@@ -119,6 +120,7 @@ fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
         wait_until_healthy(&server, "web/hall");
         http_put(&server, "/services/explicit", "check=10.77.0.2:80");
 
+        // This network excludes 10.77.0.2.
         reload_config(&server, "check-networks = ['10.77.0.128/25']");
         wait_for_check_error(&server, "web/hall", "check-networks");
     });
@@ -184,6 +186,7 @@ fn a_long_error_is_truncated_to_fit_a_large_instance() {
 fn a_service_fails_after_two_intervals_without_a_heartbeat() {
     let server = hall_with_config("[service.job]\ncheck = 'heartbeat'\ninterval = 1").started();
 
+    // Nothing sends a heartbeat. The error names the two intervals of 1 s.
     let instance = wait_for_check_error(&server, "job/hall", "2s");
 
     assert_message("error", instance["error"].as_str().unwrap());

@@ -51,6 +51,8 @@ fn undrain_reports_a_drain_that_remains() {
     let cli = server.cli();
     cli.json("service add web --port 80 --check off");
 
+    // `confirmed` means that the board has published the drain. A drained instance is reported as
+    // unhealthy.
     let drained = cli.json("service drain web --reason upgrade");
     let expected = json!({
         "board": "hall", "service": "web", "drained": true, "reason": "upgrade", "confirmed": true,

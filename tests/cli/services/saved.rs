@@ -115,6 +115,7 @@ fn a_file_of_a_newer_version_is_never_replaced() {
 
     // A service that would have to be saved is not registered.
     assert_message("error", http_request(&server, "PUT", "/services/web", "").text());
+    // A heartbeat for the service finds no instance, which shows that it was not registered.
     assert_eq!(http_request(&server, "PUT", "/services/web/pass", "").status, 404);
 
     // A temporary service is never saved, so it can still be registered.

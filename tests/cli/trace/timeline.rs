@@ -67,6 +67,7 @@ fn reads_and_transactions_have_a_timeline() {
     let trace = trace_of(&leader, "put first 2 --if-absent");
     assert_steps(&trace, &["committed", "Error: "]);
 
+    // Empty lines end the comparisons, the success requests and the failure requests of `txn`.
     let txn = leader.stdin("\nput a 1\nget first\n\n\n").run("txn --trace");
     assert!(txn.is_success(), "{txn:?}");
     assert_eq!(txn.stdout, "SUCCESS\n\nOK\n\nfirst\n1\n");
@@ -162,7 +163,7 @@ fn only_users_who_may_list_members_get_a_timeline() {
     cli.ok("user add alice:a");
     cli.ok("auth enable");
 
-    // None of these users may write.
+    // None of these users may write. Only the last login is valid, and so may list the members.
     for login in ["", "--user=alice:wrong", "--user=alice:a"] {
         let put = format!("put k v {login}");
         cli.fails(&put);

@@ -59,7 +59,7 @@ fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
         [ ! -e broken ] || exit $SOLDER_WATCH_VALUE
         echo $SOLDER_WATCH_VALUE >>$SOLDER_WATCH_KEY";
 
-    // `--now` implies `--retry`, so both watches behave the same.
+    // `--now` implies `--retry`, and no key exists yet, so both watches behave the same.
     for flags in ["--now", "--retry --rev=1"] {
         let server = Server::new().started();
         let cli = server.cli().current_dir(server.dir());

@@ -56,6 +56,7 @@ fn now_continues_after_a_failed_command_and_a_server_restart() {
     server.start();
     cli.ok("put lamp on");
 
+    // Revision 3 is the value `off`, for which the script prints nothing.
     assert_script_output(&watch, &[">PUT lamp 2", ">PUT lamp 4"]);
 }
 
@@ -92,6 +93,8 @@ fn now_reports_puts_and_deletes_that_were_compacted() {
     cli.ok(format!("compaction {} --physical", current_revision(&cli)));
     fs::write(server.path("resume"), "").unwrap();
 
+    // The watch reads the keys again. It reports new and changed keys first and missing keys last,
+    // so the order differs from that of the writes.
     let expected = [">PUT lamps/1", ">PUT lamps/2", ">PUT lamps/3", ">DELETE lamps/1"];
     assert_script_output(&watch, &expected);
 }
@@ -112,7 +115,8 @@ fn detects_a_restore_at_any_revision() {
     cli.ok("snapshot save backup");
     let script = "echo $SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY $SOLDER_WATCH_VALUE >&2";
 
-    // The restored cluster reaches a lower, an equal or a higher revision than the watches saw.
+    // The watches see up to revision 4. The backup is at revision 2, and one put follows the
+    // restore. So the extra writes leave the cluster at a lower, an equal or a higher revision.
     for extra_writes in [0, 1, 5] {
         let now_watch = spawn_watch(&cli, "--prefix lamp/ --now", script);
         let plain_watch = spawn_watch(&cli, "--prefix lamp/ --rev=2", script);
