@@ -96,6 +96,7 @@ fn interrupted_join_does_not_create_a_cluster() {
     assert_eq!(opened.ids().member, NodeId(8));
 
     // The member never becomes ready without a leader, so `with_member` would hang.
+    // `None` starts the member without a network.
     let (member, engine) = opened.start(None);
     let engine = async { panic!("the member exited: {:?}", engine.await) };
     // `false` reads the local list, which needs no leader. A new cluster would list this member.
@@ -146,6 +147,7 @@ impl MemberToml {
         let mut parsed = MemberToml::default();
         for line in read_member_toml(dir).lines() {
             if line.starts_with("starts = [") {
+                // Every second part lies between two quotes.
                 let quoted = line.split('"').skip(1).step_by(2);
                 parsed.starts.extend(quoted.map(str::to_owned));
             } else {

@@ -43,6 +43,7 @@ fn concurrent_writes_share_a_sync() {
         }
 
         revisions.sort();
+        // The put of `a` has created revision 2.
         assert_eq!(revisions, (3..3 + WRITERS).map(Revision).collect::<Vec<_>>());
         // The executor polls the engine after every 200 tasks, which can split the batch once.
         let syncs = storage.wal_disk.counts().syncs - syncs_before;
@@ -70,6 +71,7 @@ fn full_database_rejects_writes_until_there_is_space() {
             assert!(accepted < 100, "unflushed data is not limited");
         };
         assert!(accepted >= 5, "only {accepted} writes were accepted");
+        // Which of these errors comes first depends on timing.
         assert!(
             matches!(error, Error::NoSpace | Error::TooManyRequests | Error::Timeout),
             "{error:?}"
@@ -79,6 +81,7 @@ fn full_database_rejects_writes_until_there_is_space() {
         storage.database.set_fault(None);
         wait_until_writable(&member).await;
         assert_eq!(get(&member, "key0").await, Some(value));
+        // Unlike the alarm for an exceeded quota, the alarm for a full disk clears automatically.
         eventually("the alarm is cleared", async || {
             member.maintenance().alarms().await.unwrap().is_empty()
         })
@@ -95,6 +98,7 @@ fn full_wal_rejects_writes_until_there_is_space() {
 
         // The WAL cannot grow, but it can reuse segments as long as flushes succeed.
         storage.wal_disk.set_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
+        // These 20 MB are many times the size of a WAL segment, which the fixture sets to 2 MiB.
         for number in 0..200 {
             // On a busy machine, the WAL can be full until a slow flush has finished.
             if put(&member, &format!("reuse{number}"), &value).await.is_err() {

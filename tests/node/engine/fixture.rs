@@ -45,6 +45,7 @@ pub(crate) fn with_opened_member<T>(
     opened: OpenedMember,
     test: impl AsyncFnOnce(Member) -> T,
 ) -> T {
+    // `None` means no network. `engine` is the member's main loop, which must be polled first.
     let (member, engine) = opened.start(None);
     let engine = async { panic!("the member exited: {:?}", engine.await) };
     let test = async {
@@ -59,6 +60,7 @@ pub(crate) fn run_until_exit(
     opened: OpenedMember,
     test: impl AsyncFnOnce(Member),
 ) -> Result<(), FatalError> {
+    // `None` means no network. `test` never ends the race, so the result is that of `engine`.
     let (member, engine) = opened.start(None);
     let test = async {
         member.ready().await;
@@ -71,6 +73,7 @@ pub(crate) fn run_until_exit(
 /// In-memory storage for a member, into which a test can inject faults.
 pub(crate) struct SimStorage {
     pub(crate) options: Options,
+    /// Shared with the opened member, like `database`, so a test can set faults while it runs.
     pub(crate) wal_disk: SimDisk,
     pub(crate) database: Arc<SimBackend>,
     /// Holds the member's other files.
@@ -101,6 +104,7 @@ pub(crate) async fn wait_for_startup_writes(member: &Member) {
         let committed_before = proposals_committed(member);
         sleep_ms(400).await;
 
+        // `false` reads the local list, without a linearizable read.
         let members = member.membership().list(false).await;
         let has_name = members.is_ok_and(|members| !members[0].name.is_empty());
         // The feature level says which commands all members support. It is 0 until it is first

@@ -64,12 +64,14 @@ struct RecoveredCluster {
 /// [`data_dir_without_quorum`] wrote.
 fn start_and_check_data(options: Options) -> RecoveredCluster {
     with_member(options, async |member| {
+        // The recovery keeps the whole WAL, so it also applies the put that was never committed.
         for key in ["flushed", "logged", "never committed"] {
             assert_eq!(get(&member, key).await.as_deref(), Some("1"), "{key}");
         }
         put(&member, "new", "1").await.unwrap();
         assert_eq!(member.leases().list().await.unwrap().len(), 1);
 
+        // `true` makes the read linearizable, which only succeeds with a quorum.
         let members = member.membership().list(true).await.unwrap();
         let members = members.into_iter().map(|info| info.id).collect();
         RecoveredCluster { id: member.header().cluster, members }
@@ -90,6 +92,7 @@ fn creates_a_new_cluster_only_once() {
     assert_eq!(start_and_check_data(options(&dir)).id, recovered.id);
 }
 
+/// A new ID only serves to keep the old peers out, and this cluster has none.
 #[test]
 fn keeps_the_id_of_a_single_member_cluster() {
     let dir = tempdir().unwrap();
@@ -113,6 +116,7 @@ fn rejects_an_empty_data_dir() {
 #[test]
 fn rejects_a_joining_board_that_has_no_data_yet() {
     let dir = tempdir().unwrap();
+    // Opening the directory stores these IDs. The member never runs, so it receives no data.
     let start = Bootstrap::Join { cluster: ClusterId(5), member: NodeId(6) };
     drop(startup::open(Options { start, ..options(&dir) }).unwrap());
 

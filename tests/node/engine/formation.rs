@@ -25,6 +25,7 @@ use super::fixture::{
 };
 use crate::runtime::{eventually, eventually_within};
 
+/// The error for a write while the cluster's size is 2, and only the founder has joined.
 const STILL_FORMING: Error = Error::StillForming { missing: 1, size: 2 };
 
 /// Returns the options of the founder of a cluster of two boards.
@@ -113,12 +114,17 @@ async fn has_invitation(member: &Member, token: &str) -> bool {
 fn discovery_token_expires_only_after_all_boards_have_joined() {
     const TTL: Duration = Duration::from_secs(2);
     let token = "ab".repeat(16);
+    // `key` and `hardware_id` stand for hashes of the founder's public key and hardware ID. Their
+    // values do not matter here.
     let formation =
         Formation { token: token.clone(), size: 3, key: "key".into(), hardware_id: "board".into() };
     let dir = tempdir().unwrap();
     let mut options = founder_options(&dir);
     options.start = Bootstrap::Discovery(formation.clone());
+    // This is how long the token stays valid after the cluster has formed.
     options.membership.founding_ttl_s = TTL.as_secs() as i64;
+    // This removes the size of 2, which is for a board that founds a cluster alone. With a
+    // discovery token, the size comes from `formation`.
     options.membership.autopilot = None;
 
     for start in ["first start", "restart"] {
@@ -142,6 +148,7 @@ fn discovery_token_expires_only_after_all_boards_have_joined() {
 
 /// Completes the formation by lowering its size, as if fewer boards were available than planned.
 async fn lower_size_from_three_to_one(member: &Member) {
+    // The size can only be lowered.
     let too_large = Error::OutOfRange { name: "size", given: 4, least: 1, most: 3 };
     assert_eq!(set_cluster_size(member, 4).await, Err(too_large));
 
@@ -161,6 +168,7 @@ fn roles_explain_why_an_unreachable_member_is_a_learner() {
 
     let dir = tempdir().unwrap();
     with_member(founder_options(&dir), async |member| {
+        // `voters_max` is 0 until the founder has written the value from `founder_options`.
         eventually("the founder has written the cluster settings", async || {
             member.membership().cluster_settings().await.unwrap().voters_max > 0
         })
@@ -171,6 +179,7 @@ fn roles_explain_why_an_unreachable_member_is_a_learner() {
         eventually("the learner is reported as unreachable", async || {
             let roles = member.membership().roles().await.unwrap();
             let Some(role) = roles.iter().find(|role| role.id == learner) else { return false };
+            // This is the Unix time at which the member got its role, or 0 if that is unknown.
             assert!(role.since_s > 0);
             reasons.push(role.why.clone());
             role.why.starts_with(UNREACHABLE_PREFIX)
@@ -182,6 +191,7 @@ fn roles_explain_why_an_unreachable_member_is_a_learner() {
     });
 }
 
+/// The default options have no autopilot: an operator chooses the voters.
 #[test]
 fn roles_are_empty_without_autopilot() {
     with_new_member(async |member| {

@@ -55,6 +55,7 @@ fn long_range_is_read_in_slices_at_one_revision() {
 
         let request = range_request(KeyRange::prefix(b"key"));
         // The reader returns the rows in slices. Only the last slice has an `end`, with the total.
+        // `false` makes the read linearizable.
         let mut reader = member.range(request, false).await.unwrap();
         let mut slice = reader.next().await.unwrap();
         assert!(slice.rows.len() <= 1000, "{} rows in one slice", slice.rows.len());
@@ -65,6 +66,7 @@ fn long_range_is_read_in_slices_at_one_revision() {
         assert!(matches!(&applied.outcome, Outcome::Delete(delete) if delete.deleted == KEYS));
         compact(&member, member.header().revision).await.unwrap();
 
+        // The open reader keeps the history at its revision readable, so it still gets every key.
         let mut rows_read = slice.rows.len();
         while slice.end.is_none() {
             slice = reader.next().await.unwrap();
@@ -114,6 +116,7 @@ fn txn_outcome_stays_readable_after_a_compaction() {
         for part in &outcome.parts {
             values.push(referenced_value(&member, part).await);
         }
+        // These are the first read, the previous value of the put, and the second read.
         assert_eq!(values, ["before", "before", "after"]);
     });
 }

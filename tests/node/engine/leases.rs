@@ -48,6 +48,7 @@ async fn put_with_lease(member: &Member, key: &str, lease: LeaseId) {
 
 /// Returns the remaining TTL, or `None` if the lease does not exist.
 async fn remaining_s(member: &Member, lease: LeaseId) -> Option<i64> {
+    // `false` omits the lease's keys.
     let status = member.leases().time_to_live(lease, false).await.unwrap();
     status.map(|status| status.ttl_s)
 }
@@ -73,14 +74,15 @@ fn expired_lease_deletes_its_keys() {
         put_with_lease(&member, "b", lease).await;
         put_with_lease(&member, "a", lease).await;
 
-        // The remaining TTL is rounded down.
+        // `true` also lists the lease's keys. The remaining TTL is rounded down.
         let status = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
         let elapsed_s = requested_at.elapsed().as_secs() as i64;
         assert!((4 - elapsed_s..=4).contains(&status.ttl_s), "{} s are left", status.ttl_s);
         assert_eq!(status.granted_ttl_s, 5);
         assert_eq!(status.keys, vec!["a".into(), "b".into()]);
 
-        // The expiry deletes both keys in one revision, in key order.
+        // The puts created revisions 2 and 3. The expiry deletes both keys in revision 4, in key
+        // order.
         let events = events_until(&mut stream, 4).await;
         assert!(requested_at.elapsed() >= Duration::from_secs(5), "the lease expired early");
         assert!(events.ends_with(&[
@@ -138,6 +140,8 @@ fn restart_resumes_leases_from_their_checkpoints() {
         let short_s = remaining_s(&member, leases.short).await.unwrap();
         let checkpointed_s = remaining_s(&member, leases.checkpointed).await.unwrap();
         let renewed_s = remaining_s(&member, leases.renewed).await.unwrap();
+        // A lease without a checkpoint restarts with its full TTL, and so does the renewed lease.
+        // Each range allows a few seconds for a slow start.
         assert!((3..=5).contains(&short_s), "{short_s}");
         assert!((92..=95).contains(&checkpointed_s), "{checkpointed_s}");
         assert!((97..=100).contains(&renewed_s), "{renewed_s}");
@@ -164,6 +168,7 @@ async fn grant_and_checkpoint(member: &Member) -> CheckpointLeases {
     // The short lease comes last, so that the syncs of the other grants do not use up its TTL.
     let short = grant(member, 5).await;
     let granted_at = Instant::now();
+    // Keep the short lease alive until the first checkpoint, after five seconds.
     for second in 1..=5 {
         Timer::at(granted_at + Duration::from_secs(second)).await;
         assert_eq!(member.leases().keep_alive(short).await, Ok(Some(5)));

@@ -15,6 +15,7 @@ const TTL_S: i64 = 1000;
 
 async fn enqueue(member: &Member, lease: LeaseId) -> Contender {
     member.leases().grant(lease, TTL_S).await.unwrap();
+    // The last argument is the key's value, which only elections use.
     Contender::enqueue(member, b"lock", lease, Bytes::new()).await.unwrap()
 }
 

@@ -116,6 +116,7 @@ fn watch_resumes_without_a_gap_after_a_crash() {
         let mut stream = start_watch(&member, from_revision(KeyRange::all(), last_seen + 1));
         put(&member, "a", "after").await.unwrap();
 
+        // The ten puts before the crash created revisions 2 to 11.
         let events = events_until(&mut stream, 12).await;
         assert_eq!(revisions(&events), Vec::from_iter(last_seen + 1..=12));
     });
@@ -147,6 +148,7 @@ fn history_is_delivered_in_whole_revisions_unless_compacted() {
         assert!(matches!(message.payload, WatchUpdate::Compacted(Revision(3))));
 
         stream.create(WatchId(3), from_revision(KeyRange::single(b"k00"), 3)).unwrap();
+        // `k00` was written once in revision 3, and once in revision 4.
         assert_eq!(events_until(&mut stream, 4).await.len(), 2);
     });
 }
@@ -167,6 +169,7 @@ async fn next_reassembled_message(stream: &mut WatchStream) -> Vec<KeyRev> {
 fn watch_can_start_at_a_future_revision() {
     with_new_member(async |member| {
         let mut stream = start_watch(&member, from_revision(KeyRange::all(), 4));
+        // This second watch must never deliver anything, or its events would appear below.
         stream.create(WatchId(2), from_revision(KeyRange::all(), i64::MAX)).unwrap();
         assert_no_message(&mut stream).await;
 

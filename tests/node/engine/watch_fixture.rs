@@ -29,12 +29,14 @@ pub(crate) struct Event {
 impl Event {
     /// Returns the event of a put that is the only change in its revision.
     pub(crate) fn put(revision: i64, key: &str, value: &str) -> Event {
+        // The 0 is the position of the change within its revision.
         Event { rev: KeyRev::new(revision, 0), key: key.into(), value: Some(value.into()) }
     }
 }
 
 /// Returns a request for future changes.
 pub(crate) fn from_now(range: KeyRange) -> WatchRequest {
+    // As in etcd, a start revision of 0 means the next change.
     from_revision(range, 0)
 }
 

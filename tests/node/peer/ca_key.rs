@@ -65,6 +65,7 @@ fn voter_gets_the_ca_key() {
     run(async {
         let fixture = RequestFixture::start(Listing::Voter);
 
+        // `None` asks each voter in the table in turn, rather than one chosen voter.
         let (ca_key, https_ca_key) = fixture.requester.peers.request_ca_key(None).await.unwrap();
 
         assert_eq!(Some(ca_key), fixture.keys.founder.ca_key());
@@ -184,6 +185,7 @@ fn closes_the_connection_after_an_invalid_certificate_request() {
         // `Certify` requests a certificate for a public key. A real key has about 100 bytes.
         let oversized_key = Frame::Certify(Bytes::from(vec![0x30; 2000]));
 
+        // A ping is invalid too, because this connection is only for a certificate request.
         for frame in [oversized_key, Frame::Ping { number: 1 }] {
             let mut connection =
                 RawTlsConnection::connect_as(&fixture.founder.url, &fixture.keys.dir(2)).await;

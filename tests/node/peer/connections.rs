@@ -6,7 +6,8 @@
 //! connections (lanes): an urgent lane for small messages, and a bulk lane for large messages and
 //! transfers.
 //!
-//! Numeric arguments are member IDs: `node1.metrics(2)` is what node 1 has counted for peer 2.
+//! `node1.metrics(2)` is what node 1 has counted for peer 2. In `vote(from, to, N)`,
+//! `transfer(from, to, N)` and `send_heartbeat(to, N)`, the number N only labels the message.
 //! `assert_reaches` sends heartbeats until one arrives. `lost_peers` lists each report that a
 //! peer's process has ended. Dropping a node closes its sockets, like a killed process.
 
@@ -129,7 +130,7 @@ fn reports_a_peer_as_lost_only_if_its_process_ended() {
     run(async {
         let node = PeerNode::start(1);
         let peer = RawListener::bind();
-        // With this entry, the node reconnects whenever the connection closes.
+        // `member_at` sets `keep_alive`, so the node reconnects whenever the connection closes.
         node.set_members([member_at(2, peer.url())]);
 
         // With these reasons, the peer is still running.
@@ -176,10 +177,12 @@ fn resolves_host_names_and_tries_each_url() {
 #[test]
 fn closes_idle_connections_unless_they_are_kept_alive() {
     run(async {
+        // The second argument is the tick interval in milliseconds.
         let node1 = start_with_tick(1, 20);
         let node2 = start_with_tick(2, 20);
         node1.keep_connected_to(&[&node2]);
         node2.keep_connected_to(&[&node1]);
+        // A transfer opens the bulk lane.
         node1.peers.send(transfer(1, 2, 9));
         node2.wait_for_messages(&["transfer 9"]).await;
 
@@ -218,7 +221,9 @@ fn nodes_that_connect_simultaneously_report_one_connection() {
                 rounds_with_two_connections += 1;
             }
 
-            // The redundant connection closes in this time, which neither node may notice.
+            // The nodes close the redundant connection in this time. That must not cause a new
+            // connection (`connections_made` counts all that were ever made), a second `Connected`
+            // event, or a report of a lost peer.
             exchange_heartbeats_for_eight_ticks(&node1, &node2).await;
             assert_eq!(node1.connections_made(2), connections);
             assert_eq!(node1.connected_events(), [2]);

@@ -251,6 +251,7 @@ fn certificates_are_valid_at_any_time_but_only_for_member_names() {
     let keys = ClusterKeys::new();
     let ca = CertificateDer::from(keys.ca().to_vec());
     let member = CertificateDer::from_pem_file(keys.dir(2).join("member.crt")).unwrap();
+    // The certificates never expire, because many boards have no real-time clock.
     let forever = Validity { not_before_s: 0, not_after_s: END_OF_YEAR_9999_S };
     assert_eq!(Validity::parse(&ca), Some(forever));
     assert_eq!(Validity::parse(&member), Some(forever));
@@ -258,6 +259,8 @@ fn certificates_are_valid_at_any_time_but_only_for_member_names() {
     for year in [1970, 2026, 2090, 9970] {
         let verifier = StandardVerifier::new(&ca, year);
         assert!(verifier.accepts_client(&member), "{year}");
+        // A member's certificate has a name that all members share, and a name with its own ID. It
+        // has no IP address.
         assert!(verifier.accepts_server(&member, "member.solder.internal"), "{year}");
         assert!(verifier.accepts_server(&member, "2.member.solder.internal"), "{year}");
         assert!(!verifier.accepts_server(&member, "3.member.solder.internal"), "{year}");

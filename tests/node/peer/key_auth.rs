@@ -130,6 +130,7 @@ fn only_an_authenticated_member_can_report_a_wiped_disk() {
 
         let mut anonymous = RawTlsConnection::connect_anonymously(&node.url).await;
         assert!(anonymous.greet(report(2)).await.is_err());
+        // Member 9 has neither the listed key of member 2, nor a certificate for guest 8.
         for claimed_id in [2, 8] {
             let mut impostor = RawTlsConnection::connect_as(&node.url, &keys.dir(9)).await;
             assert!(impostor.greet(report(claimed_id)).await.is_err());
@@ -150,6 +151,8 @@ fn only_an_authenticated_member_can_report_a_removal() {
         let keys = ClusterKeys::new();
         let node = keys.start(1);
         let impostor = start_impostor(&keys);
+        // The impostor rejects each connection of node 1 with `Removed`. Node 1 must only report
+        // that rejection if it comes from the real member 2.
         impostor.peers.set_members(PeerTable { removed: [node.id].into(), ..PeerTable::default() });
 
         // The impostor does not have the key in the table.
@@ -226,6 +229,8 @@ fn client_with_a_certificate_of_the_cluster_is_accepted_as_a_guest() {
     });
 }
 
+/// A node with a key identifies its peers by their certificates, so it cannot accept a peer without
+/// TLS, even on an `http` URL.
 #[test]
 fn node_with_a_key_does_not_talk_to_peers_over_plain_tcp() {
     run(async {
@@ -258,6 +263,7 @@ fn removed_member_is_disconnected_and_stays_rejected() {
         node1.assert_reaches(&node2).await;
         node2.assert_reaches(&node1).await;
         node1.assert_reaches(&node3).await;
+        // Removing node 2 must not make node 1 reconnect to node 3.
         let connections_to_node3 = node1.connections_made(3);
 
         node1.peers.set_members(PeerTable {
@@ -346,6 +352,7 @@ fn node_switches_to_tls_without_a_restart() {
 
         let mut tls_peer = RawTlsConnection::connect_as(&https_url, &keys.dir(2)).await;
         assert_eq!(tls_peer.greet(greeting(2, 1)).await, Ok(()));
+        // The plain connection from before the switch still works.
         assert_eq!(existing.ping(77).await, 77);
 
         let mut plain_peer = RawConnection::connect(&https_url).await;

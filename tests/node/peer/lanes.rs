@@ -64,6 +64,7 @@ fn heartbeats_overtake_a_full_bulk_lane_but_appends_do_not() {
         }
         assert_eq!(read_message(&mut bulk).await, "append 1000");
 
+        // When no large append can be overtaken any more, small appends use the urgent lane again.
         confirm_bulk_lane_is_empty(&node, &mut bulk).await;
         node.peers.send(append(1, 2, 2000, SMALL_BYTES));
         assert_eq!(read_message(&mut urgent).await, "append 2000");

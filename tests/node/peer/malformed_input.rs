@@ -112,6 +112,7 @@ fn closes_the_connection_after_an_invalid_frame() {
             connection.write(&bytes).await;
 
             assert_eq!(connection.close_reason().await, Some(CloseReason::Malformed), "{case}");
+            // The condition also holds if the node has already forgotten the guest and its metrics.
             until_async("the frame is counted", || {
                 node.peers.metrics().iter().all(|metrics| metrics.malformed == 1)
             })
@@ -179,6 +180,7 @@ fn flood_of_reminders_is_limited_by_the_inbox_size() {
         for _ in 0..20 {
             sleep_ms(5).await;
             let received = node.metrics(3).bytes_received;
+            // The extra megabyte allows for the node's read buffer.
             assert!(received <= inbox_bytes + (1 << 20), "read {received} bytes into a full inbox");
         }
     });
@@ -221,6 +223,7 @@ fn flood_of_stalled_connections_uses_bounded_memory_and_blocks_no_peer() {
             connection.write(&greeting(3, 1).encode()[..number % 48]).await;
             stalled.push(connection);
         }
+        // The additional connection is that of `existing_peer`.
         until_async("all are accepted", || node.accept_metrics().accepted == FLOOD + 1).await;
 
         // At most `pending_max` connections may wait for a greeting. Each further one evicts

@@ -47,6 +47,7 @@ fn removed_member_is_notified_once_and_stays_rejected() {
 
         node2.wait_for_failed_dials(1, 3).await;
         assert!(node1.accept_metrics().refused >= 3);
+        // Node 2 was rejected on each attempt, but reports that only once.
         assert_eq!(node2.rejections().len(), 1);
 
         node1.assert_reaches(&node3).await;
@@ -82,6 +83,8 @@ fn new_url_is_used_after_the_old_connection_closes() {
         node1.assert_reaches(&old_node2).await;
         let connections = node1.connections_made(2);
 
+        // A changed URL does not close a working connection, so the old process still gets
+        // messages.
         node1.keep_connected_to(&[&new_node2]);
         node1.assert_reaches(&old_node2).await;
         assert_eq!(node1.connections_made(2), connections);
@@ -136,6 +139,8 @@ fn changed_raft_status_is_sent_on_the_existing_connection() {
 
         // The cluster now has exactly two voters.
         let last_entry = EntryId::new(3, 7);
+        // The arguments are the last log entry, the voters if there are exactly two, and whether
+        // this node was rolled back.
         node1.peers.set_raft_status(last_entry, Some([NodeId(1), NodeId(2)]), false);
         let status = wait_for_status(&node2, |status| status.is_one_of_two).await;
         assert!(!status.is_rolled_back);
@@ -159,6 +164,7 @@ fn greeting_reports_whether_the_acknowledged_entry_is_from_the_leaders_term() {
             let follower = PeerNode::start(2);
             leader.connect_on_demand_to(&[&follower]);
             follower.keep_connected_to(&[&leader]);
+            // The leader's term is 3.
             leader.peers.set_term_start(EntryId::new(3, FIRST_INDEX_OF_TERM));
 
             let message = Message::AppendAccepted { matched: Index(acknowledged) };

@@ -220,6 +220,7 @@ fn node_without_tls_cannot_reach_an_https_peer() {
 #[test]
 fn https_listener_needs_valid_files() {
     run(async {
+        // `start_error` listens on an `https` URL, and these options have no TLS files at all.
         test_support::assert_contains(&start_error(options(1)), "--peer-cert-file");
 
         let ca = TestCa::new();
@@ -278,6 +279,8 @@ fn reloads_changed_files_without_a_restart() {
 fn clock_in_1970_accepts_future_certificates_but_not_expired_or_foreign_ones() {
     run(async {
         let ca = TestCa::new();
+        // A clock that is obviously behind cannot tell whether a certificate is valid yet, so the
+        // node does not reject one for that reason.
         let start_in_1970 = |id, years| {
             let options = tls_options(id, ca.issue_for(id, "127.0.0.1", years));
             PeerNode::start_with(Options { wall_clock: clock_in_1970, ..options })

@@ -223,6 +223,7 @@ fn rejects_invalid_requests_without_changing_the_token() {
         golden::assert_message(&format!("{method} {template} {body}"), &cause);
     }
     assert_eq!(server.send("POST", &token, &[FORM], "").header("allow"), Some("GET, HEAD, PUT"));
+    // This form exceeds the size limit for a registration.
     let too_long = server.send("PUT", &format!("{token}/2"), &[FORM], "a".repeat(5000));
     assert_eq!(v2_body(&too_long)["errorCode"], INVALID_FORM);
 
@@ -243,6 +244,7 @@ fn limits_the_registrations_of_a_token() {
     let response = register(&server, &token, 19);
 
     golden::assert_message("cause", &assert_error(&response, 403, READ_ONLY));
+    // The index is 1 plus the 18 accepted registrations.
     assert_status_and_index(&server.get(&token), 200, 19);
 }
 
@@ -353,6 +355,8 @@ fn a_token_is_deleted_with_its_one_week_lease() {
     let lease =
         server.call("/v3/lease/timetolive", json!({"ID": lease_id.to_string(), "keys": true}));
     assert_eq!(lease["grantedTTL"], (7 * 24 * 60 * 60).to_string());
+    // The keys are the token's size, a marker that the server stores for each token, and the
+    // member.
     assert_eq!(items(&lease["keys"]).len(), 3, "{lease}");
 
     let mut poll = server.start_request("GET", &poll_path(&token, 3), &[], "");

@@ -40,6 +40,7 @@ pub(super) struct FixtureConfig {
 /// A running API server. Dropping it stops the server.
 pub(super) struct ApiFixture {
     pub(super) address: SocketAddr,
+    /// Closing this channel stops the server.
     stop_signal: Sender<()>,
     thread: Option<JoinHandle<()>>,
     _dir: TempDir,
@@ -63,8 +64,11 @@ impl ApiFixture {
         ApiFixture::with_config(FixtureConfig { has_invitation: true, ..FixtureConfig::default() })
     }
 
-    /// Also serves HTTPS, which requires an access token. Plain HTTP still needs none.
+    /// Also serves HTTPS, on the same port. The API requires an access token over HTTPS, but not
+    /// over plain HTTP from this machine.
     pub(super) fn with_https() -> ApiFixture {
+        // The empty list holds the CAs for client certificates. Without a CA, the server never asks
+        // for a certificate, so `requires_certificate` has no effect.
         let policy = ClientPolicy { requires_certificate: true, ..ClientPolicy::default() };
         let mut config = FixtureConfig::default();
         config.http.certificate = Some(server_certificate(Vec::new(), policy));
@@ -108,15 +112,20 @@ fn run_server(
     stop: Receiver<()>,
 ) {
     let mut options = board::Options::new(dir.join("data"));
-    // As if an administrator had provided the certificate, so that the board needs no CA.
+    // The pin is the hash of the HTTPS CA, which the server puts into the URL of each access token.
+    // With a pin, the board creates no CA of its own. The tests' TLS clients accept any
+    // certificate, so zeros will do.
     options.https.pin = config.http.certificate.is_some().then_some([0; 32]);
+    // `None` means no network for peers. `engine` is the member's main loop.
     let (member, engine) = startup::open(options).unwrap().start(None);
+    // The listener accepts plain HTTP, and also TLS if the config has a certificate.
     let requires_tls = false;
     let listener = Listener::bind(([127, 0, 0, 1], 0).into(), requires_tls).unwrap();
 
     let executor = Rc::new(LocalExecutor::new());
     let task_executor = executor.clone();
     let _serving = executor.spawn(async move {
+        // A linearizable read succeeds once the member has elected itself.
         while member.read_barrier().await.is_err() {
             smol::Timer::after(Duration::from_millis(5)).await;
         }
@@ -140,18 +149,24 @@ fn start_api(
     dir: PathBuf,
     executor: &LocalExecutor<'static>,
 ) -> (Rc<Api>, Vec<smol::Task<()>>) {
+    // The API passes requests for `/services` through this channel to `run_services`, which checks
+    // and publishes the services. That task puts the healthy ones into `names`, for an announcer
+    // that this fixture does not run.
     let (services, requests) = ServicesHandle::new();
     let names = Rc::new(HealthyNames::default());
     let run_services =
         services::run(Cluster::new(member), ServiceSettings::default(), dir, requests, names);
 
     let api = Rc::new(Api::new(member.clone(), options).with_services(services));
+    // Handle the requests that boards send to each other.
     api::serve_board_calls(&api);
     let catalog = api.catalog();
 
     let tasks = vec![
         executor.spawn(run_services),
+        // Keeps the API's cache of all services up to date.
         executor.spawn(async move { catalog.follow().await }),
+        // Keeps the warning about SD card wear up to date.
         executor.spawn(api::watch_wear(api.clone())),
     ];
     (api, tasks)
@@ -160,6 +175,8 @@ fn start_api(
 /// Writes an unused invitation with dummy contents. This bypasses the API, which rejects writes
 /// below `/_solder/`.
 async fn store_invitation(member: &Member) {
+    // `public` is the key that verifies a joining board's proof of the secret. `uses` is how many
+    // boards may join, where 0 means any number, and `used` is how many have joined.
     let invitation = json!({
         "public": "00".repeat(32),
         "role": "auto",

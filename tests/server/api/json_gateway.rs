@@ -69,6 +69,7 @@ fn limits_the_decoded_size_of_a_request_like_etcd() {
     // 2304 KiB are 2,359,296 bytes, which exceeds etcd's limit of 2 MiB for a gRPC message.
     let too_large = json!({"key": b64(b"a"), "value": b64(&vec![0; 2304 << 10])});
     let response = server.try_call("/v3/kv/put", too_large);
+    // The gateway maps gRPC's RESOURCE_EXHAUSTED to this status.
     assert_eq!(response.status, 429);
     let message = response.body["message"].as_str().unwrap();
     assert_contains(message, "grpc: received message larger than max (2359");
@@ -86,6 +87,7 @@ fn rejects_deeply_nested_requests_without_overflowing_the_stack() {
     assert_eq!(server.try_call("/v3/kv/range", nested_arrays).status, 400);
     assert_eq!(server.try_call("/v3/kv/txn", open_txn.repeat(5_000)).status, 400);
 
+    // This request is well-formed, but transactions may only be nested 16 levels deep.
     let valid_json = open_txn.repeat(30) + "{}" + &"}]}".repeat(30);
     let response = server.try_call("/v3/kv/txn", valid_json);
     assert_eq!(response.status, 400);

@@ -142,7 +142,8 @@ fn a_websocket_receives_one_message_in_many_frames() {
     socket.send(watch_request(json!({"start_revision": revision})));
     assert_eq!(socket.receive()["result"]["created"], true);
 
-    // The response to this request must wait for the end of the large message.
+    // Send a request in the middle of the large message. Its response must wait for the end of that
+    // message.
     let mut frames = vec![socket.receive_frame()];
     // An empty request cancels watch 0, which is the only watch.
     socket.send(json!({"cancel_request": {}}));

@@ -68,6 +68,7 @@ fn names_tags_and_metadata_keep_their_spelling_and_commas() {
     assert_eq!(instance["meta"], meta);
 
     let label = format!("{}/a/b", board_name(&server));
+    // The list of all services has names in lower case, and labels an instance as `BOARD/ID`.
     assert_eq!(server.get_json("/services")["node_exporter"][label]["port"], 81);
 }
 
@@ -107,6 +108,7 @@ fn an_instance_and_its_board_are_drained_independently() {
     golden::assert_message("board undrained", &response.replace(&board, "<board>"));
     wait::until("the other instance is back", || ports(&server, "healthy") == json!([81]));
 
+    // Undraining the board has left `web-2` drained. Without an ID, this request undrains it too.
     server.send_ok("PUT", "/services/web/undrain", "");
     wait::until("both instances are back", || ports(&server, "healthy") == json!([81, 82]));
     assert_eq!(server.get_json("/drains"), json!([]));
@@ -166,6 +168,7 @@ fn a_token_for_one_service_cannot_change_another_through_its_id() {
     for (method, path, body, expected) in [
         ("PUT", "/services/web/drain?id=web-2", "", 200),
         ("GET", "/prometheus/services/web", "", 200),
+        // The ID `db` belongs to the service `db`, for which the token has no permission.
         ("PUT", "/services/web?id=db", "check=off", 403),
         ("PUT", "/services/web", "name=db&check=off", 400),
         ("DELETE", "/services/web?id=db", "", 404),
@@ -195,6 +198,7 @@ fn only_consul_routes_accept_a_token_where_consul_clients_send_it() {
         200
     );
     assert_eq!(status(&format!("{consul}?token={token}"), &[]), 200);
+    // As in Consul, these routes use 403 for a missing or wrong token. Solder's own routes use 401.
     assert_eq!(status(consul, &[]), 403);
     assert_eq!(status(consul, &["X-Consul-Token: wrong"]), 403);
 

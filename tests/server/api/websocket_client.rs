@@ -82,6 +82,7 @@ impl WebSocketClient {
 
     pub(super) fn receive_frame(&mut self) -> Frame {
         let [first_byte, short_length] = self.read_array();
+        // 126 and 127 announce a length of 16 or 64 bits. A server never sets the mask bit.
         let length = match short_length {
             126 => u16::from_be_bytes(self.read_array()).into(),
             127 => u64::from_be_bytes(self.read_array()).try_into().unwrap(),

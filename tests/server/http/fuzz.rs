@@ -8,7 +8,8 @@ use solder_server::http::{
 };
 use test_support::random;
 
-/// A normal run uses the first third of the seeds.
+/// A normal run uses the first third of the seeds, and `THOROUGH=1` uses all of them. `SEED=N` or
+/// `SEEDS=A..B` selects other seeds.
 const SEEDS: std::ops::Range<u64> = 0..60_000;
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
@@ -46,6 +47,7 @@ const HEAD_FRAGMENTS: &[&str] = &[
     ",",
     "+5",
     "5",
+    // 2^64, which overflows a `u64`.
     "18446744073709551616",
     "Connection: close\r\n",
     "Expect: 100-continue\r\n",
@@ -76,6 +78,7 @@ const CHUNK_FRAGMENTS: &[&str] = &[
     " ",
     "\0",
     "hello",
+    // 2^64 in hex, which overflows a `u64`.
     "10000000000000000",
 ];
 
@@ -84,6 +87,7 @@ fn random_input(rng: &mut Rng, fragments: &[&str]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..rng.usize(..20) {
         bytes.extend_from_slice(fragments[rng.usize(..fragments.len())].as_bytes());
+        // The chance is 1 in 64.
         if rng.u8(..) < 4 {
             bytes.push(rng.u8(..));
         }
@@ -93,6 +97,7 @@ fn random_input(rng: &mut Rng, fragments: &[&str]) -> Vec<u8> {
 
 /// Guards against a generator that only ever tests the error paths.
 fn assert_enough_valid_inputs(valid_count: u64) {
+    // These are the seeds that `random::seeds` has iterated over in this run.
     let seeds = random::seed_range(SEEDS);
     let total = seeds.end - seeds.start;
     // A run with a few chosen seeds says nothing about the generator.

@@ -47,6 +47,7 @@ impl Handler for TestHandler {
         }
     }
 
+    /// The names that the server accepts in the `Host` header, besides the machine's own.
     fn host_names(&self) -> Vec<String> {
         vec!["kitchen".into(), "http://board.example:2379".into()]
     }
@@ -120,6 +121,7 @@ async fn websocket(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     if !exchange.wants_websocket() {
         return exchange.reply(ResponseHead { status: 400, ..TEXT }, b"no websocket\n").await;
     }
+    // The argument is the size limit for one message.
     let mut socket = exchange.websocket(64 * 1024).await?;
     while let Some(message) = socket.receive().await? {
         let text = String::from_utf8_lossy(&message).into_owned();

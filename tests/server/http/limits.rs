@@ -33,6 +33,7 @@ fn incomplete_requests_on_500_connections_do_not_block_other_clients() {
     let request = format!("{POST_ECHO}Content-Length: 1000000\r\n\r\nabc");
     let mut stalled_clients = Vec::new();
     for index in 0..500 {
+        // Each client stalls at a different point, from the first byte up to the start of the body.
         let length = index * request.len() / 500;
         stalled_clients.push(server.connect_and_send(&request[..length]));
     }
@@ -122,6 +123,7 @@ fn rejects_an_oversized_body_as_soon_as_it_is_announced() {
     let server = HttpFixture::start();
 
     for framing in [
+        // The sizes are 1 GiB, `u64::MAX`, and 1 GiB in hex.
         "Content-Length: 1073741824\r\n\r\nabc",
         "Content-Length: 18446744073709551615\r\n\r\nabc",
         "Transfer-Encoding: chunked\r\n\r\n40000000\r\n",

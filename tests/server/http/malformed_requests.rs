@@ -123,6 +123,7 @@ const MALFORMED_REQUESTS: &[(&str, &[&str])] = &[
             "GET /\0 HTTP/1.1\r\nHost: localhost\r\n\r\n",
             "GET /\r HTTP/1.1\r\nHost: localhost\r\n\r\n",
             "GET /\r\nHost: localhost\r\n\r\n",
+            // The start of a TLS handshake.
             "\u{16}\u{3}\u{1}\u{2}",
         ],
     ),
@@ -175,6 +176,7 @@ const MALFORMED_CHUNKED_BODIES: &[&str] = &[
     "0\r\n a: b\r\n\r\n",
     "0\r\na: b\n\r\n",
     "0\r\n: b\r\n\r\n",
+    // Two sizes that overflow a `u64`, and a small size with too many digits.
     "10000000000000000\r\na",
     "ffffffffffffffff1\r\na",
     "0000000000000001\r\na\r\n0\r\n\r\n",
@@ -211,6 +213,8 @@ fn rejects_malformed_headers() {
             let after_host = format!("Host: localhost\r\n{lines}");
             let before_host = format!("{lines}\r\nHost: localhost");
             for headers in [after_host, before_host] {
+                // The body is valid in both framings: it has five bytes, and it is an empty chunked
+                // body.
                 let request = format!("POST /echo HTTP/1.1\r\n{headers}\r\n\r\n0\r\n\r\n");
                 assert_rejected(&server, &request, defect);
             }

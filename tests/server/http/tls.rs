@@ -20,6 +20,7 @@ use super::tls_setup::{TlsStream, client_session, connect_tls, server_certificat
 use super::websockets::UPGRADE_REQUEST;
 
 fn tls_options() -> Options {
+    // Without any CAs for clients, the server does not ask for a client certificate.
     let certificate = server_certificate(Vec::new(), ClientPolicy::default());
     Options { certificate: Some(certificate), ..Options::default() }
 }

@@ -25,6 +25,8 @@ pub(super) struct BoardDisk {
     pub(super) registration_id: Option<String>,
     /// The board has decided to found the cluster, and must continue after a crash.
     pub(super) is_founding: bool,
+    /// The real `next_step` reads this. If the first registered board has a certificate but no
+    /// data, it has founded the cluster before, and must not found it again.
     pub(super) has_certificate: bool,
     /// The cluster whose data the board has.
     pub(super) cluster: Option<Key>,
@@ -66,7 +68,8 @@ pub(super) struct SimBoard {
     pub(super) state: State,
     /// Counts the board's starts. It ignores responses to the requests of an earlier start.
     pub(super) boot: u32,
-    /// How often it has tried to join since it started.
+    /// How often it has tried to join since it started. Only the deliberate bug `FoundAfterTimeout`
+    /// reads this.
     pub(super) join_attempts: u32,
 }
 
@@ -94,6 +97,7 @@ impl SimBoard {
             self.disk.registration_id = Some(registration_id(&SECRET, TOKEN, &key_bytes));
         }
 
+        // An interrupted founding resumes without asking the discovery service again.
         self.state = if self.disk.cluster.is_some() {
             State::Member
         } else if self.disk.is_founding {

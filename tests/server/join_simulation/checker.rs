@@ -65,8 +65,8 @@ pub(super) fn check_liveness(
     };
 
     if !first.is_founder() {
-        // With a size of 1, a board cannot tell whether it or a foreign client has the right
-        // secret.
+        // After a foreign registration, the first board only founds the cluster when at least two
+        // boards with its secret have registered. A token of size 1 has no slot for the second.
         let is_ambiguous = registrations.size == 1 && !registrations.foreign.is_empty();
         // A founder that has lost its data exits with an error, rather than found a second cluster.
         if first.state == State::Failed || is_ambiguous {

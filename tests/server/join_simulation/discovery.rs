@@ -47,6 +47,7 @@ impl DiscoveryService {
     pub(super) fn new(size: u32) -> DiscoveryService {
         let store = Store::open(Arc::new(SimBackend::new()), Options::default()).unwrap();
         let mut service = DiscoveryService { store, token: Token::new(TOKEN_BYTES) };
+        // The store needs a cluster ID and a voter. These are the service's own, and do not matter.
         service.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).unwrap();
 
         service.apply(&Command::LeaseGrant { id: TOKEN_LEASE, ttl_s: TOKEN_TTL_S });
@@ -79,6 +80,7 @@ impl DiscoveryService {
         if registry.node(id).is_some() || registry.is_full() {
             return Prepared::NothingToWrite;
         }
+        // The value of a registration is `NAME=PEER_URL`.
         Prepared::Write(registry.register_txn(&self.token, id, &format!("{id}=https://{id}:2380")))
     }
 
@@ -103,6 +105,7 @@ impl DiscoveryService {
         Registry::from_rows(&self.token, &rows, revision)
     }
 
+    /// Applies a command as the next Raft entry. There is no Raft, so it takes effect immediately.
     fn apply(&mut self, command: &Command) -> Outcome {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };

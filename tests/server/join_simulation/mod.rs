@@ -39,6 +39,7 @@ fn one_token_creates_at_most_one_cluster() {
     let seed_count = seeds.end - seeds.start;
 
     let mut total = Stats::default();
+    // `None` runs the boards without a deliberate bug.
     random::run_seeds(seeds, |seed| Simulation::new(seed, None).run(), |stats| total.add(&stats));
 
     eprintln!("{seed_count} seeds: {total:?}");

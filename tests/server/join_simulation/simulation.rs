@@ -66,6 +66,7 @@ pub(super) struct Simulation {
     bug: Option<Bug>,
     /// How many of 200 steps inject a fault, on average.
     fault_rate: u32,
+    /// Set in one of eight runs. An expiry disables the liveness check, so it must be rare.
     token_can_expire: bool,
     /// Messages can be lost and duplicated. They are always reordered.
     is_network_faulty: bool,
@@ -74,6 +75,7 @@ pub(super) struct Simulation {
     boards: Vec<SimBoard>,
     /// The number of starts of all boards, from which new keys are derived.
     starts: u32,
+    /// The messages in the network, which delivers them in random order.
     in_flight: Vec<Message>,
     safety: SafetyChecker,
     stats: Stats,
@@ -83,6 +85,7 @@ impl Simulation {
     pub(super) fn new(seed: u64, bug: Option<Bug>) -> Simulation {
         let mut rng = Rng::with_seed(seed);
         let cluster_size = rng.u32(1..=9);
+        // Boards beyond the planned size cannot register, but must still be able to join.
         let extra_boards = if rng.bool() { rng.u32(0..3) } else { 0 };
         let fault_rate = rng.u32(..8);
         let token_can_expire = rng.u32(..8) == 0;
@@ -182,6 +185,7 @@ impl Simulation {
                 self.stats.data_losses += 1;
             }
             13..19 => {
+                // The service keeps its store, but forgets the requests in progress.
                 self.pending_registrations.clear();
                 self.stats.service_restarts += 1;
             }
@@ -247,6 +251,8 @@ impl Simulation {
             Message::RegisterRequest { from, id } => self.start_registration(from, id),
             Message::RegisterResponse { to } => self.resume(to, State::Polling),
             Message::JoinRequest { from, to_id } => {
+                // Only a running founder responds. Without a response, the sender times out and
+                // polls again.
                 let receiver = self.boards.iter().find(|board| board.has_id(&to_id));
                 if let Some(cluster) = receiver.and_then(SimBoard::admits_to) {
                     self.in_flight.push(Message::JoinResponse { to: from, cluster });
@@ -264,6 +270,7 @@ impl Simulation {
                 self.pending_registrations.push(PendingRegistration { from, id, txn });
             }
             Prepared::NothingToWrite => self.in_flight.push(Message::RegisterResponse { to: from }),
+            // The board times out, and learns of the expiry from its next poll.
             Prepared::TokenExpired => {}
         }
     }
@@ -360,10 +367,13 @@ impl Simulation {
             JoinStep::FoundCluster(_) => {
                 board.state = State::Founding(FoundingStep::RecordDecision)
             }
+            // The founder has lost its data. It exits rather than found a second cluster.
             JoinStep::AlreadyFounded => board.state = State::Failed,
+            // The board stays in `Waiting`, and polls again after its timeout.
             JoinStep::WaitForMore => {}
             JoinStep::Join(others) => {
                 board.join_attempts += 1;
+                // `others` excludes this board, so the other boards alone have filled all slots.
                 self.stats.late_joins += u32::from(others.len() as u32 >= registrations.size);
                 for other in others.iter() {
                     self.in_flight.push(Message::JoinRequest { from, to_id: other.id.clone() });

@@ -37,6 +37,7 @@ fn admitted_board_can_connect_with_its_new_certificate() {
             let response = join_with(&member.url, &credentials, &request, TIMEOUT).await.unwrap();
             assert_eq!(response, welcome);
         }
+        // The handler has received the request once for each kind of credentials.
         assert_eq!(*handler.requests.borrow(), [request.clone(), request]);
 
         let JoinResponse::Welcome { ca, certificate, .. } = welcome else { unreachable!() };

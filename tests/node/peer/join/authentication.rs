@@ -174,6 +174,8 @@ fn join_through_a_relay_fails() {
         // This relay has a valid certificate of the cluster, for an arbitrary member ID.
         let relay_with_member_certificate = RawTlsListener::bind(&keys.dir(7));
 
+        // A pin rejects a foreign certificate in the TLS handshake. In the other cases, the member
+        // rejects the proof, which was made for the board's TLS session with the relay.
         for (relay, credentials, expected) in [
             (&foreign_relay, unpinned_credentials(), JoinErrorKind::BadProof),
             (&foreign_relay, pinned_credentials(&keys), JoinErrorKind::WrongCa),
@@ -201,6 +203,7 @@ async fn join_fake_member(
     let fake_member = async {
         let mut connection = listener.accept().await.unwrap();
         let greeting = connection.read_greeting().await.unwrap();
+        // A joining board knows no IDs yet, so it accepts its own greeting as the reply.
         connection.write(&greeting.encode()).await;
 
         let board_mac = connection.read_proof().await;
@@ -232,6 +235,8 @@ fn board_accepts_no_response_before_the_members_proof() {
     run(async {
         let response = JoinFrame::Answer(JoinResponse::Refused { why: "forged".into() });
         for frame in [response, JoinFrame::Request(join_request())] {
+            // The board treats an unexpected frame like a broken connection, and not as a
+            // rejection.
             assert_fails(join_fake_member(|_, _| frame).await, JoinErrorKind::Unreachable);
         }
     });

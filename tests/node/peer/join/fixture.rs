@@ -65,10 +65,13 @@ impl JoinFixture {
 
 /// Replaces the cluster. It knows one token, records requests, and gives a fixed response.
 pub(super) struct FakeJoinHandler {
+    /// What the member checks a proof against: the secret, or a public key derived from it.
     pub(super) verifier: Cell<JoinVerifier>,
+    /// The response to every request. Tests replace it.
     pub(super) response: RefCell<JoinResponse>,
     /// While this is set, requests get no response.
     pub(super) is_stalled: Cell<bool>,
+    /// The requests so far. A request only gets here after a valid proof.
     pub(super) requests: RefCell<Vec<JoinRequest>>,
 }
 
@@ -113,6 +116,7 @@ pub(super) fn default_response() -> JoinResponse {
 
 /// Returns a response that admits the board with `public_key` as member 2.
 pub(super) fn welcome(keys: &ClusterKeys, public_key: &[u8]) -> JoinResponse {
+    // The transport only carries these values, so the cluster ID and the list are arbitrary.
     let member_list = MemberList {
         cluster: ClusterId(5),
         member: NodeId(1),
@@ -134,10 +138,12 @@ pub(super) fn join_request() -> JoinRequest {
     JoinRequest {
         name: "pi".into(),
         is_default_name: true,
+        // A real cluster appends this to a default name that is already taken.
         suffix: "1234".into(),
         public_key: Bytes::from(&[1; 91]),
         peer_urls: vec!["https://10.0.0.2:2380".into()],
         client_urls: vec!["http://10.0.0.2:2379".into()],
+        // The board's hardware ID, and the highest feature level that its version supports.
         board: b"serial".into(),
         level: 2,
     }

@@ -74,6 +74,7 @@ fn disconnects_a_board_that_stalls() {
         let mut without_request = fixture.connect_proven_board().await;
         without_request.assert_closed().await;
 
+        // The two timeouts add up to at most six seconds.
         assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
     });
 }

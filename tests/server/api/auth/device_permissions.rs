@@ -38,6 +38,7 @@ const KV_ROUTES: &[(&str, &str, Allowed)] = &[
     ("PUT", "kitchen/lamp/wire/kitchen/button", KITCHEN_WRITERS),
     ("PUT", "kitchen/lamp/wire/hall/motion", ALL_DEVICES),
     ("PUT", "hall/lamp/wire/kitchen/button", ALL_DEVICES),
+    // `hall` alone is not a device, so this key is not a wire.
     ("PUT", "kitchen/lamp/wire/hall", FULL_ONLY),
     // State that boards report.
     ("PUT", "kitchen", FULL_ONLY),
@@ -47,8 +48,10 @@ const KV_ROUTES: &[(&str, &str, Allowed)] = &[
     ("PUT", "kitchen/lamp/asked", FULL_ONLY),
     ("PUT", "kitchen/ghost/colour", FULL_ONLY),
     ("DELETE", "kitchen/motion/info", FULL_ONLY),
+    // Deleting a wire reveals nothing, so it needs no permission for the input.
     ("DELETE", "kitchen/lamp/wire/hall/motion", KITCHEN_WRITERS),
     ("DELETE", "kitchen/lamp/wire/?prefix", KITCHEN_WRITERS),
+    // These two ranges also cover state that a board reports.
     ("DELETE", "kitchen/lamp/?prefix", FULL_ONLY),
     ("DELETE", "?prefix", FULL_ONLY),
     ("GET", "kitchen/motion/info", KITCHEN_READERS),

@@ -42,6 +42,7 @@ fn each_renewal_needs_write_permission_for_the_keys_of_the_lease() {
     renewals.send(json!({"ID": 7}));
     assert_eq!(renewals.receive()["result"]["TTL"], "600");
 
+    // Any other key that alice may not write does block her next renewal.
     server.call_as(&root, "/v3/kv/put", json!({"key": b64(b"private"), "lease": 7}));
     renewals.send(json!({"ID": 7}));
     assert_eq!(renewals.receive()["error"]["message"], "etcdserver: permission denied");
@@ -81,12 +82,14 @@ fn a_stream_no_longer_needs_the_permission_for_a_canceled_watch() {
         watches.send(json!({"create_request": {"key": b64(key)}}));
         assert_eq!(watches.receive()["result"]["created"], true);
     }
+    // Watch IDs start at 0, so this cancels the watch of `a`.
     watches.send(json!({"cancel_request": {"watch_id": 0}}));
     assert_eq!(watches.receive()["result"]["canceled"], true);
 
     server.call_as(&root, "/v3/auth/role/revoke", json!({"role": "limited", "key": b64(b"a")}));
     server.call_as(&root, "/v3/kv/put", json!({"key": b64(b"b")}));
 
+    // Losing the permission for a key that is still watched would have aborted the whole stream.
     assert_eq!(watches.receive()["result"]["events"][0]["kv"]["key"], b64(b"b"));
 }
 

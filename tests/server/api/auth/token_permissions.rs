@@ -28,10 +28,12 @@ const FULL_ONLY: Allowed = &["full"];
 const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/kv/range", r#"{"key":"<hall/lamp>"}"#, ALL_TOKENS),
     ("/v3/kv/range", r#"{"key":"<attic/lamp>"}"#, GLOBAL_READERS),
+    // The end `hall0` selects the prefix `hall/`. The end `\0` means no upper bound.
     ("/v3/kv/range", r#"{"key":"<hall/>","range_end":"<hall0>"}"#, ALL_TOKENS),
     ("/v3/kv/range", r#"{"key":"<hall/>","range_end":"<\0>"}"#, GLOBAL_READERS),
     ("/v3/kv/put", r#"{"key":"<hall/lamp>","value":"<1>"}"#, WRITERS),
     ("/v3/kv/put", r#"{"key":"<attic/lamp>","value":"<1>"}"#, FULL_ONLY),
+    // Using a lease needs write permission for all keys that are already attached to it.
     ("/v3/kv/put", r#"{"key":"<hall/lamp>","value":"<1>","lease":"7"}"#, FULL_ONLY),
     ("/v3/kv/deleterange", r#"{"key":"<hall/no>"}"#, WRITERS),
     ("/v3/kv/deleterange", r#"{"key":"<attic/no>"}"#, FULL_ONLY),
@@ -154,6 +156,7 @@ const ROUTES: &[(&str, &str, Allowed)] = &[
     ("GET", "/kv/hall/?prefix", ALL_TOKENS),
     ("GET", "/kv/?prefix", GLOBAL_READERS),
     ("GET", "/kv/hall/?prefix&watch", ALL_TOKENS),
+    // Without the slash, the prefix also covers keys such as `hallway`.
     ("GET", "/kv/hall?prefix&watch", GLOBAL_READERS),
     ("PUT", "/kv/hall/lamp", WRITERS),
     ("PUT", "/kv/attic/lamp", FULL_ONLY),
@@ -253,6 +256,7 @@ fn each_call_enforces_the_permission_that_it_declares() {
         };
         rules.push(Rule::call(call.target.path, "{}", allowed));
     }
+    // This fails if the wording of the declarations changes, and the loop skips most calls.
     assert!(rules.len() > 40, "{rules:?}");
 
     check_rules(rules);

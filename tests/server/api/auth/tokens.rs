@@ -142,6 +142,7 @@ fn revoking_a_token_lists_or_deletes_the_wires_that_it_could_have_created() {
     assert_eq!(response.body["wires"], kitchen_wires);
     assert_eq!(server.keys_with_prefix("devices/").len(), 4);
 
+    // This prefix is outside of `devices/`, so the token cannot have created any wire.
     let response = create_and_revoke_guest(&server, "hall/", &keep_wires);
     assert_eq!(response.body.get("wires"), None);
 

@@ -26,6 +26,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/kv/range", r#"{"key":"<\0>","range_end":"<\0>"}"#, ROOT_ONLY),
     ("/v3/kv/put", r#"{"key":"<hall/lamp>"}"#, ANY_USER),
     ("/v3/kv/put", r#"{"key":"<attic>","lease":"7"}"#, ROOT_ONLY),
+    // Using a lease needs write permission for all keys that are already attached to it.
     ("/v3/kv/put", r#"{"key":"<hall/lamp>","lease":"7"}"#, ROOT_ONLY),
     ("/v3/kv/deleterange", r#"{"key":"<hall/no>"}"#, ANY_USER),
     ("/v3/kv/deleterange", r#"{"key":"<attic/no>"}"#, ROOT_ONLY),
@@ -85,6 +86,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/auth/enable", "{}", ROOT_ONLY),
     ("/v3/auth/authenticate", r#"{"name":"alice","password":"secret"}"#, ANYONE),
     ("/v3/auth/user/add", r#"{"name":"b","password":"b"}"#, ROOT_ONLY),
+    // Users may read their own entry, and below, their own roles.
     ("/v3/auth/user/get", r#"{"name":"alice"}"#, ANY_USER),
     ("/v3/auth/user/get", r#"{"name":"b"}"#, ROOT_ONLY),
     ("/v3/auth/user/list", "{}", ROOT_ONLY),
@@ -189,6 +191,7 @@ fn each_call_enforces_the_permission_that_it_declares() {
         // Without a name, some calls fail with "user name is empty", which looks like a denial.
         rules.push(Rule::call(call.target.path, r#"{"name":"new"}"#, allowed));
     }
+    // This fails if the wording of the declarations changes, and the loop skips most calls.
     assert!(rules.len() > 40, "{rules:?}");
 
     check_rules(rules);

@@ -216,6 +216,7 @@ fn a_client_certificate_identifies_a_user_unless_it_has_a_members_name() {
     assert_eq!(get_as("unknown", "/kv/attic"), 404);
 
     enable_auth_for_hall(&server);
+    // Now the certificate's common name selects the user. This server has no key `hall/lamp`.
     assert_eq!(get_as("alice", "/kv/hall/lamp"), 404);
     assert_eq!(get_as("alice", "/kv/attic"), 403);
     assert_eq!(get_as("root", "/kv/attic"), 200);

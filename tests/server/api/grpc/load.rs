@@ -145,6 +145,7 @@ fn bursts_of_tiny_messages_and_canceled_calls_keep_the_connection() {
             start_and_cancel_call(&mut client).await;
         }
 
+        // `open_stream` has sent one renewal too.
         for _ in 0..1 + 4000 {
             assert_eq!(renewals.receive::<rpc::LeaseKeepAliveResponse>().await.unwrap().id, 7);
         }

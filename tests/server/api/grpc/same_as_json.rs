@@ -135,6 +135,7 @@ fn writes_return_the_same_responses() {
             client.unary(DELETE_RANGE, &delete).await.unwrap();
         clear_ids([&mut expected.header, &mut actual.header]);
         assert!(actual == expected);
+        // Only `a` was left, because the transaction has deleted `b`.
         assert_eq!(actual.deleted, 1);
     });
 }

@@ -145,6 +145,7 @@ fn a_keep_alive_stream_renews_until_the_client_closes_it() {
             assert_eq!(response.ttl, 60);
             stream.send(&renewal).await;
         }
+        // This is the response to the last renewal of the loop.
         stream.receive::<rpc::LeaseKeepAliveResponse>().await.unwrap();
 
         stream.close_requests();

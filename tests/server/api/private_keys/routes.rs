@@ -145,6 +145,7 @@ fn kv_routes_skip_private_keys_in_a_wider_prefix() {
     assert_eq!(response.status, 200);
     assert_eq!(response.text(), "{\"deleted\":6}\n");
     assert!(invitation_is_intact(&server));
+    // Only the private key is left, and it does not satisfy `If-Match: *`.
     assert_eq!(delete_if_any_exists().status, 412);
 }
 

@@ -178,6 +178,7 @@ fn lists_and_searches_a_large_key_tree_in_pages() {
     // The search ignores case, and matches `f007/1` and `f007/10` to `f007/19`.
     let matches = server.get_json("/page/find?text=F007/1");
     assert_eq!(items(&matches["entries"]).len(), 11);
+    // The search has read all keys: those in the folders, and the three that the tab created.
     assert_eq!(matches["searched"], 120 * 60 + 3);
 }
 
