@@ -29,6 +29,8 @@ fn is_child() -> bool {
 fn run_failing_child() -> Output {
     let mut command = program::command(env::current_exe().unwrap());
     command.args(["--exact", &failure::test_name().unwrap()]).env(IS_CHILD, "1");
+    // These variables would fix the child's seed, make it record wrong messages, or change where
+    // its output goes.
     for name in ["SEED", "UPDATE_GOLDENFILES", "RUST_TEST_NOCAPTURE"] {
         command.env_remove(name);
     }
@@ -93,6 +95,7 @@ fn sample_message(problem: &str) -> String {
     format!("Error: {problem}\n\n  file: {dir}/data\n\n      address: {address}\nLast line\n")
 }
 
+/// The two messages have different directories and ports, and must match the same recording.
 #[test]
 fn golden_message_ignores_temporary_directories_and_ports() {
     golden::assert_message("sample", &sample_message("the disk is full"));

@@ -74,6 +74,7 @@ impl<'a> PathParser<'a> {
             let start = self.position;
             match token {
                 "}" => break,
+                // Skip `as` and the new name.
                 "as" => self.position += 2,
                 _ => self.parse_path(prefix.to_vec()),
             }

@@ -52,6 +52,7 @@ fn package_creates_and_purges_the_user_and_directories_of_the_unit() {
     let mode = unit_setting("StateDirectoryMode");
     let config_dir = format!("/etc/{}", unit_setting("ConfigurationDirectory"));
 
+    // In systemd's formats, a `u` line creates a user, and a `d` line creates a directory.
     assert_contains(&read("systemd/solder.sysusers.conf"), &format!("u {user} - "));
     let tmpfiles = read("systemd/solder.tmpfiles.conf");
     assert_contains(&tmpfiles, &format!("d {data_dir} {mode} {user} {user} -"));
@@ -66,6 +67,7 @@ fn package_creates_and_purges_the_user_and_directories_of_the_unit() {
 
 #[test]
 fn unit_package_and_commands_use_the_same_environment_file() {
+    // The leading `-` tells systemd that the file is optional.
     assert_eq!(unit_setting("EnvironmentFile"), "-/etc/default/solder");
     assert_contains(&read("packaging/debian/postrm"), " /etc/default/solder\n");
     assert_contains(&read("src/cli/support/systemd/settings.rs"), "\"/etc/default/solder\"");
@@ -114,7 +116,7 @@ fn package_version_after(git_commands: &[&str]) -> String {
 }
 
 /// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into
-/// lightweight tags. So both kinds must work.
+/// lightweight tags. So both kinds must work. The suffix `-1` is the Debian revision.
 #[test]
 fn tagged_commit_has_the_plain_version() {
     assert_eq!(package_version_after(&["tag v1.2.3"]), "1.2.3-1\n");

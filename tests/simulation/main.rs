@@ -41,6 +41,7 @@ fn guarantees_hold_under_random_faults() {
     let seeds = random::seed_range(DEFAULT_SEEDS);
     let total = run_all(&seeds, Config::random);
 
+    // The lower bounds need this many runs, so only a large `SEEDS` range checks them.
     if seeds.count() >= 2500 {
         assert_fault_coverage(&total);
     }
@@ -54,12 +55,14 @@ fn guarantees_hold_when_members_relay_entries() {
 
     let seed_count = seeds.count();
     if seed_count >= 100 {
-        // The simulator checks each tick that a real server would sleep through.
+        // A real server sleeps through the ticks that Raft declares idle. The simulator checks that
+        // such a tick does nothing, which needs many of them to occur.
         assert!(total.idle_ticks > 10_000, "{total:?}");
     }
     if seed_count >= 500 {
         assert!(total.entries_relayed > 20_000, "{total:?}");
         assert!(total.entries_relayed_by_learners > 2_000, "{total:?}");
+        // These are requests by learners to get their entries from the leader again.
         assert!(total.returns_to_leader > 1_000, "{total:?}");
         assert!(total.rollbacks > 50, "{total:?}");
         assert!(total.autopilot_changes > 100, "{total:?}");
@@ -79,8 +82,9 @@ fn autopilot_chooses_connected_voters_behind_nat() {
     }
 }
 
-/// The leader must also stop sending entries to a node with a full disk, so that the node keeps its
-/// reserve of free space.
+/// While a changing minority of the disks is full, puts must never stall for 5 seconds. The leader
+/// must also stop sending entries to a node with a full disk, so that the node keeps its reserve of
+/// free space.
 #[test]
 fn writes_continue_while_a_quorum_has_disk_space() {
     for seed in random::seeds(0..6) {
@@ -144,6 +148,7 @@ fn random_configs_find_a_rare_bug() {
     );
 
     eprintln!("{} of the seeds {seeds:?} find the bug: {found_by:?}", found_by.len());
+    // At least one seed must find the bug, and one more for each further 2000 seeds.
     let required = seeds.count().div_ceil(2000);
     assert!(found_by.len() >= required, "fewer than one seed in 2000 finds the bug");
 }

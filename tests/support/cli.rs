@@ -74,6 +74,7 @@ impl<S: AsRef<str>> Args for &Vec<S> {
 /// [`Server::cli`](crate::Server::cli) returns one whose endpoint is that server.
 #[derive(Clone, Debug)]
 pub struct Cli {
+    /// The words that start the program, including an emulator if it needs one.
     program: Vec<String>,
     wrapper: Vec<String>,
     env: BTreeMap<String, OsString>,
@@ -188,7 +189,8 @@ impl Cli {
         output.stdout
     }
 
-    /// Runs a command that must exit with status 1 and no result. Returns its standard error.
+    /// Runs a command that must exit with status 1 and print nothing to its standard output.
+    /// Returns its standard error.
     #[track_caller]
     pub fn fails(&self, args: impl Args) -> String {
         self.fails_with(1, args)

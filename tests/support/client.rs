@@ -17,6 +17,7 @@ pub struct Client {
     address: SocketAddr,
     connection: Option<Connection>,
     timeout: Duration,
+    /// The file of the network namespace to connect from, if that is not the test's own.
     namespace: Option<PathBuf>,
 }
 
@@ -47,7 +48,9 @@ pub struct RangeResult {
     /// The store's revision at the time of the read.
     pub revision: i64,
     pub kvs: Vec<KeyValue>,
+    /// Whether the request's limit has cut off further keys.
     pub more: bool,
+    /// The number of keys in the whole range, regardless of the limit.
     pub count: i64,
 }
 
@@ -259,6 +262,7 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     }
     match end.last_mut() {
         Some(last) => *last += 1,
+        // In etcd's API, a range end of one zero byte means "to the last key".
         None => end.push(0),
     }
     end

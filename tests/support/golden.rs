@@ -26,6 +26,7 @@ const INDENT: &str = "    ";
 #[track_caller]
 pub fn assert_message(label: &str, message: &str) {
     let path = repo_path(Location::caller().file()).with_extension("golden");
+    // The test runner names each test's thread after the test.
     let full_name = failure::test_name().expect("only the test's own thread can check a message");
     let test = full_name.rsplit("::").next().unwrap_or_default();
     let heading = format!("{test}: {}", redact(label).replace('\n', "\\n"));
@@ -52,7 +53,7 @@ pub fn assert_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
     if should_update() {
         return write(&repo_path(path), actual);
     }
-    // Without an update, the comparison is the same as for a released file.
+    // This only compares the file, and never writes it.
     assert_released_file(path, actual, advice);
 }
 

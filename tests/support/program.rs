@@ -66,7 +66,8 @@ pub(crate) fn command_from_words(words: &[String]) -> Command {
     command
 }
 
-/// Looks for a program in the directories of `search_path`, unless `name` is a path already.
+/// Looks for a program in the directories of `search_path`. Returns `None` if it is not there, or
+/// if `name` is a path already.
 pub(crate) fn find(name: &str, search_path: &OsStr) -> Option<PathBuf> {
     if name.contains('/') {
         return None;
@@ -112,6 +113,7 @@ pub fn in_own_process() -> bool {
 
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
+    // The runner also succeeds if the name matches no test, so check that one test ran.
     assert!(output.status.success() && stdout.contains(" 1 passed;"), "{stdout}{stderr}");
     false
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 struct Family<'a> {
     name: &'a str,
     kind: &'a str,
+    /// The series seen so far, each a name with its labels. No series may occur twice.
     samples: BTreeSet<String>,
     /// The upper bound and the count of the previous bucket of a histogram.
     bucket: Option<(f64, f64)>,
@@ -23,6 +24,7 @@ pub fn value(page: &str, series: &str) -> Option<f64> {
 /// Panics at the first invalid line.
 pub fn check(page: &str) {
     assert!(page.ends_with('\n'), "the last line has its end");
+    // `helped` is the name in the last HELP line, which the next TYPE line must repeat.
     let (mut seen, mut family, mut helped) = (BTreeSet::new(), Family::default(), "");
     for line in page.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
@@ -75,6 +77,7 @@ impl Family<'_> {
     fn bucket(&mut self, labels: &[(&str, String)], count: f64) {
         let [.., ("le", bound)] = labels else { panic!("{labels:?} of a bucket of {}", self.name) };
         let bound = if bound == "+Inf" { f64::INFINITY } else { bound.parse().expect(bound) };
+        // Buckets are cumulative: their bounds must increase, and their counts must not decrease.
         let (below, fewer) = self.bucket.unwrap_or((f64::NEG_INFINITY, 0.0));
         assert!(bound > below && count >= fewer, "{}: {bound} {count}", self.name);
         self.bucket = Some((bound, count));

@@ -47,15 +47,19 @@ pub fn scaled(wait: Duration) -> Duration {
 /// process. If the test is failing, that also prints the log.
 pub struct Server {
     binary: PathBuf,
+    /// `None` before the start, and once the process has been killed or seen to exit.
     child: Option<Child>,
+    /// Where the server listens for clients.
     address: SocketAddr,
     dir: PathBuf,
     args: Vec<String>,
     config_file: Option<PathBuf>,
     env: Vec<(String, String)>,
+    /// The words before the program, such as a command that enters a network namespace.
     wrapper: Vec<String>,
     /// Set if the server has a whole simulated machine: see [`Server::on_machine`].
     namespace: Option<PathBuf>,
+    /// Owns `dir` if it is temporary, and removes it when the server is dropped.
     _temp_dir: Option<TempDir>,
 }
 
@@ -427,6 +431,7 @@ pub(crate) fn is_healthy(address: SocketAddr) -> bool {
 /// between two starts.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    // Each test program starts at a different port, so that parallel programs rarely collide.
     let start = (std::process::id() % 1000) as u16 * 20;
     for _ in 0..2000 {
         let port = 10_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;

@@ -38,7 +38,9 @@ struct Shared {
 
 #[derive(Default)]
 struct Progress {
+    /// The changes that `wait_for_revision` has not returned yet.
     changes: Vec<Change>,
+    /// The newest received revision. A new connection resumes at the next revision.
     last_revision: i64,
     connection_count: u64,
     /// Set if a server has broken the rules of the watch protocol.
@@ -165,6 +167,8 @@ impl Reader {
             let (Some(first), Some(last)) = (changes.first(), changes.last()) else { continue };
 
             let mut progress = self.shared.progress();
+            // A watch must never deliver a revision twice, even after it has moved to another
+            // server.
             if first.revision <= progress.last_revision {
                 return Err(format!(
                     "received {first:?} after revision {}",

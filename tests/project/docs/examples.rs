@@ -50,6 +50,7 @@ impl ExampleServer {
 
     /// Runs a command line in a shell, and returns its standard output.
     fn run(&self, command: &str) -> String {
+        // The examples use the default port. `-sS` hides curl's progress meter, but not its errors.
         let command = command
             .replace("localhost:2379", &format!("localhost:{}", self.address.port()))
             .replace("curl ", "curl -sS ");
@@ -72,6 +73,7 @@ fn readme_quick_start_starts_a_server() {
     };
 
     let args = run_command.strip_prefix("cargo run --release -- ").unwrap();
+    // This call fails the test unless the server becomes ready.
     ExampleServer::start(args);
 }
 

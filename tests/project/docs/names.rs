@@ -55,6 +55,7 @@ fn identifiers_in_contributor_pages_exist() {
     for page in pages {
         for span in code_spans(&read(&page)) {
             for name in identifiers(span) {
+                // A span such as `impl Disk` must name a trait, and not just any identifier.
                 let exists = if span.strip_prefix("impl ") == Some(name) {
                     traits.contains(name)
                 } else if page.ends_with("testing.md") {

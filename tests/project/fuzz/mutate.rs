@@ -21,6 +21,7 @@ const DICTIONARY: [&[u8]; 30] = [
     b"ffffffffffffffff",
     b"+5",
     b"-1",
+    // 2^64 and 2^63 are just too large for a `u64` and an `i64`.
     b"18446744073709551616",
     b"9223372036854775808",
     b"1e400",
@@ -31,6 +32,7 @@ const DICTIONARY: [&[u8]; 30] = [
     b"[",
     b"]",
     b"\"",
+    // Half of a UTF-16 surrogate pair, invalid UTF-8, and a varint of ten bytes.
     b"\\ud800",
     b"\xff\xfe",
     b"\x80\x80\x80\x80\x80\x80\x80\x80\x80\x01",

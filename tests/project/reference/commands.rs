@@ -30,7 +30,8 @@ fn commands_page_is_up_to_date() {
         page.add_command("", &command);
     }
 
-    // A command could be missing from the groups, but it always has a man page. So has `solder`.
+    // Every command has a man page, even if it is missing from the groups. The extra man page is
+    // for `solder` itself.
     assert_eq!(page.command_count + 1, count_man_pages(), "the page lacks a command");
     assert_page("commands", "the help texts in src/cli", &page.blocks);
 }
@@ -118,6 +119,7 @@ impl CommandsPage {
         match section.title.as_str() {
             "Commands" => self.add(command_table(command, &entries)),
             "Arguments" => self.add(flag_table("Argument", &entries)),
+            // The overview lists these flags once for all commands.
             _ if has_only_client_flags => {}
             "Options" => self.add(flag_table("Flag", &entries)),
             title if section.has_flags() => self.add(flag_table(title, &entries)),

@@ -49,6 +49,8 @@ fn first_sentence_of_entry(guide: &str, code: &str) -> String {
 
 /// Makes the links in a text from the guide work in `docs/reference/`.
 fn rebase_links(text: &str) -> String {
+    // Give a bare anchor the guide's file name, prefix each target with the guide's directory, and
+    // then shorten the targets that leave that directory again.
     text.replace("](#", "](troubleshooting.md#")
         .replace("](", "](../operate/")
         .replace("../operate/../", "../")

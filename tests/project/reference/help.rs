@@ -120,6 +120,7 @@ pub(super) fn format_description(text: &str) -> String {
     };
 
     let (value, after) = rest.rsplit_once(']').expect("a closing bracket");
+    // clap prints a variable as `NAME=` followed by its current value, which is empty here.
     let value = value.trim_end_matches('=');
     let value = if value.contains(' ') { from_plain_text(value) } else { code(value) };
 

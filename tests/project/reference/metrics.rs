@@ -200,7 +200,7 @@ fn labels_match_a_running_cluster() {
         }
     });
 
-    // Losing the quorum raises a condition.
+    // With one of two voters gone, the quorum is lost, which raises a condition.
     cluster.kill("shed");
     wait::until("solder_condition is exported", || {
         unseen = &unseen - &scrape_and_check(cluster.server("hall"), &metrics);

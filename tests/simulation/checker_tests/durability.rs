@@ -48,6 +48,7 @@ fn rejects_ack_in_unsynced_term() {
 #[test]
 fn rejects_ack_of_replaced_or_truncated_entry() {
     let mut checker = checker();
+    // As in Raft, the new entry 4 replaces the old entry 4 and removes entry 5.
     checker.on_entry_synced(EntryId::new(2, 4));
 
     assert_anomaly(checker.check_ack(EntryId::new(1, 4), Term(2)), Anomaly::EntryNotDurable);
@@ -63,6 +64,7 @@ fn log_start_makes_entries_up_to_it_durable() {
     assert_anomaly(checker.check_ack(EntryId::new(2, 10), Term(2)), Anomaly::EntryNotDurable);
 }
 
+/// With term 2 on disk, the member can never vote in term 1 again, so that vote is safe too.
 #[test]
 fn accepts_synced_vote_and_vote_in_earlier_term() {
     checker().check_vote(vote(Term(2), A)).unwrap();

@@ -40,6 +40,7 @@ fn rejects_different_or_partial_report_of_a_known_revision() {
     assert_anomaly(log.merge(&[put(3, 0, "b")]), Anomaly::DivergentRevision);
 }
 
+/// The next event must be in revision 4, at position 0.
 #[test]
 fn rejects_gaps() {
     let mut log = log_up_to_revision_3();

@@ -22,7 +22,8 @@ const LEADER: MemberStatus = MemberStatus {
 };
 const FOLLOWER: MemberStatus = MemberStatus { node: NodeId(2), is_leader: false, ..LEADER };
 
-/// Asserts that the checker waits until the deadline, and then reports the anomaly.
+/// Asserts that the checker waits until the deadline, and then reports the anomaly with a message
+/// that contains `culprit`.
 #[track_caller]
 fn assert_times_out(members: &[MemberStatus], anomaly: Anomaly, culprit: &str) {
     let deadline = RecoveryDeadline::new(FAULTS_END, TIMEOUT);

@@ -36,6 +36,7 @@ fn follower(node: NodeId, term: Term, last: Index) -> RaftState {
 
 /// Returns a leader that has not committed anything yet.
 fn leader(node: NodeId, term: Term) -> RaftState {
+    // The index is arbitrary, but above every commit index in these tests.
     let last = EntryId { term, index: Index(9) };
     RaftState { node, term, is_leader: true, commit: Index(0), applied: Index(0), last }
 }
@@ -80,6 +81,7 @@ fn committed_entries_must_survive_restarts() {
     let mut checker = three_committed();
 
     checker.on_start(A, Index(2)).unwrap();
+    // After the restart, A commits 3@3. The violation names the entry that it should have kept.
     assert_anomaly_about(checker.on_commit(A, Term(3), &entry(3, 3, "c")), DivergentEntry, "3@2");
 
     checker.on_start(A, Index(2)).unwrap();
@@ -94,6 +96,7 @@ fn rejects_start_beyond_the_commit_index() {
 #[test]
 fn rejects_repeated_or_skipped_entry() {
     let mut checker = three_committed();
+    // The next index is 4 for A, and 1 for B, which has committed nothing.
     assert_anomaly(checker.on_commit(A, Term(2), &entry(3, 2, "c")), EntryOutOfOrder);
     assert_anomaly(checker.on_commit(A, Term(2), &entry(5, 2, "e")), EntryOutOfOrder);
     assert_anomaly(checker.on_commit(B, Term(2), &entry(2, 1, "b")), EntryOutOfOrder);
@@ -117,6 +120,8 @@ fn new_leader_must_have_entries_committed_in_earlier_terms() {
     assert_anomaly_about(without_first, LeaderLacksCommittedEntry, "1@1");
 }
 
+/// The entries are only known to be committed by term 2. A leader must have the entries that were
+/// committed in earlier terms, so a leader of term 2 may lack all three.
 #[test]
 fn leader_elected_by_delayed_votes_may_lack_later_commits() {
     three_committed().on_step(&leader(B, Term(2)), |_| false).unwrap();
@@ -221,6 +226,7 @@ fn counts_reports_about_evicted_entries() {
     checker.on_commit(B, Term(1), &entry(1, 1, "other")).unwrap();
     checker.on_start(B, Index(2)).unwrap();
     checker.on_apply(B, Index(2), 0xbbbb).unwrap();
+    // The commit and the apply count. A start has nothing to compare.
     assert_eq!(checker.unchecked_reports(), 2);
     checker.on_commit(B, Term(1), &entry(3, 1, "other")).unwrap();
 

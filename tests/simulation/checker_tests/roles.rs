@@ -24,6 +24,7 @@ fn change_voters(before: &[u64], after: &[u64]) -> CheckResult {
 #[test]
 fn change_must_keep_an_available_quorum() {
     change_voters(&[1, 2, 3], &[1, 2]).unwrap();
+    // A quorum is more than half of the voters, so one of two and two of four are too few.
     assert_anomaly(change_voters(&[1, 2, 3], &[1, 3]), Anomaly::QuorumLost);
     assert_anomaly(change_voters(&[1, 2, 3], &[1, 2, 3, 4]), Anomaly::QuorumLost);
 }

@@ -33,6 +33,7 @@ fn log() -> EventLog {
 }
 
 fn watch_from(start: i64) -> WatchChecker {
+    // The end of the range, `c`, is excluded.
     WatchChecker::new("watch", KeyRange::new(b"a", b"c"), Revision(start))
 }
 
@@ -70,6 +71,8 @@ fn accepts_watch_that_starts_in_the_middle_or_the_future() {
 
 #[test]
 fn rejects_event_before_the_start_revision() {
+    // A delivery that ends before the next revision is `RepeatedEvent`. If it also has new events,
+    // it is `WrongEvents`.
     assert_anomaly(first_delivery(3, &[put(2, 0, "a")]), Anomaly::RepeatedEvent);
 
     let all = [put(2, 0, "a"), put(4, 0, "a"), put(4, 2, "b")];
@@ -132,6 +135,8 @@ fn rejects_progress_beyond_the_log() {
     assert_anomaly(watch_from(5).on_progress(&log(), Revision(6)), Anomaly::FutureProgress);
 }
 
+/// Compacting revision 3 keeps revision 3. So it may cancel a watch that needs revision 2, but not
+/// a watch that needs revision 3 or later.
 #[test]
 fn watch_may_skip_only_compacted_revisions() {
     let mut watch = watch_from(2);

@@ -35,9 +35,11 @@ pub const VIEW_AGE_MAX: Micros = 12 * SECOND;
 #[derive(Default)]
 pub struct AutopilotDriver {
     autopilot: Autopilot,
+    /// When each peer's last message arrived. `seems_reachable` reads it.
     last_contact_at: BTreeMap<NodeId, Micros>,
     /// The term in which this node is the leader.
     leader_term: Option<Term>,
+    /// When `leader_term` last changed. A new leader must wait before it replaces a voter.
     leader_since: Micros,
     last_run_at: Option<Micros>,
 }
@@ -149,16 +151,19 @@ impl Simulation {
         let is_served_by_relay = raft.is_responsive(id) && raft.progress_of(id).is_none();
 
         let mut timeout = CONTACT_TIMEOUT;
+        // The leader contacts a learner less often than a voter, so its responses are rarer too.
         if !raft.membership().voters.contains(&id) {
             timeout += self.nodes[&leader].learner_heartbeat_interval();
         }
         let last_contact_at = process.autopilot.last_contact_at.get(&id);
         let has_recent_contact = last_contact_at.is_some_and(|at| self.now - at <= timeout);
 
+        // A peer whose storage was restored from an old backup does not count until it recovers.
         is_served_by_relay || (has_recent_contact && !raft.is_peer_rolled_back(id))
     }
 
-    /// Records the peers that a node could really exchange messages with now.
+    /// Records the peers that a node could really exchange messages with now, for
+    /// `check_step_keeps_quorum`.
     fn record_connections(&mut self, id: NodeId) {
         for peer in self.node_ids() {
             let is_up = self.is_running(peer) && !self.is_paused(peer);
@@ -215,6 +220,7 @@ impl Simulation {
         };
 
         let mut view_age_max = VIEW_AGE_MAX;
+        // The leader contacts learners less often, so its view of a learner can be older.
         if let MembershipStep::Promote(_) = step {
             view_age_max += self.nodes[&leader].learner_heartbeat_interval();
         }

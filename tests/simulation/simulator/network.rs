@@ -23,7 +23,9 @@ pub struct Network {
     cut_links: BTreeSet<(NodeId, NodeId)>,
     /// These nodes can reach all other nodes, but not each other. `heal` does not change that.
     pub behind_nat: Vec<NodeId>,
-    /// When two nodes were last both running and connected. Only recorded with autopilot.
+    /// When two nodes were last both running and connected. It is recorded only in runs with
+    /// autopilot (the automatic choice of voters), whose changes must keep a quorum of recently
+    /// connected voters.
     pub last_connected_at: BTreeMap<(NodeId, NodeId), Micros>,
 }
 

@@ -57,6 +57,7 @@ impl Simulation {
         for node in self.nodes.values_mut() {
             node.clear_faults(self.now);
         }
+        // Finish any change of the timeouts, so that all nodes use the same values.
         for id in self.node_ids() {
             self.update_timeouts(id);
         }
@@ -145,6 +146,7 @@ impl Simulation {
         let mut states = Vec::new();
         for member in members {
             let state = self.process(member.node).raft_state();
+            // Use the store's applied index, because Raft learns of it only after a delay.
             states.push(RaftState { applied: member.applied, ..state });
         }
         self.checkers.raft_safety.check_all_applied(&states)?;
@@ -164,6 +166,7 @@ impl Simulation {
         }
     }
 
+    /// A running node must respond to every request by its timeout, if only with "result unknown".
     fn check_no_request_is_stuck(&self) -> SimResult {
         for request in self.workload.pending.values() {
             let ticks = self.nodes[&request.node].ticks - request.received_at_tick;

@@ -42,7 +42,7 @@ pub enum Phase {
 
 pub struct Simulation {
     pub config: Config,
-    /// The deliberate bugs that are enabled in Solder's code.
+    /// The deliberate bugs that are enabled in Solder's code, to prove that the checkers find them.
     pub bugs: Bugs,
     pub rng: Rng,
     pub now: Micros,
@@ -61,6 +61,7 @@ pub struct Simulation {
     pub scenario: Option<ScenarioState>,
 
     pub checkers: Checkers,
+    /// The result of a successful run. Tests read it to check that the runs cover enough.
     pub stats: Stats,
 }
 

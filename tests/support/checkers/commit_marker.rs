@@ -12,6 +12,7 @@ use super::violation::bail;
 /// Tracks the markers on one member's disk, across restarts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CommitMarkerChecker {
+    /// The synced marker with the highest index. A restart must restore at least this index.
     highest: EntryId,
 }
 

@@ -16,6 +16,7 @@ use super::violation::bail;
 pub struct DurabilityChecker {
     /// Entries up to this index are durable in the store, so the WAL does not need them.
     stored_index: Index,
+    /// The term of each synced entry in the WAL.
     wal_entries: BTreeMap<Index, Term>,
     hard_state: HardState,
 }

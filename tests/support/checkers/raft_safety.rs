@@ -37,12 +37,14 @@ pub struct RaftState {
 /// Checks all members of one run.
 #[derive(Debug)]
 pub struct RaftSafetyChecker {
+    /// The leader of each term that has had one.
     leaders: BTreeMap<Term, NodeId>,
     members: BTreeMap<NodeId, MemberProgress>,
     /// The global log. Its first entry has the index `last_evicted + 1`.
     committed: VecDeque<CommittedEntry>,
     capacity: usize,
     last_evicted: Index,
+    /// The highest index whose result a client has received. `check_all_applied` reads it.
     last_acknowledged: Index,
     unchecked_reports: u64,
 }

@@ -73,6 +73,7 @@ impl WatchChecker {
         if compacted > requested {
             bail!(UnrequestedCompaction, "{name}: {compacted} is compacted, {requested} requested");
         }
+        // A compaction discards only the revisions below `compacted`.
         if *next >= compacted {
             bail!(NeedlessCancel, "{name} needs revision {next}; only {compacted} is compacted");
         }

@@ -103,8 +103,8 @@ impl Cluster {
         self.server_mut(member).set_env(name, value);
     }
 
-    /// Adds `member` to the member list through the member `at`, and returns its id. A new cluster
-    /// rejects that in its first seconds.
+    /// Adds `member` to the member list through the member `at`, and returns its id. The request is
+    /// repeated until it succeeds, because a new cluster rejects it in its first seconds.
     pub fn add_member(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
         let request = json!({"peerURLs": [self.peer(member)], "isLearner": is_learner});
         id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
@@ -114,6 +114,7 @@ impl Cluster {
     /// its id.
     pub fn spawn_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
         let learner = self.add_board(&format!("m{}", self.size()));
+        // Member 0 receives the request, and `true` asks for a learner.
         let id = self.add_member(0, learner, true);
         if let Some(disk) = disk {
             self.keep_data_on(learner, disk);
@@ -124,6 +125,7 @@ impl Cluster {
 
     /// Adds and starts a learner, and waits until it follows the leader.
     pub fn join_learner(&mut self) -> (usize, u64) {
+        // `None` keeps the data in the cluster's temporary directory.
         let (learner, id) = self.spawn_learner_on(None);
         until("the learner follows", || {
             self.status(learner).is_some_and(|status| status.is_learner && status.leader != 0)

@@ -30,7 +30,9 @@ pub struct Cluster {
     names: Vec<String>,
     /// The URL at which each member listens for the other members.
     peers: Vec<String>,
+    /// The program that new boards run, which can be etcd or an older Solder.
     binary: PathBuf,
+    /// `None` if the members share the loopback interface.
     net: Option<Network>,
     /// Holds each member's directory. Tests may add files to it.
     pub scratch: TempDir,
@@ -68,6 +70,7 @@ impl<T: Member> Member for &T {
 pub struct Status {
     pub cluster: u64,
     pub id: u64,
+    /// The leader's member ID, or 0 if the member knows no leader.
     pub leader: u64,
     pub term: i64,
     pub revision: i64,

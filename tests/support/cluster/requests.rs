@@ -163,6 +163,7 @@ impl Cluster {
     /// Deactivates all alarms, and returns their number. The next check may raise them again.
     pub fn disarm_alarms(&self) -> usize {
         let leader = self.newest_leader();
+        // An empty request lists the active alarms.
         let response = self.call(leader, "/v3/maintenance/alarm", &json!({}));
         let alarms = response["alarms"].as_array().map_or(&[][..], Vec::as_slice);
         for alarm in alarms {

@@ -39,6 +39,7 @@ impl Cluster {
 
     /// Members with these names, which are not started yet.
     pub fn named(names: &[&str]) -> Cluster {
+        // Without a network (`None`), the members share the loopback interface.
         let mut cluster = Cluster::empty(server_binary(), None);
         for name in names {
             cluster.add_board(name);
@@ -62,8 +63,10 @@ impl Cluster {
     /// A running cluster of one member with these flags. Others may join it.
     pub fn single_member(flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::named(&["m0"]);
+        // Member 0 gets a member list that contains only itself.
         cluster.configure(0, &[0], flags);
         cluster.start_all();
+        // This call waits for the election.
         cluster.leader();
         cluster
     }
@@ -151,6 +154,7 @@ impl Cluster {
     pub fn bootstrap(mut self) -> Cluster {
         self.configure_all();
         self.start_all();
+        // This call waits until all members agree on a leader.
         self.leader();
         // Each member knows its own name before the others do, so all must be asked.
         for member in self.all() {

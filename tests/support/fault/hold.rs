@@ -17,7 +17,9 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The server waits while a file exists, and creates a second file when it begins to wait.
 pub struct Hold {
+    /// The test creates this file. The server waits at the point for as long as it exists.
     file: PathBuf,
+    /// The server creates this file when it begins to wait, and `wait` removes it.
     reached_file: PathBuf,
 }
 

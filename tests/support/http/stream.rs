@@ -12,7 +12,9 @@ pub struct Stream {
     chunked: bool,
     /// Received bytes that have not been returned as messages yet.
     rest: Vec<u8>,
+    /// Whether the whole body has been received. `rest` may still hold messages.
     ended: bool,
+    /// The numbers of received chunks and returned messages, for `has_one_message_per_chunk`.
     chunks: u64,
     messages: u64,
 }

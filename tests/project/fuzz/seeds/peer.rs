@@ -30,6 +30,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 
     for (name, frame) in frames() {
         let mut bytes = Vec::new();
+        // `u32::MAX` removes the limit on the frame's size.
         frame.encode(&mut bytes, u32::MAX).unwrap();
         seeds.push(Seed::new("peer_frames", name, &bytes));
 
@@ -116,6 +117,7 @@ fn raft_messages() -> Vec<(&'static str, Message)> {
     let last = EntryId::new(2, 4);
     let id = ProposalId { origin: SENDER, number: 1 };
     vec![
+        // The entries have term 3 and start at index 5, directly after `last`.
         ("append", Message::Append { prev: last, entries: store::entries(3, 5), commit: Index(4) }),
         ("heartbeat", Message::Heartbeat { commit: Index(4), round: 9 }),
         ("vote", Message::VoteRequest { pre: true, last, transfer: false }),

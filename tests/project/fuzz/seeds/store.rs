@@ -80,6 +80,7 @@ fn snapshot() -> Vec<u8> {
     let mut store = Store::open(lmdb, Options::default()).unwrap();
     store.init(ClusterId(5), Membership::from_voters([NodeId(1)])).unwrap();
 
+    // The entries have term 1 and start at index 1.
     for entry in entries(1, 1) {
         store.apply_fully(&entry).unwrap();
     }

@@ -28,11 +28,13 @@ fn indeterminate_delete_explains_a_missing_key() {
     pending.call(get(), found(3, created("a", 2))).call(get(), not_found(4)).assert_valid();
 }
 
+/// The key is missing at revision 2, but the put has used that revision.
 #[test]
 fn delete_needs_a_revision_of_its_own() {
     one_put().indeterminate(delete()).call(get(), not_found(2)).assert_anomaly(ImpossibleDelete);
 }
 
+/// The put is still current at revision 4, so no delete can explain the miss at revision 3.
 #[test]
 fn deleted_value_must_not_reappear() {
     one_put()
@@ -86,9 +88,11 @@ fn acknowledged_delete_must_be_in_the_log() {
 
 #[test]
 fn delete_must_succeed_exactly_if_the_key_exists() {
+    // A successful delete proves that the key existed, so some call must have put it.
     Scenario::new().call(delete(), deleted(2)).assert_anomaly(UnexplainedPut);
     Scenario::new().indeterminate(put("a")).call(delete(), deleted(3)).assert_valid();
 
+    // The delete found no key at revision 2, which is the revision of the put.
     one_put().call(delete(), deleted_nothing(2)).assert_anomaly(ImpossibleDelete);
     one_put().call(delete(), deleted(3)).call(delete(), deleted(4)).assert_anomaly(UnexplainedPut);
 }
@@ -121,6 +125,7 @@ fn unchanged_create_revision_rules_out_a_delete() {
     let missed_after_put = one_put().indeterminate(delete()).call(get(), not_found(4));
     update(missed_after_put).assert_anomaly(MissingAfterCreate);
 
+    // Here, the put of `x` created the key at revision 2, although no client saw that put.
     let missed_after_hidden_put = Scenario::new().indeterminate(put("x")).call(get(), not_found(3));
     update(missed_after_hidden_put).assert_anomaly(MissingAfterCreate);
 }

@@ -29,6 +29,7 @@ pub(super) struct Execution {
 pub(super) struct ModelStore {
     pub(super) revision: Revision,
     pub(super) events: Vec<Event>,
+    /// Reads below this revision fail.
     compacted: Revision,
     /// Every version of every key. `None` is a deletion.
     versions: BTreeMap<Bytes, BTreeMap<Revision, Option<KeyValue>>>,
@@ -46,6 +47,7 @@ impl Execution {
     pub(super) fn generate(rng: &mut Rng, call_count: usize) -> Execution {
         // A higher latency makes more calls overlap.
         let latency_max = rng.u64(1..40);
+        // A call begins every three time units on average, so most latencies overlap other calls.
         let duration = 3 * call_count as u64;
         let mut timings: Vec<Timing> =
             (0..call_count).map(|_| Timing::random(rng, duration, latency_max)).collect();
@@ -53,10 +55,12 @@ impl Execution {
 
         let mut store = ModelStore::new();
         let mut calls = Vec::new();
+        // Each call has its own client, whose number also makes the written value unique.
         for (client, timing) in (0..).zip(timings) {
             let op = store.random_op(rng, &format!("v{client}"));
             let response = match timing.linearized_at {
                 Some(_) => store.execute(&op, rng),
+                // If the request was lost, the next line discards this response.
                 None => Response::Rejected,
             };
             let completion = timing.completed_at.map(|time| Completion { time, response });
@@ -143,6 +147,7 @@ impl ModelStore {
 
         self.revision = revision;
         self.versions.entry(key.clone()).or_default().insert(revision, kv);
+        // Each revision has one event, so its position within the revision is 0.
         let at = KeyRev::new(revision.0, 0);
         self.events.push(Event { at, key: key.clone(), value: value.cloned() });
         revision
@@ -164,6 +169,7 @@ impl ModelStore {
             0..4 => Op::Put { key, value },
             4..6 => Op::Delete { key },
             6..8 => {
+                // Two thirds of the swaps expect the right revision. The others usually fail.
                 let expected = match rng.u8(0..3) {
                     0 => self.random_revision(rng, Revision(0)),
                     _ => self.mod_revision(&key),

@@ -158,6 +158,8 @@ fn append_final_read(Execution { calls, store }: &mut Execution, key: Bytes) {
     calls.push(Call {
         client: calls.len() as u64,
         op: Op::Get { key, at: ReadAt::Latest, serializable: false },
+        // The read begins with the last call and ends after all calls, so real time cannot rule it
+        // out. The checker must object to the state that it returns.
         invoked_at: calls.last().unwrap().invoked_at,
         completion: Some(Completion { time: u64::MAX, response }),
     });

@@ -61,6 +61,7 @@ fn assert_detected(mutation: &Mutation) {
             missed_without_log.push(seed);
         }
     }
+    // A mutation that rarely applies would make the detection rate meaningless.
     assert!(mutated > SEEDS.count() / 4, "{name}: applies to only {mutated} histories");
 
     let percent = 100 * (mutated - missed_without_log.len()) / mutated;

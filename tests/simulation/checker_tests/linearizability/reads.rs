@@ -49,6 +49,7 @@ fn accepts_sequential_history_with_every_kind_of_read() {
 
 #[test]
 fn read_may_or_may_not_see_a_concurrent_write() {
+    // The range is the time from the call's invocation to its response.
     let slow_put = Scenario::new().call_during(0..9, put("a"), wrote(2));
     slow_put.call_during(1..2, get(), not_found(1)).assert_valid();
     slow_put.call_during(1..2, get(), found(2, created("a", 2))).assert_valid();
@@ -79,6 +80,7 @@ fn rejects_stale_read() {
 
     let one_put = Scenario::new().call(put("a"), wrote(2));
     one_put.call(get(), not_found(1)).assert_anomaly(StaleRead);
+    // A delete also reads the key, so it must not miss the earlier put either.
     one_put.call(delete(), deleted_nothing(1)).assert_anomaly(StaleRead);
 }
 
@@ -120,6 +122,7 @@ fn rejects_old_value_with_current_header_revision() {
 fn rejects_value_that_no_call_wrote() {
     Scenario::new().call(get(), found(2, created("?", 2))).assert_anomaly(ValueNeverWritten);
 
+    // The log contains the value, although no client has read it.
     let unread = Scenario::new().call(get(), not_found(1));
     unread.with_log(&[put_event(2, "?")]).assert_anomaly(ValueNeverWritten);
 }

@@ -32,6 +32,7 @@ fn rejects_lost_write() {
     missing.assert_anomaly(ImpossibleDelete);
     missing.with_log(&[put_event(2, "a")]).assert_anomaly(KeyNotFound);
 
+    // A store that has lost the put would give its revision to the next put.
     one_put().call(put("b"), wrote(2)).assert_anomaly(DuplicateRevision);
     one_put().with_log(&[]).assert_anomaly(LostWrite);
 }
@@ -55,6 +56,7 @@ fn rejects_indeterminate_write_that_takes_effect_twice() {
         .assert_anomaly(DuplicateWrite);
 }
 
+/// A key's version counts its puts. Revision 3 leaves room for a third put, but no call made it.
 #[test]
 fn rejects_version_that_counts_more_puts_than_were_sent() {
     two_puts().call(get(), found(3, updated("b", 3))).assert_valid();
@@ -83,6 +85,7 @@ fn indeterminate_write_may_take_effect_late_or_never() {
 
 #[test]
 fn indeterminate_write_cannot_take_effect_before_its_invocation() {
+    // Revision 3 existed before the put of `x` began, so that put can create 4, but not 2.
     let scenario = Scenario::new().call(put("a"), wrote(3)).indeterminate(put("x"));
 
     let after_a = KeyValue { create_revision: Revision(3), ..updated("x", 4) };
@@ -121,6 +124,7 @@ fn write_must_have_a_higher_revision_than_earlier_responses() {
 #[test]
 fn concurrent_writes_may_take_effect_in_any_order() {
     Scenario::new()
+        // Each range is the time from the call's invocation to its response.
         .call_during(0..9, put("a"), wrote(3))
         .call_during(1..2, put("b"), wrote(2))
         .assert_valid();
@@ -129,6 +133,7 @@ fn concurrent_writes_may_take_effect_in_any_order() {
 #[test]
 fn cas_must_succeed_exactly_if_its_condition_holds() {
     two_puts().call(cas(3, "c"), cas_succeeded(4)).assert_valid();
+    // The key was last modified at revision 3, so this swap has seen an outdated version.
     two_puts().call(cas(2, "c"), cas_succeeded(4)).assert_anomaly(WrongVersionRead);
     // The key would have to be deleted between revisions 3 and 4.
     two_puts().call(cas(0, "c"), cas_succeeded(4)).assert_anomaly(ImpossibleDelete);
@@ -152,5 +157,6 @@ fn failed_cas_reveals_the_revision_of_an_indeterminate_write() {
     let scenario =
         Scenario::new().indeterminate(put("x")).call(cas(0, "c"), cas_failed(2, created("x", 2)));
     scenario.call(get(), found(2, created("x", 2))).assert_valid();
+    // The failed swap has placed the put at revision 2, so it cannot also be at revision 3.
     scenario.call(get(), found(3, created("x", 3))).assert_anomaly(DuplicateWrite);
 }

@@ -64,6 +64,7 @@ fn tune_for_figure_eight(config: &mut Config) {
     use_busy_clients(config, 6);
     config.scenario = Some(Scenario::FigureEight);
     config.workload.client_timeout = 300 * MILLI;
+    // Followers usually learn of a crash from the closed connection, and elect without delay.
     config.network.notification_per_mille = 950;
 
     // Entries are replicated slowly and one at a time, so a crash can fall between two entries.
@@ -175,6 +176,7 @@ fn tune_for_election_after_rollback(config: &mut Config) {
     use_busy_clients(config, 6);
     config.scenario = Some(Scenario::RolledBackVoter);
     config.limits = Limits::GENEROUS;
+    // A backup copies the database, which works only with the in-memory backend.
     config.store.use_lmdb = false;
     config.network.delay_max = MILLI;
 }

@@ -96,9 +96,11 @@ pub struct Limits {
     pub append_bytes: u64,
     /// The unacknowledged entries in flight to one follower.
     pub window_bytes: u64,
+    /// The entries that a leader has appended, but not committed.
     pub uncommitted_bytes: u64,
     /// The log that Raft keeps in memory. A follower that lags further needs a snapshot.
     pub tail_bytes: u64,
+    /// The committed entries that Raft has passed to the store, and that are not applied yet.
     pub unapplied_bytes: u64,
     pub snapshot_chunk_bytes: u64,
     /// The changes that the store holds in memory until it flushes them to the database.
@@ -125,11 +127,14 @@ pub struct WorkloadConfig {
     pub clients: usize,
     /// The longest pause between a response and the client's next request.
     pub think_time_max: Micros,
+    /// After this time without a response, a client gives up and sends its next request.
     pub client_timeout: Micros,
+    /// The number of distinct keys. With fewer keys, more requests conflict.
     pub keys: u64,
     /// Large values matter because a crash can only tear a WAL batch that spans several sectors.
     pub value_bytes_max: usize,
     pub watchers: usize,
+    /// How many of 1000 client requests are compactions.
     pub compaction_per_mille: u32,
 }
 
@@ -165,12 +170,16 @@ impl NetworkConfig {
 /// How long storage operations take.
 #[derive(Clone, Debug)]
 pub struct DiskConfig {
+    /// A WAL sync takes a random time from `sync_min` to `sync_max`.
     pub sync_min: Micros,
     pub sync_max: Micros,
     /// The longest extra delay of a sync during `Fault::SlowDisk`.
     pub stall_max: Micros,
+    /// The longest delay before the store runs its next job, such as applying entries.
     pub apply_max: Micros,
+    /// How often the store starts to write its in-memory changes to the database.
     pub flush_interval: Micros,
+    /// The longest delay between two steps of such a flush.
     pub flush_max: Micros,
     /// The longest delay until the replica learns that a sync or an apply has finished.
     pub completion_delay_max: Micros,

@@ -89,6 +89,7 @@ impl Config {
     pub fn with_nat(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
         let voters = rng.pick(&[1, 3, 3, 5]);
+        // 5 requests per second, for 40 seconds.
         let mut config = Config::fault_free(voters, 5, 40 * SECOND);
 
         let spare_learners = rng.u64(2..=3);
@@ -103,6 +104,7 @@ impl Config {
 
     /// The only fault is that a changing minority of the nodes has full disks.
     pub fn with_full_minority(voters: u64) -> Config {
+        // 50 requests per second, for 60 seconds.
         let mut config = Config::fault_free(voters, 50, 60 * SECOND);
         config.faults.full_minority = Some(8 * SECOND);
 

@@ -117,6 +117,7 @@ impl FaultIntervals {
             // Partitions are the most likely to make logs diverge.
             _ => &mut faults.partition,
         };
+        // Enable that kind, unless the draws above have enabled it already.
         leader_fault.get_or_insert(4 * SECOND);
 
         if voters > 2 && rng.bool() {

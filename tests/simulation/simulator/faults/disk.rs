@@ -70,6 +70,7 @@ impl Simulation {
         for &id in full {
             let node = self.node_mut(id);
             node.storage.database.set_full(true);
+            // `count_append_to_full_disk` reads this time, and `last_disk_freed_at` below.
             node.disk_full_since.get_or_insert(now);
         }
         for &id in free {
@@ -82,7 +83,8 @@ impl Simulation {
     }
 
     /// While a quorum has free space, the leader should send no entries to a node with a full disk.
-    /// Counts the appends that break this rule although the leader has had time to react.
+    /// Counts the appends that break this rule although the leader has had time to react. The test
+    /// with a full minority in `simulation/main.rs` requires a count of 0.
     pub fn count_append_to_full_disk(&mut self, id: NodeId, append: &Append) {
         let Some(full_since) = self.nodes[&id].disk_full_since else { return };
 

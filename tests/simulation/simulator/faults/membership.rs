@@ -28,6 +28,7 @@ impl Simulation {
         if self.faults.lost_voter.is_some_and(|id| self.is_replaced(id)) {
             self.faults.lost_voter = None;
         }
+        // Fewer than three voters cannot lose one. A replacement also needs room for a new node.
         let voters = self.faults.membership.voters.clone();
         if self.faults.lost_voter.is_some() || voters.len() < 3 || self.nodes.len() >= NODES_MAX {
             return;
@@ -69,6 +70,7 @@ impl Simulation {
     pub(super) fn change_membership(&mut self, target: Option<NodeId>) -> SimResult {
         let Some(change) = self.random_membership_change() else { return Ok(()) };
         if let MembershipChange::AddLearner(id) | MembershipChange::AddVoter(id) = change {
+            // A joining node starts without a member list, and learns it from the leader.
             self.add_node(id, Membership::default());
             self.start_node(id)?;
         }
@@ -80,6 +82,7 @@ impl Simulation {
         }
         self.stats.membership_changes += 1;
         let request = self.register_unchecked_request(receiver);
+        // Raft only stores `info` with the change, so any bytes will do.
         let info = Bytes::from(format!("{change:?}").as_str());
         self.step_replica(receiver, Event::ChangeMembers { request, change, info })
     }

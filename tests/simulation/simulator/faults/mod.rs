@@ -122,6 +122,8 @@ pub struct FaultState {
     /// The voter whose disk was lost, until the cluster has replaced it.
     lost_voter: Option<NodeId>,
     rollback: RollbackState,
+    /// When a node last became the leader. `count_append_to_full_disk` gives a new leader time to
+    /// learn about full disks.
     pub last_election_at: Micros,
     /// When `Fault::FullMinority` last freed a full disk.
     last_disk_freed_at: Micros,
@@ -150,6 +152,7 @@ impl Simulation {
 
     fn schedule_next_occurrence(&mut self, fault: Fault) {
         if let Some(mean) = fault.mean_interval(&self.config.faults) {
+            // A uniform draw below twice the mean averages to the mean.
             let delay = self.rng.u64(..2 * mean);
             self.schedule(delay, SimEvent::Fault(fault));
         }
@@ -211,6 +214,7 @@ impl Simulation {
         let leader = self.leader();
         if self.config.relay_learners > 0 {
             let node = self.random_node();
+            // A node's source is the member that sends it entries: the leader or a relay.
             return match self.raft(node).and_then(|raft| raft.source()) {
                 Some(relay) if Some(relay) != leader && !self.nodes[&relay].is_disk_lost => relay,
                 _ => node,

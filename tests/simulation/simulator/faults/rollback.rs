@@ -24,6 +24,7 @@ use crate::simulator::{SECOND, SimResult, trace};
 pub struct RollbackState {
     /// The backup that will be restored next.
     backup: Option<Backup>,
+    /// The node that was last rolled back. While it is set, most faults are skipped.
     recovering: Option<RecoveringNode>,
 }
 
@@ -104,6 +105,7 @@ impl Simulation {
             return;
         }
         self.stats.rollbacks += 1;
+        // End all pauses and disk faults, so that the other nodes can help the victim to recover.
         for node in self.nodes.values_mut() {
             node.clear_faults(self.now);
         }

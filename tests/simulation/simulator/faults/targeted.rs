@@ -102,6 +102,7 @@ impl Simulation {
 /// Returns whether the follower's log ends with an entry that the leader will overwrite.
 fn has_divergent_log(follower: &raft::Node, leader: &raft::Node) -> bool {
     let last = follower.last();
+    // A committed entry is never overwritten.
     if last.index <= follower.commit() {
         return false;
     }

@@ -66,6 +66,7 @@ impl Simulation {
     }
 
     pub fn on_peer_connected(&mut self, id: NodeId, peer: NodeId) -> SimResult {
+        // This is only a statistic, which shows whether the runs cover this case.
         if self.raft(id).is_some_and(|raft| raft.leader().is_none()) {
             self.stats.connections_without_leader += 1;
         }
@@ -142,6 +143,8 @@ impl Simulation {
             last_candidacy: if supports_relays { raft.last_candidacy() } else { Term(0) },
             ..*remembered
         };
+        // `memory` still has the receiver's previous start, which the receiver looks up in its own
+        // list of starts. The update below makes a repeated call return early.
         remembered.start = receiver_start;
         remembered.is_one_of_two = is_one_of_two;
         remembered.is_rolled_back = is_rolled_back;

@@ -22,6 +22,7 @@ pub struct StoreContents {
     leases: Vec<String>,
     /// The hash of all revisions that are not compacted.
     history_hash: u32,
+    /// The hash that the simulator also compares between the nodes after each applied entry.
     state_hash: u32,
 }
 
@@ -31,6 +32,7 @@ impl StoreContents {
         let lease_keys_max = if include_lease_keys { 1000 } else { 0 };
         let mut leases = Vec::new();
         for (id, lease) in store.leases()? {
+            // `None` starts at the lease's first key.
             let keys = store.lease_keys(id, None, lease_keys_max)?;
             leases.push(format!("{id} {lease:?} {keys:?}"));
         }

@@ -23,6 +23,7 @@ use crate::simulator::simulation::Simulation;
 
 pub struct FlushThread {
     backend: Arc<dyn Backend>,
+    /// The flush in progress. Only one runs at a time.
     flush: Option<FlushState>,
     /// Whether the database has free space. This is the last value reported to the replica.
     has_space: bool,
@@ -59,8 +60,7 @@ impl FlushThread {
 }
 
 impl Simulation {
-    /// Step 1. It also schedules the next flush. `durable` is the last index that the WAL has
-    /// synced.
+    /// Step 1: the store creates a job, if it has changes to flush. Also schedules the next flush.
     pub(super) fn start_flush(&mut self, id: NodeId) -> SimResult {
         self.schedule_task(id, self.config.disk.flush_interval, Task::StartFlush);
         self.report_database_space(id)?;
@@ -69,6 +69,7 @@ impl Simulation {
         if process.flush_thread.is_flushing() || process.is_receiving_snapshot() {
             return Ok(());
         }
+        // The last index that the WAL has synced.
         let durable = process.raft().durable();
         if let Some(job) = process.store.start_flush(durable) {
             process.flush_thread.flush = Some(FlushState::Started(job));
@@ -77,6 +78,7 @@ impl Simulation {
         Ok(())
     }
 
+    /// Step 2: writes the job to the database.
     pub(super) fn write_flush(&mut self, id: NodeId) {
         let thread = &mut self.process_mut(id).flush_thread;
         let Some(FlushState::Started(job)) = thread.flush.take() else {
@@ -86,6 +88,7 @@ impl Simulation {
         self.schedule_flush_step(id, Task::FinishFlush);
     }
 
+    /// Step 3: gives the result to the store.
     pub(super) fn finish_flush(&mut self, id: NodeId) -> SimResult {
         let process = self.process_mut(id);
         let Some(FlushState::Written(result)) = process.flush_thread.flush.take() else {

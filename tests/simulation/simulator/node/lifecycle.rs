@@ -72,6 +72,7 @@ impl Simulation {
         }
         let process = match self.boot(id) {
             Ok(process) => process,
+            // Treat the failed start as a power cut, which also clears a failing sync.
             Err(BootError::Transient) => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 node.storage.wal_disk.crash(&mut self.rng);
@@ -84,6 +85,7 @@ impl Simulation {
         self.check_recovered_state(id, &process)?;
         self.node_mut(id).process = Some(process);
 
+        // The random offset keeps the nodes from ticking in step.
         let first_tick = self.rng.u64(..self.nodes[&id].tick_interval());
         self.schedule_task(id, first_tick, Task::Tick);
         self.schedule_task(id, first_tick, Task::StartFlush);
@@ -109,6 +111,8 @@ impl Simulation {
     fn boot(&mut self, id: NodeId) -> Result<NodeProcess, BootError> {
         let node = self.node_mut(id);
         node.incarnation += 1;
+        // The incarnation marks this start. A rollback does not reset it, so a start after a
+        // rollback differs from the lost start with the same number.
         node.storage.starts.record_start(node.incarnation);
         let starts = node.storage.starts.clone();
         let start = starts.last();
@@ -169,6 +173,7 @@ impl Simulation {
         let (wal, recovered) = Wal::open(disk, options, checkpoint, self.rng.fork())?;
 
         let Recovered { hard_state, start, entries, committed, warning, .. } = recovered;
+        // The WAL returns a warning if it has dropped a partly written batch.
         self.stats.torn_wal_batches += u64::from(warning.is_some());
         Ok((wal, boot::RecoveredLog { hard_state, start, entries, committed }))
     }
@@ -192,6 +197,7 @@ impl Simulation {
         node.incarnation += 1;
         node.storage.wal_disk.crash(&mut self.rng);
 
+        // The node will never respond to these requests, so they must not count as stuck.
         self.workload.pending.retain(|_, request| request.node != id);
         self.notify_peers_of_disconnect(id);
     }

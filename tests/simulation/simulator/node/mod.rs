@@ -59,12 +59,16 @@ pub struct SimNode {
     /// Increases with every start and crash. It identifies events that outlived their process.
     incarnation: u64,
 
+    /// Each of this node's ticks is longer than `timeouts.tick` by this percentage.
     pub clock_slowdown_percent: u64,
+    /// The timeouts that this node uses. They lag behind the cluster's during a change.
     timeouts: Timeouts,
     /// The number of ticks, over all restarts.
     pub ticks: u64,
 
+    /// Until this time, the event loop defers every event that this node's process would handle.
     pub paused_until: Micros,
+    /// Until this time, WAL syncs take at least ten times as long.
     pub slow_disk_until: Micros,
     /// When `Fault::FullMinority` filled this node's disk.
     pub disk_full_since: Option<Micros>,
@@ -96,6 +100,7 @@ pub struct NodeProcess {
     flush_thread: FlushThread,
     /// Results of the WAL and store threads that the replica has not received yet, in order.
     completions: VecDeque<Event>,
+    /// When the newest of `completions` arrives. No later completion may arrive earlier.
     last_completion_at: Micros,
     /// Identifies this process to its peers.
     start: ProcessStart,
@@ -183,6 +188,7 @@ impl Simulation {
     }
 
     pub fn run_task(&mut self, id: NodeId, incarnation: u64, task: Task) -> SimResult {
+        // The process that scheduled this task has crashed since.
         if self.nodes[&id].incarnation != incarnation || !self.is_running(id) {
             return Ok(());
         }
@@ -220,6 +226,7 @@ impl Simulation {
         let completion = self.process_mut(id).completions.pop_front().unwrap();
         if let Event::Transfer(TransferDone::Finished { at, .. }) = &completion {
             self.stats.snapshots_finished += 1;
+            // The checker now expects this node's next committed entry to follow the snapshot.
             self.checkers.raft_safety.on_snapshot(id, at.index)?;
         }
         self.step_replica(id, completion)

@@ -20,7 +20,8 @@ use crate::simulator::simulation::Simulation;
 use crate::simulator::trace::EventTrace;
 use crate::simulator::{Micros, SimResult};
 
-/// The replica must limit how many appends it queues, however long the disk stalls.
+/// The replica must limit how many appends it queues, however long the disk stalls. This bound
+/// belongs to the test, and only detects a queue that keeps growing.
 const QUEUED_APPENDS_MAX: usize = 1024;
 
 impl Simulation {
@@ -36,10 +37,12 @@ impl Simulation {
 
         let leader = self.process(id).raft().leader();
         if let Some(new_leader) = leader.filter(|_| leader != old_leader) {
+            // The fault injector may now aim a fault at this node.
             self.on_leader_learned(id, new_leader);
         }
         if self.process(id).is_leader() && !was_leader {
             self.stats.elections += 1;
+            // `count_append_to_full_disk` gives each new leader time to learn about full disks.
             self.faults.last_election_at = self.now;
         }
 
@@ -114,11 +117,15 @@ impl Simulation {
 
     fn handle_notice(&mut self, id: NodeId, notice: Notice) -> SimResult {
         match notice {
-            // Relays send only committed entries, which can never differ.
+            // A learner and its relay (its source) have different entries at one index. Relays send
+            // only committed entries, so that must never happen.
             Notice::SourceDiffers { .. } => return Err(format!("{id}: {notice:?}")),
             // The node has detected that its storage was rolled back.
             Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
-            // The node has recovered from a rollback.
+            // The node has recovered from a rollback. `starts` is its on-disk list of process
+            // starts, and a peer that remembers a start missing from the list reveals a rollback.
+            // The reset stops the lost starts from counting as missing, or the same rollback would
+            // be detected again.
             Notice::StorageIsWhole { .. } => self.node_mut(id).storage.starts.reset(),
             _ => {}
         }
@@ -133,9 +140,12 @@ impl Simulation {
         match &envelope.message {
             // A leader sends this message to hand over its leadership.
             Message::TimeoutNow => {
+                // A leader that is out of space should hand over. `simulation/main.rs` checks that
+                // the runs cover this case often enough.
                 let has_space = process.wal_thread.has_space && process.store_thread.has_space;
                 self.stats.handovers_by_full_leaders += u64::from(!has_space);
             }
+            // The legacy node imitates an older version of Solder, which has no relays.
             Message::Relay(message) if self.config.legacy_node == Some(envelope.to) => {
                 return Err(format!("{id} sends {message:?} to a node without relay support"));
             }
@@ -145,7 +155,8 @@ impl Simulation {
                 }
                 self.stats.entries_relayed += entries.len() as u64;
             }
-            // A learner asks to get its entries from the leader again.
+            // A learner reports that its relay delivers nothing, so the leader must send the
+            // entries itself again.
             Message::Relay(RelayMessage::Position { is_fed: false, .. }) => {
                 self.stats.returns_to_leader += 1;
             }
@@ -173,9 +184,14 @@ impl NodeProcess {
     /// Records what a real server's transport records about each incoming message.
     fn observe_message(&mut self, message: &PeerMessage, now: Micros) {
         let (from, _to) = message.endpoints();
+        // Autopilot, which chooses the voters, judges from this whether a peer is reachable.
         self.autopilot.record_contact(from, now);
 
         if let PeerMessage::Raft(envelope) = message {
+            // Remember the peer's newest promise: a term in which it voted, or entries that it
+            // acknowledged. A later handshake reports that to the peer, which detects a rollback if
+            // it has forgotten the promise. `term_start` is this node's first entry as the leader,
+            // and shows whether an acknowledged entry is from the current term.
             let term_start = self.raft().term_start();
             self.peer_memories.entry(envelope.from).or_default().observe(envelope, term_start);
         }

@@ -97,6 +97,7 @@ impl Simulation {
             }
         }
 
+        // Entries remain if the store waits for a flush, or is in the middle of a large command.
         let has_space = entries.is_empty();
         if !has_space {
             self.retry_store_job_later(id, StoreJob::Apply(entries));
@@ -110,6 +111,7 @@ impl Simulation {
     fn on_entry_applied(&mut self, id: NodeId, entry: &Entry, index: Index) -> SimResult {
         if let Payload::Membership { .. } = entry.payload {
             let membership = self.process(id).store.membership().clone();
+            // The fault injector needs the current voters, to avoid destroying the quorum.
             self.faults.record_membership(entry.id, membership);
         }
         self.stats.committed_entries = self.stats.committed_entries.max(index.0);
@@ -162,6 +164,7 @@ impl Simulation {
         }
 
         match jobs::transfer(&mut process.store, job.clone(), chunk_bytes) {
+            // This step has no result for the replica.
             Ok(None) => {}
             Ok(Some(done)) => {
                 if let TransferDone::Finished { at, .. } = &done {
@@ -181,6 +184,8 @@ impl Simulation {
         self.checkers.raft_safety.on_apply(id, last_entry.index, hash)?;
 
         let process = self.process_mut(id);
+        // Installing a snapshot bypasses the WAL, so the store must have flushed it. The node may
+        // then acknowledge those entries although its WAL lacks them.
         assert_eq!(process.store.flushed().index, last_entry.index, "the snapshot is not on disk");
         process.wal_thread.durability.on_snapshot_synced(last_entry);
         Ok(())

@@ -28,11 +28,13 @@ const RETRY_INTERVAL: Micros = 300 * MILLI;
 
 pub struct WalThread {
     pub wal: Wal<SimDisk>,
+    /// The appends that the replica has requested, and that are not written yet.
     pub queue: Vec<Append>,
     /// The batch that has been written, but not synced yet.
     unsynced: Option<Batch>,
-    /// The last value that was reported to the replica.
+    /// Whether the WAL's disk has free space. This is the last value reported to the replica.
     pub has_space: bool,
+    /// A model of what is synced. Outgoing votes and acknowledgements are checked against it.
     pub durability: DurabilityChecker,
 }
 
@@ -63,6 +65,7 @@ impl Simulation {
 
         let appends = mem::take(&mut thread.queue);
         let batch = build_batch(&appends);
+        // There is nothing to sync, but the replica still waits for the ticket.
         if batch.records.is_empty() {
             self.send_completion(id, Event::Persisted(batch.ticket));
             return Ok(());
@@ -75,6 +78,7 @@ impl Simulation {
                 self.schedule_task(id, latency, Task::FinishWalSync);
             }
             Err(WalError::Full { .. }) => {
+                // Keep the appends for `retry_wal_write`, which `report_wal_space` schedules.
                 thread.queue = appends;
                 self.report_wal_space(id, false)?;
             }
@@ -132,6 +136,8 @@ impl Simulation {
         let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
 
         let thread = &mut process.wal_thread;
+        // A successful write reports free space when its sync finishes. With nothing to write, try
+        // to allocate the spare segment file instead.
         let is_idle = !thread.is_syncing() && thread.queue.is_empty();
         let has_space = thread.has_space || (is_idle && thread.wal.ensure_spare().is_ok());
         if !has_space {

@@ -58,6 +58,7 @@ impl Simulation {
             paused_leader::set_up(self);
         }
         self.enter_stage(scenario.first_stage());
+        // The first poll is late, because a new cluster has no leader yet.
         self.schedule(SECOND, SimEvent::PollScenario);
     }
 

@@ -51,6 +51,7 @@ impl Stage {
             Stage::Leading { .. } if !is_leader => Stage::Start,
             // The leader has just ticked, and so it has just sent heartbeats.
             Stage::Leading { ticks: ticks_before } if ticks > ticks_before => {
+                // Without a pending read, wait for the next tick.
                 if sim.workload.has_pending_read(SLOW_NODE) {
                     pause_leader(sim);
                     Stage::Paused

@@ -40,6 +40,7 @@ fn random_command(rng: &mut Rng) -> Command {
 
     match rng.u32(..6) {
         0 => Command::LeaseGrant { id: lease, ttl_s: 60 },
+        // `only_in: None` lets the command take effect in any term.
         1 => Command::LeaseRevoke { id: lease, only_in: None },
         2 | 3 => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
         4 => Command::DeleteRange(DeleteRangeRequest {

@@ -23,6 +23,7 @@ pub struct Client {
     endpoint: usize,
     /// The number of calls so far. It identifies the timers of earlier calls.
     calls: u64,
+    /// The call that the client is waiting for. Responses to other calls are ignored.
     outstanding: Option<CallId>,
 }
 
@@ -50,6 +51,7 @@ impl Simulation {
 
     /// Makes the client's next call. This runs after its think time, or when a call has timed out.
     pub fn wake_client(&mut self, client: usize, after_call: u64) -> SimResult {
+        // Each call has two timers, its timeout and its think time. Only the first one counts.
         if self.workload.clients[client].calls != after_call || self.phase != Phase::Faults {
             return Ok(());
         }
@@ -92,6 +94,7 @@ impl Simulation {
         let after_call = client.calls;
 
         if self.phase == Phase::Faults && matches!(response, Response::Put { .. }) {
+            // Tests use the longest gap between two acknowledged puts as a measure of downtime.
             let gap = self.now - self.workload.last_put_acked_at;
             self.stats.longest_write_gap = self.stats.longest_write_gap.max(gap);
             self.workload.last_put_acked_at = self.now;
@@ -110,6 +113,7 @@ impl Simulation {
 
         if is_compaction {
             let revision = self.random_recent_revision();
+            // The watch checker uses this to recognize a compaction that no client requested.
             self.workload.highest_compaction = self.workload.highest_compaction.max(revision);
             return Op::Compact { revision };
         }

@@ -42,8 +42,10 @@ pub struct Workload {
     /// The requests that a replica has received, but not responded to.
     pub pending: BTreeMap<RequestId, PendingRequest>,
     last_request_id: u64,
-    /// The highest revision that any client has asked to compact.
+    /// The highest revision that any client has asked to compact, or -1 before the first request. A
+    /// watcher must never be told of a higher compaction.
     highest_compaction: Revision,
+    /// When a client last got a response to a put. It is used for `Stats::longest_write_gap`.
     last_put_acked_at: Micros,
 }
 
@@ -75,7 +77,8 @@ pub struct Request {
 
 pub struct PendingRequest {
     pub node: NodeId,
-    /// The node's own tick count, because its clock may be slow or paused.
+    /// The node's own tick count, because its clock may be slow or paused. At the end of a run, no
+    /// request may have been pending for longer than the request timeout.
     pub received_at_tick: u64,
     sender: Sender,
     /// `None` for an unchecked request.
@@ -178,6 +181,8 @@ impl Simulation {
     ) -> SimResult {
         let request = self.workload.pending.remove(&id).expect("a request gets only one response");
         if matches!(result, RequestResult::Applied(_)) {
+            // The request's entry is at or below this index. At the end of the run, every member
+            // must have applied that far.
             let applied = self.process(node).store.applied().index;
             self.checkers.raft_safety.on_acknowledge(applied)?;
         }
@@ -193,6 +198,7 @@ impl Simulation {
             Sender::Probe => {
                 let probe = &mut self.node_mut(node).probe;
                 probe.is_acked |= matches!(result, RequestResult::Applied(Outcome::Put(_)));
+                // If the probe has failed, this lets `send_probe` try again immediately.
                 probe.sent_at = None;
             }
             Sender::Unchecked => {}

@@ -57,6 +57,7 @@ impl Watcher {
         self.cursor = slice.next;
         self.buffer.extend(slice.events.into_iter().map(to_logged_event));
 
+        // Unless the read has reached the end, the revision at the cursor may have more events.
         let is_complete = |event: &Event| slice.done || event.at.main < slice.next.main;
         let complete = self.buffer.partition_point(is_complete);
         Ok(self.buffer.drain(..complete).collect())
@@ -106,6 +107,7 @@ impl Simulation {
             Ok(events) => watcher.checker.on_events(&self.checkers.event_log, &events)?,
             Err(ReadError::Refused(Error::Compacted(revision))) => {
                 watcher.buffer.clear();
+                // The checker rejects a compaction beyond the highest that a client has requested.
                 watcher.checker.on_compacted(revision, self.workload.highest_compaction)?;
             }
             Err(error) => return Err(format!("{node} cannot read its history: {error}")),

@@ -56,6 +56,7 @@ fn check_call(call: &Call, requested: &HighWaterMark, acknowledged: &HighWaterMa
             bail!(FutureCompaction, "{call}")
         }
         (Op::Compact { revision }, Response::Compact { .. }) if *revision <= compacted_at_least => {
+            // As in etcd, compacting the same or a lower revision again must fail.
             bail!(RepeatedCompaction, "{call}: {compacted_at_least} was already compacted")
         }
         _ => Ok(()),

@@ -41,7 +41,9 @@ pub(super) struct Gaps<'a> {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Gap {
+    /// The highest revision at which a read returned the put that starts the gap, or 0.
     last_hit: Revision,
+    /// The lowest and the highest revision at which a read did not find the key.
     first_miss: Option<Revision>,
     last_miss: Option<Revision>,
 }
@@ -120,6 +122,7 @@ impl Gap {
     ) -> CheckResult<Option<Revision>> {
         let deadline = match (self.first_miss, next_generation) {
             (Some(miss), _) => miss,
+            // The key was created again, so it must have been deleted before that revision.
             (None, Some(created)) if created > put => previous(created),
             _ => return Ok(None),
         };
@@ -178,6 +181,7 @@ fn infer_puts_from_version_numbers<'a>(
         let mut hidden_so_far = 0;
         for (known_so_far, put) in (1..).zip(generation) {
             let Some(Metadata { version, .. }) = put.metadata else { continue };
+            // The puts of this generation that are accounted for, including this put.
             let earlier_count = known_so_far + hidden_so_far;
             if version < earlier_count {
                 let at = put.revision;
