@@ -55,11 +55,12 @@ fn etcds_variables_prevent_a_new_cluster_but_not_a_restart() {
     assert_contains(&server.try_start().unwrap_err(), "ETCD_INITIAL_CLUSTER");
     assert!(!server.data_dir().exists());
 
-    // Without the variable, the server creates its data directory.
+    // An empty variable counts as unset, so the server now creates its data directory.
     server.set_env("ETCD_INITIAL_CLUSTER", "");
     server.start();
     server.terminate();
 
+    // The cluster exists now, so the variable no longer prevents a start.
     server.set_env("ETCD_INITIAL_CLUSTER", MEMBERS);
     server.start();
 }

@@ -78,6 +78,7 @@ fn a_file_with_another_name_has_no_drop_ins() {
     ]);
 
     for file in ["other.toml", "fragment"] {
+        // Only `solder.toml` has drop-ins. Reading `conf.d` would define the service twice.
         let report = Cli::new().current_dir(&dir).ok(["check-config", file]);
         assert!(!report.contains("conf.d"), "{report}");
     }

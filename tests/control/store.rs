@@ -171,6 +171,7 @@ impl SimStore {
             return Err(Error::LeaseNotFound);
         }
 
+        // A renewal also uses up an ID, which is harmless: IDs only have to be unique.
         self.last_lease_id += 1;
         let lease = lease.unwrap_or(LeaseId(self.last_lease_id));
         self.leases.insert(lease, Lease { ttl, expires_at: now + ttl });

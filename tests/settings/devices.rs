@@ -74,6 +74,7 @@ fn parses_programs_and_pwm_channels() {
 
     let HardwareKind::Program(program) = &devices["blinds"].kind else { panic!("{devices:?}") };
     assert_eq!(program.argv, ["/bin/blinds", "--room", "west"]);
+    // Ten seconds is the default `time-limit`.
     assert_eq!(program.time_limit, Duration::from_secs(10));
     assert!(devices["blinds"].rules.failsafe.is_some());
 
@@ -212,7 +213,8 @@ fn shared_lines_and_impossible_levels_are_only_warnings() {
     let settings = file.settings();
     golden::assert_message("warnings", &settings.warnings.join("\n"));
 
-    // A plain GPIO line cannot dim, but a PWM channel and a program can.
+    // A plain GPIO line cannot dim, so the lamp's levels become "on". A PWM channel and a program
+    // can dim.
     let devices = settings.devices.unwrap().devices;
     let half = Level::from_millionths(500_000);
     assert_eq!(devices["lamp"].rules.initial, Level::ON);

@@ -35,6 +35,7 @@ fn write(dir: &TempDir, name: &str, text: &str) {
 /// Reads the files as the systemd service does.
 fn read(dir: &TempDir) -> Result<Sources, ConfigError> {
     let host = host(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
+    // `None`: there are no earlier sources whose file contents could be reused.
     Sources::read(&Flags::default(), &host, None)
 }
 
@@ -64,6 +65,8 @@ fn reads_only_toml_files_even_without_a_main_file() {
 
     let sources = read(&dir).unwrap();
 
+    // The link is followed. Reading the hidden file or a backup would have defined `web` twice,
+    // which is an error.
     assert_eq!(service_names(&sources), ["db", "web"]);
     assert_eq!(sources.settings().unwrap().name, "shed");
 }
@@ -142,6 +145,7 @@ fn reloads_keep_the_settings_that_need_a_restart() {
     let copy: Sources = serde_json::from_value(serde_json::to_value(reloaded).unwrap()).unwrap();
     // These are the running server's settings, as its device programs and alerts get them.
     let running = copy.program_settings().unwrap();
+    // `name` is listed because the edit has removed it from the file.
     assert_eq!(copy.needs_restart(), ["name", "data-dir", "voters"]);
     assert_eq!(running.data_dir.to_str(), Some("/old"));
     assert_eq!(running.name, "shed");

@@ -1,6 +1,7 @@
 //! etcd's `ETCD_*` variables. Solder reads them if it is started under the name `etcd`, which
-//! selects `Dialect::Etcd`. `solder serve` does not read them, and lists the important ones as
-//! "dropped", so that it can avoid creating the wrong cluster.
+//! selects `Dialect::Etcd`. `solder serve` does not read them. If ignoring a variable would change
+//! the membership, the data directory or the security, it records the name in `dropped_variables`.
+//! The server refuses to create a new cluster while that list is not empty.
 //!
 //! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
 //! directory is `/srv`. Each `line` is the flags, and `variables` is the environment. The expected
@@ -19,6 +20,7 @@ fn as_etcd(line: &str, variables: &str) -> Settings {
 
 #[test]
 fn uses_etcds_defaults_for_missing_and_empty_values() {
+    // systemd sets `STATE_DIRECTORY`. `solder serve` would keep its data there, but etcd does not.
     let settings = as_etcd("--data-dir= --config-file=", "ETCD_NAME= STATE_DIRECTORY=/nowhere");
 
     assert_eq!(settings.name, "default");
@@ -37,6 +39,7 @@ fn flags_and_solders_variables_override_etcds_variables() {
 #[test]
 fn only_etcds_config_file_replaces_etcds_variables() {
     let file = ConfigFile::new("name: file");
+    // Each name tells its source. `unit` stands for the variables of a systemd unit.
     let variables = "ETCD_NAME=unit ETCD_DATA_DIR=/unit";
 
     let by_flag = as_etcd(&format!("{} --name flag", file.flag()), variables);
@@ -47,6 +50,7 @@ fn only_etcds_config_file_replaces_etcds_variables() {
     assert_eq!(by_variable.data_dir, Path::new("/srv/file.etcd"));
     golden::assert_message("variable", &by_variable.warnings[0]);
 
+    // A file that Solder's own variable names follows Solder's rule: variables override the file.
     let by_solders_variable =
         as_etcd("", &format!("{variables} SOLDER_CONFIG_FILE={}", file.path()));
     assert_eq!(by_solders_variable.name, "unit");
@@ -54,6 +58,7 @@ fn only_etcds_config_file_replaces_etcds_variables() {
 
 #[test]
 fn only_membership_storage_and_security_variables_count_as_dropped() {
+    // Unlike `as_etcd`, `resolve` reads the settings as `solder serve` does.
     let dropped =
         |line, variables| resolve(line, &host(variables)).unwrap().cluster.dropped_variables;
 
@@ -63,6 +68,8 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
         "ETCD_CONFIG_FILE=/x",
         "ETCD_DATA_DIR=/x",
         "ETCD_CLIENT_CERT_AUTH=true",
+        // A listen URL counts only if it is protected, by file permissions (`unix:`) or by TLS
+        // (`https:`). Every local user can reach the default URL that would replace it.
         "ETCD_LISTEN_CLIENT_URLS=unix://a:1",
         "ETCD_PEER_AUTO_TLS=true",
         "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379",
@@ -70,9 +77,12 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
         assert_eq!(dropped("", variable).len(), 1, "{variable}");
     }
 
+    // A flag normally makes the variable for the same setting irrelevant. The config file is the
+    // exception, because another file need not have the same settings.
     assert_eq!(dropped("--config-file /dev/null", "ETCD_CONFIG_FILE=/x"), ["ETCD_CONFIG_FILE"]);
 
-    // These variables are harmless, have their default value, or are overridden by a flag.
+    // These variables are harmless, have their default value, or are overridden by a flag. In the
+    // first case, the flag names the same file.
     for (line, variables) in [
         ("--config-file /dev/null", "ETCD_CONFIG_FILE=/dev/null"),
         ("", "ETCD_NAME=a ETCD_LOG_LEVEL=debug ETCD_UNSUPPORTED_ARCH=arm ETCD_PORT=1"),
@@ -85,6 +95,7 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
 
 #[test]
 fn reports_all_rejected_settings_together() {
+    // Solder supports neither a separate WAL directory nor etcd's v2 API.
     let host = host("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
 
     let error = solder_config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();

@@ -66,8 +66,8 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
 
             let from_report = resolve(&ConfigFile::new(&report).flag(), &host).unwrap();
 
-            // The only difference is that values in a file count as explicit, so Solder will not
-            // adjust them at run time.
+            // Values in a file count as explicit, so Solder will not adjust them at run time. That
+            // changes the following four fields, and nothing else.
             let mut expected = resolve(&line, &host).unwrap();
             expected.is_default_name = false;
             expected.peers.has_explicit_timeouts = true;
@@ -80,6 +80,7 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
     }
 }
 
+/// Neither has a profile, but `is_explicit` tells the server that the user has chosen that.
 #[test]
 fn choosing_no_profile_differs_from_the_default() {
     assert!(settings_for("--board none").board.is_explicit);
@@ -100,16 +101,18 @@ fn a_profile_can_be_a_file() {
 
 #[test]
 fn rejects_invalid_profile_files() {
+    // A profile may only tune Solder for the hardware, so it may not set `data-dir`.
     for text in ["data-dir = 'x'", "max-connections = 0"] {
         let profile = ConfigFile::new(text);
         golden::assert_message(text, &error_for(&format!("--board {}", profile.path())));
     }
 }
 
-/// The quota limits the size of the database. The map is the address space reserved for it.
-/// The default map is 16 GiB, or 1 GiB on a 32-bit system. The default quota (also written as 0) is
-/// 2 GiB or half of the map, whichever is smaller. A larger explicit quota grows the map to twice
-/// its size. `rpi-zero-w` sets a quota of 128 MiB and a map of 512 MiB.
+/// The quota limits the size of the database. The map is the address space reserved for it. The
+/// default map is 16 GiB, or 1 GiB on a 32-bit system. The default quota (also written as 0) is 2
+/// GiB or half of the map, whichever is smaller. A larger explicit quota grows the map to twice its
+/// size. `rpi-zero-w` sets a quota of 128 MiB and a map of 512 MiB. `rpi-4b` sets 2 GiB and 4 GiB,
+/// which a 32-bit system caps at its defaults.
 #[test]
 fn the_quota_and_the_map_size_depend_on_each_other() {
     for (line, word_bits, quota, map) in [

@@ -60,6 +60,7 @@ fn a_service_table_may_be_empty_or_have_metadata() {
     let services = file.settings().services.services;
 
     assert_eq!(services.len(), 2);
+    // Port 0 stands for a service without a port.
     assert_eq!(services["web"].instance().port, 0);
     assert_eq!(services["shop"].instance().meta["path"], "/shop");
     assert_report_has_same_services(&file);

@@ -93,6 +93,7 @@ listen-client-urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"]
 
 #[test]
 fn rejects_a_file_in_a_legacy_encoding() {
+    // The byte 0xfc is `ü` in Windows-1252, and is not valid UTF-8.
     let file = ConfigFile::new(b"\nname = \"K\xfcche\"\n");
 
     golden::assert_message("Windows-1252", &file.error());
@@ -103,6 +104,7 @@ fn the_discovery_url_may_be_in_a_file_or_quoted_and_its_secret_is_not_reported()
     // The path is the discovery token, and the part after `#` is the secret.
     let url = "http://10.0.0.9/0123456789abcdef0123456789abcdef#ffeeddccbbaa99887766554433221100";
     let expected = settings_for(&format!("--discovery {url}"));
+    // The file has a byte order mark, angle brackets and a Windows line ending around the URL.
     let file = ConfigFile::new(format!("\u{feff}<{url}>\r\n"));
 
     for value in [file.path(), url.replace('#', "%23"), format!("“{url}”")] {

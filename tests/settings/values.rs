@@ -32,7 +32,7 @@ fn accepts_the_flag_syntax_of_go() {
         assert_eq!(settings_for(line).cluster.strict_reconfig_check, expected, "{line}");
     }
 
-    // A negative number is a value, not a flag.
+    // A negative number is a value, not a flag. As in etcd, a negative quota means no quota.
     assert_eq!(settings_for("--quota-backend-bytes -1").store.quota_bytes, None);
 }
 
@@ -132,6 +132,7 @@ fn parses_the_watch_progress_interval() {
 
 #[test]
 fn parses_log_options() {
+    // Solder has no log level above "error", so etcd's `fatal` turns the log off.
     let settings = settings_for("--log-level=fatal --log-format=json");
 
     let expected = logging::Options { level: log::LevelFilter::Off, format: logging::Format::Json };

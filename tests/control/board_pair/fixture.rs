@@ -37,11 +37,13 @@ pub(crate) struct BoardPair {
     pub(crate) hardware: Hardware,
     /// The virtual time since the start of the test.
     pub(crate) now: Duration,
+    /// The time zone and the location in which both boards evaluate schedules.
     pub(crate) calendar: Calendar,
     /// The Unix time that the wall clocks showed at time zero, or `None` if they are not trusted.
     pub(crate) clock_s: Option<i64>,
     /// How often a controller's timer has fired.
     pub(crate) wakeup_count: u64,
+    /// The last reply to a command, which `failing_command` reads.
     last_outcome: Option<Outcome>,
 }
 
@@ -56,10 +58,13 @@ pub(crate) struct PairMember {
 
     /// `None` while Solder is not running.
     controller: Option<Controller>,
+    /// The virtual time of the last start. A controller's own time is its uptime since then.
     started_at: Duration,
+    /// Gives each start a higher `start_number`, as the controller requires.
     start_count: u64,
     /// The last revision of the store that the controller has received.
     watched_revision: usize,
+    /// The lease of the board's reports, which `expire_lease` revokes.
     lease: LeaseId,
 
     /// The saved state of the outputs. This file survives a crash, but not a power cut.
@@ -117,6 +122,7 @@ impl BoardPair {
 
         let config = Config {
             board: ["hall", "shed"][board].to_owned(),
+            // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
             start_number: member.start_count,
             list: BoardList::default(),
@@ -127,6 +133,7 @@ impl BoardPair {
             guards: Some(member.guard_file.clone()),
             bugs: Bugs::default(),
         };
+        // The volatile file is newer, so its entries replace those of the durable file.
         let mut saved = member.durable_file.clone();
         saved.extend(member.volatile_file.clone());
         member.controller = Some(Controller::new(config, rows, saved, &member.durable_file));
@@ -140,7 +147,8 @@ impl BoardPair {
         assert!(controller.has_stopped());
     }
 
-    /// Kills the process. As `solder fail-safe` would, this switches off outputs with a deadline.
+    /// Kills the process. As `solder fail-safe` would, this switches off the outputs that are saved
+    /// as `timed`: those with a deadline, and those that an automation keeps on.
     pub(crate) fn crash(&mut self, board: usize) {
         self.boards[board].controller = None;
         for (name, saved) in &self.boards[board].volatile_file {
@@ -167,6 +175,7 @@ impl BoardPair {
         self.start(board);
     }
 
+    /// Gives a board a quorum. The board then receives the changes that it has missed.
     pub(crate) fn connect(&mut self, board: usize) {
         self.boards[board].is_connected = true;
         self.with_controller(board, |controller, now| controller.set_quorum(now, true));
@@ -362,6 +371,7 @@ impl BoardPair {
             }
             Effect::OpenInput(name) => controller.opened(uptime, &name, Ok(hardware.is_on(&name))),
             Effect::Measure(name) => controller.measured(uptime, &name, hardware.measure(&name)),
+            // A sync requests a snapshot of the keys. The watch continues from that snapshot.
             Effect::Sync if member.cannot_sync => {}
             Effect::Sync => {
                 member.watched_revision = store.history.len();
@@ -391,6 +401,7 @@ impl BoardPair {
                 controller.guards_saved(uptime, Ok(()));
             }
             Effect::Reply { outcome, .. } => self.last_outcome = Some(outcome),
+            // The check gets no response. `expire_lease` deletes a board's reports instead.
             Effect::CheckLease(_) => {}
             Effect::SimulatePress(..) | Effect::Configure(..) => panic!("unexpected {effect:?}"),
         }

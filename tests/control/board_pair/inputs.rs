@@ -1,9 +1,9 @@
 //! Button gestures (short, long and double presses), rocker switches and pulse counters.
 //!
 //! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
-//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
-//! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
-//! another device. With `toggle on EVENT`, each such event flips the output.
+//! fake hardware and virtual time. `put` writes a key below `devices/`. The key
+//! `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to another device. With `toggle
+//! on EVENT`, each such event flips the output.
 //!
 //! A press is long after 800 ms. A second press within 400 ms of a release makes a double press.
 
@@ -89,6 +89,7 @@ fn each_gesture_toggles_only_its_own_output() {
     pair.disconnect(HALL);
     pulse(&mut pair, "button", secs(1), secs(20));
     pair.connect(HALL);
+    // The heater was on, so this shows that it has not toggled.
     assert!(pair.is_on_after("heater", secs(5)));
 }
 
@@ -110,6 +111,7 @@ fn rocker_switch_toggles_on_both_edges_but_not_at_a_restart() {
 
 #[test]
 fn counter_is_written_once_a_minute_and_survives_restarts() {
+    // The meter starts at 100, and each pulse adds 0.5.
     let mut pair = setup_meter(100.0, 0.5);
 
     // Five minutes of pulses cause one write a minute to the store, and none to the disk.
@@ -144,6 +146,7 @@ fn counter_is_written_once_a_minute_and_survives_restarts() {
 #[test]
 fn count_survives_a_start_without_its_counter() {
     for has_quorum in [true, false] {
+        // With no offset and a scale of 1, the meter's value is its number of pulses.
         let mut pair = setup_meter(0.0, 1.0);
         if !has_quorum {
             pair.disconnect(HALL);
@@ -151,6 +154,7 @@ fn count_survives_a_start_without_its_counter() {
         pair.press(HALL, "meter");
         pair.stop(HALL);
 
+        // The board runs once without the meter in its config, and must keep the saved count.
         let meter = pair.boards[HALL].devices.remove("meter").unwrap();
         pair.start(HALL);
         pair.wait(secs(10));

@@ -137,6 +137,7 @@ fn plain_off_lasts_an_hour_and_off_keep_lasts_until_auto() {
     pair.command(SHED, "relay", "off keep");
     pair.power_cycle(SHED);
     assert!(!pair.is_on_after("relay", 5 * HOUR));
+    // The thermostat has switched on at the start and after the plain `off`, but not since.
     assert_eq!(pair.on_count("relay"), 2);
 
     pair.command(SHED, "relay", "auto");
@@ -179,6 +180,7 @@ fn setup_flooded_sump_after_power_cut(rest: Option<Duration>) -> BoardPair {
 fn sump_pump_rests_after_a_power_cut_and_then_cycles() {
     let mut pair = setup_flooded_sump_after_power_cut(Some(secs(1200)));
 
+    // The board rests after a start too. Then the pump runs for 600 s and rests for 1200 s in turn.
     for _ in 0..3 {
         assert!(!pair.is_on_after("relay", secs(1199)));
         assert!(pair.is_on_after("relay", secs(1)));

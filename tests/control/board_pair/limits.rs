@@ -91,6 +91,7 @@ fn press_that_has_already_ended_does_not_satisfy_a_limit() {
 
     // The driver reports two edges in one event: on, and off again.
     pair.with_controller(HALL, |controller, now| controller.input_changed(now, "float", false, 2));
+    // The schedule wants the heater on, but the float is off again by the time anyone sees it.
     pair.wait(secs(5));
 
     assert_eq!(pair.on_count("heater"), 0);
@@ -106,6 +107,7 @@ fn trip_within_one_batch_of_reports_cancels_a_manual_on() {
     pair.press(HALL, "float");
     pair.connect(SHED);
 
+    // The limit is satisfied again, but it has tripped in between, which cancels the command.
     assert!(!pair.is_on("heater"));
     let control = pair.control("shed/heater");
     golden::assert_message("reason", &control.row(Priority::Command).unwrap().reason);

@@ -41,6 +41,8 @@ fn setup_heating() -> BoardPair {
 
 #[test]
 fn off_for_counts_downtime_only_with_a_trusted_clock() {
+    // Of the 600 s, a trusted clock deducts both the 100 s of uptime and the 200 s of downtime.
+    // Without it, the board cannot tell how long it was down, and deducts only the uptime.
     for (is_clock_trusted, remaining) in [(true, secs(300)), (false, secs(500))] {
         let mut pair = setup_heating();
         pair.command(SHED, "relay", "off for 10m");
@@ -60,6 +62,7 @@ fn off_for_counts_downtime_only_with_a_trusted_clock() {
     }
 }
 
+/// Both wires give the command "on", but only a button press counts as the act of a person.
 #[test]
 fn off_keep_is_ended_by_a_button_but_not_by_another_output() {
     let mut pair = setup(OutputRules::default());
@@ -86,6 +89,7 @@ fn off_keep_is_not_ended_by_a_command_of_unknown_age() {
         pair.command(SHED, "relay", "off keep");
         pair.connect(SHED);
 
+        // Had the delayed command replaced `off keep`, the relay would be on within an hour.
         assert!(!pair.is_on_after("relay", HOUR + secs(100)), "{delayed_command}");
     }
 }

@@ -110,6 +110,7 @@ fn momentary_output_pulses_once_per_window() {
     assert_eq!(pair.on_count("heater"), 2);
 }
 
+/// An output that goes on takes the interlock, which switches the other output off.
 #[test]
 fn later_of_two_interlocked_schedules_wins() {
     let interlock = Interlock { group: "air".into(), pause: secs(1) };
@@ -171,6 +172,7 @@ fn schedule_that_cannot_run_reports_why() {
 fn idle_board_with_twenty_automations_neither_writes_nor_wakes_up() {
     let lamps: Vec<_> = (0..10).map(|number| format!("lamp{number}")).collect();
     let mut pair = BoardPair::new();
+    // At 51° north in January, the sun sets at about 16:00, so no window opens during the test.
     pair.calendar = calendar("UTC0", "51, 0");
     pair.clock_s = Some(unix_s("2026-01-05T01:00Z"));
     pair.add(HALL, "temp", sensor(24 * HOUR));

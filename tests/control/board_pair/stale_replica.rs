@@ -5,11 +5,10 @@
 //! be in that replica, and must not come back for good.
 //!
 //! The fixture `BoardPair` runs the real device controllers of two boards, `hall` and `shed`, with
-//! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
-//! an output has gone on. The automations here are schedules, the threshold `below 20 until 21` (on
-//! below 20 degrees), and a `follow` wire, which copies a switch. With `combine` set to `all`, all
-//! of them must want the heater on. A command with `keep` lasts until the next command, and `auto`
-//! ends it.
+//! fake hardware and virtual time. `put` writes a key below `devices/`. The automations here are
+//! schedules, the threshold `below 20 until 21` (on below 20 degrees), and a `follow` wire, which
+//! copies a switch. With `combine` set to `all`, all of them must want the heater on. A command
+//! with `keep` lasts until the next command, and `auto` ends it.
 
 use solder_control::device::Level;
 
@@ -62,12 +61,15 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     pair.cut_power(HALL);
     pair.start_offline(HALL, &stale_replica);
     pair.set_input(HALL, "switch", Level::ON);
+    // Until it reconnects, the board obeys the `on keep` in its stale replica.
     assert!(pair.is_on("heater"));
 
     pair.connect(HALL);
     assert!(!pair.is_on("heater"));
 }
 
+/// A board also records a lasting "off" in a file that is always synced to its disk. That file
+/// shows that `auto` has ended the override, whatever the stale replica says.
 #[test]
 fn stale_off_override_is_not_restored() {
     for command in ["off keep", "off for 1h"] {

@@ -68,6 +68,7 @@ fn switches_exactly_at_its_bounds_and_keeps_its_state_when_edited() {
     assert!(heats_at(&mut pair, 20.5));
     pair.put(THRESHOLD, "below 20 until 22");
     assert!(heats_at(&mut pair, 21.5));
+    // The heater has gone on at 19.9 and at 19.0 degrees, but not again for the edit.
     assert_eq!(pair.on_count("heater"), 2);
 }
 
@@ -80,6 +81,7 @@ fn threshold_can_be_renamed_reversed_and_removed() {
 
     // Renaming the sensor moves the key in one transaction. That does not interrupt the heater.
     let renamed = "shed/heater/wire/attic/temp";
+    // No board `attic` runs here, so the test writes the sensor's report itself.
     pair.put("attic/temp/info", r#"{"state":"20.5"}"#);
     pair.store.write(vec![
         delete_op(&format!("devices/{THRESHOLD}")),
@@ -182,6 +184,7 @@ fn sensor_fails_only_after_its_retries() {
 
     // This time, both retries fail too.
     pair.break_sensor("temp");
+    // Ten seconds until the next read, and two more for each retry.
     pair.wait(secs(14));
     assert!(!pair.is_on("heater"));
     assert!(pair.is_on("fan"));
@@ -255,6 +258,7 @@ fn automation_does_not_undo_an_expired_longest_on() {
         heats_at(&mut pair, 31.0);
         pair.wait(21 * HOUR - secs(60));
         assert!(heats_at(&mut pair, 22.0), "{key}");
+        // The first run, the timed command, and this run.
         assert_eq!(pair.on_count("heater"), 3, "{key}");
     }
 }

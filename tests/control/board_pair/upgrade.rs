@@ -101,6 +101,7 @@ fn replay(run: &RecordedRun) -> Result<(), String> {
 
     for (index, recorded) in run.steps.iter().enumerate() {
         // The relay may switch on less often than it did, because that only omits a glitch.
+        // The bound is the count so far, plus what the recording has added in this step.
         let on_count_max = pair.on_count("relay") + recorded.on_count - last_recorded_count;
         last_recorded_count = recorded.on_count;
 

@@ -61,6 +61,8 @@ fn condition_that_becomes_true_at_the_release_starts_no_hold() {
 
     pair.press(SHED, "button");
 
+    // The condition was false for the whole press, so there is no press whose release could start
+    // the ten minutes.
     assert_eq!(pair.on_count("relay"), 0);
 }
 

@@ -41,6 +41,7 @@ impl World {
         }
 
         let verdict = observer.verdict();
+        // The boiler is going on, so no minimum off time is running any more.
         observer.view.off_since = None;
         if verdict.is_on == No && self.is_serving(board_id) {
             self.report_mismatch(
@@ -129,6 +130,7 @@ impl World {
             let Some(verdict) = self.compare_level(board_id) else { continue };
             self.count(verdict.row.name());
             self.count(if verdict.is_on == Yes { "required on" } else { "required off" });
+            // The store would reject an ordinary write.
             if self.check_space(None).is_err() {
                 self.count("required in a full store");
             }
@@ -155,6 +157,7 @@ impl World {
             let source_board = &self.boards[source.board];
             let actual = match source.name {
                 SENSOR => Reading::of_sensor(source_board.temperature),
+                // Only inputs and sensors are checked, not outputs that a rule reads.
                 BOILER | MODE_OUTPUT => continue,
                 input => Reading::Level(source_board.inputs[input].is_on),
             };

@@ -121,6 +121,7 @@ impl Model {
     /// Returns the priority table, assuming that `command` was the last command.
     fn table(&self, view: &View, command: &Candidate) -> [Entry; 10] {
         let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
+        // `Maybe` until the first sync if the replica had an outdated "on", and otherwise `No`.
         let may_be_stale = Maybe.and(view.has_stale_on && !view.has_synced);
         let must_wait = self.is_latched_off || self.awaits_min_off(view);
         let rules_row = match self.rules.mode {
@@ -201,6 +202,7 @@ impl Model {
     /// Brings all rows up to date with the view.
     pub(crate) fn update(&mut self, view: &View) {
         let mut have_rules_changed = self.rules.update(view);
+        // This output may ignore a change to "on", so the change need not end a command.
         if self.ignores_old_on() && self.rules.level != No {
             have_rules_changed = have_rules_changed.at_most_maybe();
         }
@@ -282,6 +284,8 @@ impl Model {
     fn update_commands(&mut self, view: &View, have_rules_changed: Fact, cancels_on: Fact) {
         // A button wire gives a command. The model does not track which level it has.
         if view.has_button_edge {
+            // So both levels become candidates, without a client's ID (`None`), and with rules that
+            // may or may not agree (`Some(Maybe)`).
             self.overrides.add(view.now, None, Action::Level(Level::ON), Some(Maybe));
             self.overrides.add(view.now, None, Action::Level(Level::OFF), Some(Maybe));
         }
@@ -289,6 +293,7 @@ impl Model {
         let rules_level = self.rules_level();
         for command in &mut self.overrides.candidates {
             let was_active = command.is_active;
+            // A rule that changes in the same update does not end the command of a button wire.
             let is_new_press = command.id.is_none() && command.settled_at == Some(view.now);
             command.update(view.now, rules_level, have_rules_changed.and(!is_new_press));
             if command.is_on() {
@@ -336,7 +341,7 @@ impl Model {
         self.is_latched_off = false;
         self.rules.replace(view);
 
-        // An edit may end an override.
+        // An edit may end an override, so both the rules' level and their change count as `Maybe`.
         for command in &mut self.overrides.candidates {
             command.update(view.now, Some(Maybe), Maybe);
         }
@@ -350,8 +355,10 @@ impl Model {
             self.default_level = Maybe;
         }
 
+        // After a start, a limit whose sensor is between its two bounds is not satisfied (`No`).
         self.load_limit(view, No);
         self.is_latched_off = false;
+        // A process starts without a quorum, and so in its failsafe.
         self.is_in_failsafe = self.failsafe_delay().is_some().into();
 
         let resumes_on = !self.has_time_limit_or_interlock();

@@ -179,6 +179,8 @@ impl World {
         let no_quorum_since = self.boards[board_id].running_process().no_quorum_since;
         let observer = &mut self.observers[board_id];
 
+        // Remote devices become unknown without a quorum, and also once a sync has taken so long
+        // that their board's lease may have expired unnoticed.
         if no_quorum_since.is_some_and(|since| now >= since + REMOTES_UNKNOWN_AFTER)
             || observer.syncing_since.is_some_and(|since| now >= since + LEASE_TTL)
         {

@@ -40,11 +40,13 @@ pub(crate) struct Observer {
     setting_rows: BTreeMap<Bytes, KeyRow>,
     /// The other board's devices, by the key of their report.
     remotes: BTreeMap<Bytes, RemoteDevice>,
+    /// The leases that the board has found expired. Later reports with such a lease are ambiguous.
     expired_leases: BTreeSet<LeaseId>,
     has_alarm: bool,
 
     /// Since when the board has been waiting for a snapshot.
     pub(crate) syncing_since: Option<Duration>,
+    /// When the board's own sensor last returned. `expire_readings` uses it to model a hung sensor.
     pub(crate) measured_at: Duration,
     /// Until when the other member of the boiler's interlock may keep it off.
     pub(crate) interlocked_until: Duration,
@@ -67,6 +69,7 @@ struct ReportUpdate {
     reading: Reading,
     /// The device may have had another state since its previous report.
     has_hidden_change: bool,
+    /// The reading or its certainty differs from the view, or there is a hidden change.
     is_change: bool,
 }
 
@@ -204,6 +207,7 @@ impl Observer {
                 self.view.set_reading(remote.source, Reading::Unknown);
             }
         }
+        // `false`: the settings of a snapshot do not count as an edit within the batch.
         self.apply_reports(rows, false);
     }
 
@@ -360,6 +364,8 @@ impl Observer {
         };
 
         let remote = self.remotes.get_mut(&row.key)?;
+        // A report counts all presses. If the count has grown by more than the change of level
+        // explains, a press has begun and ended between two reports.
         let has_hidden_change = match (old_reading, reading) {
             (Reading::Level(was_on), Reading::Level(is_on)) => {
                 let visible_presses = u64::from(is_on && !was_on);

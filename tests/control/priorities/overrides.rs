@@ -126,6 +126,7 @@ impl Candidate {
                 let may_be_over = Fact::from(now >= self.sent_at + duration);
                 let is_over =
                     Fact::from(self.settled_at.is_some_and(|time| now >= time + duration));
+                // `either` gives `Maybe` between the earliest and the latest possible end.
                 self.end_if(may_be_over.either(is_over));
 
                 // A change of the rules to "off" ends `on for` early.
@@ -148,6 +149,7 @@ impl Candidate {
                     if view.has_clock_jumped { Maybe } else { self.is_active.at_least_maybe() };
                 self.settled_at = self.settled_at.map(|_| view.now);
             }
+            // A restart always ends `on for`.
             Action::Timed(..) => self.end_if(Yes),
             _ => {
                 self.is_active = Maybe;

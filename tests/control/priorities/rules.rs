@@ -76,6 +76,7 @@ impl Rules {
             }
         }
         self.mode = view.combine_mode();
+        // The level is open until the next update has evaluated the new rules.
         self.level = Maybe;
     }
 
@@ -104,6 +105,8 @@ impl Rules {
             CombineMode::Any => any_wants_on,
             CombineMode::All => all_want_on,
             CombineMode::Latest => {
+                // `either` gives `Maybe` unless both facts are equal, that is, unless all rules
+                // agree.
                 return self.follow_latest(&actions, any_wants_on.either(all_want_on));
             }
         };
@@ -122,7 +125,8 @@ impl Rules {
         if self.is_empty() { No } else { Fact::all(self.states.iter().map(|state| state.wants_on)) }
     }
 
-    /// `consensus` is the level on which all rules agree, or else `Maybe`.
+    /// Updates the level in the mode `latest`, and returns whether a rule has acted. `consensus` is
+    /// the level on which all rules agree, or else `Maybe`.
     fn follow_latest(&mut self, actions: &[RuleAction], consensus: Fact) -> Fact {
         let has_acted = Fact::any(actions.iter().map(|action| action.has_happened));
         if let Some(new_level) = actions.iter().map(|action| action.is_on).reduce(Fact::either) {

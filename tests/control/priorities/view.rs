@@ -55,9 +55,11 @@ pub(crate) struct View {
     pub(crate) now: Duration,
     /// The seconds since noon.
     pub(crate) clock: Reading,
+    /// The wall clock has jumped in this run, so a restart may misjudge the rest of an `off for`.
     pub(crate) has_clock_jumped: bool,
 
     pub(crate) settings: Vec<Setting>,
+    /// The boiler has had a rule in this run, so a restart may restore a level that the rule set.
     pub(crate) has_had_rules: bool,
     /// The board restarted before it could save an edit of its limit, and has not synced since.
     pub(crate) is_limit_in_doubt: bool,
@@ -71,6 +73,7 @@ pub(crate) struct View {
     pub(crate) has_button_edge: bool,
 
     pub(crate) has_quorum: bool,
+    /// The failsafe's delay counts from this time, both for its start and for its end.
     pub(crate) quorum_changed_at: Duration,
     /// The process has read a snapshot of its keys from the cluster.
     pub(crate) has_synced: bool,
@@ -81,7 +84,9 @@ pub(crate) struct View {
     pub(crate) is_interlocked: Fact,
     /// The last time at which the boiler's driver was running or failing.
     pub(crate) driven_at: Duration,
+    /// When the boiler's driver first finished an "on". `longest-on` counts from this time.
     pub(crate) on_since: Option<Duration>,
+    /// When the boiler went from on to off. A threshold's minimum off time counts from this time.
     pub(crate) off_since: Option<Duration>,
     /// The driver was called with "off" before `longest-on` expired, or it failed to switch on.
     pub(crate) is_switching_off: bool,

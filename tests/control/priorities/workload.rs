@@ -55,6 +55,7 @@ impl World {
         let mut board = SimBoard::default();
         board.inputs.extend(INPUTS.map(|name| (name, SimInput::default())));
         board.sensors.insert(SENSOR, Duration::ZERO);
+        // The sensor starts cold (0) or warm (2).
         board.temperature = Some(pick(&mut self.rng, &[0, 2]));
 
         let is_program = one_in(&mut self.rng, 4);

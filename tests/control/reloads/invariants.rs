@@ -87,6 +87,7 @@ impl World {
         let Some(confirmed_at) = self.commands[id].confirmed_at else { return };
         let Some(&retired_at) = board.outputs[name].retired_at.last() else { return };
 
+        // `confirmed_at` is when a driver call with the command's level first succeeded.
         if board.running_process().started_at < confirmed_at && confirmed_at < retired_at {
             self.report_violation(Invariant::ReloadEndsCommand, format!("command {id} resumes"));
         }
@@ -136,6 +137,8 @@ impl World {
         let has_report = !self.store.text(&format!("devices/b{board_id}/{name}/info")).is_empty();
 
         match board.outputs.get(name) {
+            // Presses of `motion` are brief and have long ended, so the limit allows the fan to
+            // run.
             Some(fan) if fan.level.is_on() != board.inputs["float"].is_on => {
                 let details = format!("b{board_id}/{name} does not follow its wire");
                 self.report_violation(Invariant::ReloadKeepsRules, details);

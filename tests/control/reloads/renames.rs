@@ -90,9 +90,11 @@ impl World {
         let board = &mut self.boards[board_id];
         let Some(reloads) = &mut board.reloads else { return };
 
-        // A crash may lose the counter's last pulses.
+        // A crash may lose the counter's last pulses, so `check_saved_count` must accept any count
+        // at the next save.
         reloads.count_min = 0;
 
+        // The board's three state files may still have the names from before the last reload.
         reloads.names.rename_entries(&mut board.volatile_file);
         reloads.names.rename_entries(&mut board.durable_file);
         reloads.names.rename_entries(&mut board.guard_file);

@@ -5,7 +5,8 @@
 //!
 //! The server first asks the controller to *retire* the changed devices, which puts them into their
 //! safe state. Then it either cancels, or commits the new config and reconfigures the controller.
-//! The process may die at any of these steps.
+//! The process may die at any of these steps. This file also keeps the records that the checks in
+//! `invariants.rs` read.
 //!
 //! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
 //! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
@@ -31,12 +32,17 @@ use crate::time::{millis, secs};
 /// The extra state of one board in a run with reloads.
 #[derive(Default)]
 pub(crate) struct ReloadState {
+    /// The current names of the fan and the counter: `fan` and `gas`, or `blower` and `water`. A
+    /// rename swaps both, and `Names::other` returns the pair that is not in use.
     pub(crate) names: Names,
     /// While a reload is in progress, the epoch of the process that is reloading.
     reloading_epoch: Option<u64>,
     /// While the controller executes a step of a reload, the devices that the step may touch.
+    /// Driving, opening or reading another device fails the run (`check_touchable`).
     pub(crate) touchable: Option<BTreeSet<String>>,
-    /// The lowest value that the process may save next for its counter.
+    /// The lowest pulse count that the process may save next. `check_saved_count` fails the run if
+    /// a saved count is lower, and then sets this field to the saved count. Each start of the
+    /// process resets it to 0, because a crash may lose pulses.
     pub(crate) count_min: u64,
 }
 
@@ -44,7 +50,9 @@ pub(crate) struct ReloadState {
 struct ConfigEdit {
     /// The devices that are redefined, renamed or removed.
     retired: BTreeSet<String>,
+    /// The names of the fan and the counter in the new config.
     names: Names,
+    /// Whether the new config has the fan.
     has_fan: bool,
 }
 
@@ -88,10 +96,12 @@ impl World {
 
     fn pulse_counter(&mut self, board_id: BoardId) {
         let state = self.reload_state(board_id);
+        // A pulse is lost while the process is down. That is harmless here, because the next start
+        // resets `count_min`.
         state.count_min += 1;
         let name = state.names.counter();
 
-        // A pulse is two edges, after which the input is off again.
+        // One event reports the whole pulse: the input is off again (`false`) after 2 edges.
         self.with_controller(board_id, |controller, now| {
             controller.input_changed(now, name, false, 2)
         });
@@ -104,7 +114,8 @@ impl World {
             return;
         }
 
-        // The server rejects an invalid file before the controller learns of it.
+        // The server rejects an invalid file before the controller learns of it. So this step only
+        // polls the controller, and checks that no device is touched.
         if one_in(&mut self.rng, 8) {
             self.count("invalid reloads");
             self.run_reload_step(board_id, BTreeSet::new(), |_, _| ());
@@ -127,6 +138,7 @@ impl World {
     fn random_edit(&mut self, board_id: BoardId) -> ConfigEdit {
         let old_names = self.reload_state(board_id).names;
         let outputs = &self.boards[board_id].outputs;
+        // Three inputs, a sensor that only some boards have (`cellar`), and the counter.
         let other_devices = ["float", "motion", "button", "cellar", old_names.counter()];
 
         let mut retired = BTreeSet::new();
@@ -143,6 +155,7 @@ impl World {
             retired.insert(old_names.fan().to_owned());
         } else if had_fan && one_in(&mut self.rng, 3) {
             names = old_names.other();
+            // `renames` maps the old names to the new names. Devices retire under their old names.
             retired.extend(names.renames().into_keys());
         }
         ConfigEdit { retired, names, has_fan }
@@ -150,6 +163,8 @@ impl World {
 
     fn retire(&mut self, board_id: BoardId, retired: &BTreeSet<String>) {
         self.trace(|| format!("b{board_id} retires {retired:?}"));
+        // A retirement ends an output's command. The invariants read `retired_at` to check that the
+        // command does not resume, and to accept the resulting change of level.
         for (name, output) in &mut self.boards[board_id].outputs {
             if retired.contains(*name) {
                 output.retired_at.push(self.now);
@@ -204,16 +219,19 @@ impl World {
         if !self.is_connected(board_id) {
             self.count("reloads while cut off");
         }
+        // An alarm (NOSPACE or CORRUPT) means that the store rejects ordinary writes.
         if self.has_alarm() {
             self.count("reloads in a full store");
         }
 
         // This step may touch the retired devices, and those that the controller does not have yet.
+        // `reports` has an entry for each device. Only the names matter, so any time will do.
         let devices = self.boards[board_id].device_specs();
         let existing = self.controller(board_id).reports(Duration::ZERO);
         let mut touchable = edit.retired;
         touchable.extend(devices.keys().filter(|name| !existing.contains_key(*name)).cloned());
 
+        // Added devices start with the keys in the board's own copy of the store.
         let rows = self.replica_rows(board_id);
         let config = Reconfiguration { devices, renamed, rows, ..Reconfiguration::default() };
         self.reload_state(board_id).reloading_epoch = None;
@@ -228,7 +246,9 @@ impl World {
         self.trace(|| format!("b{board_id} commits {:?} names, fan: {}", edit.names, edit.has_fan));
         let old_names = mem::replace(&mut self.reload_state(board_id).names, edit.names);
 
-        // A redefined output may get another kind of driver.
+        // A redefined output may get another kind of driver: an external program or a GPIO line.
+        // The new driver has not been called yet, so reset what the invariants remember about the
+        // old driver: whether it has ever succeeded, and since when it has been on.
         let outputs = &mut self.boards[board_id].outputs;
         for (name, output) in outputs.iter_mut() {
             if edit.retired.contains(*name) {
@@ -248,6 +268,7 @@ impl World {
     fn kill_during_reload(&mut self, board_id: BoardId) {
         self.count("interrupted reloads");
         let exit = if self.rng.bool() { Exit::Crash } else { Exit::PowerCut };
+        // The board starts again after one second.
         self.exit_process(board_id, exit, secs(1));
     }
 }

@@ -54,10 +54,12 @@ pub(crate) struct SimBoard {
     pub(crate) process: Option<SimProcess>,
     /// Increases at each start and each exit, so that events for an earlier process can be dropped.
     pub(crate) epoch: u64,
+    /// How the previous process ended, or `None` before the first exit.
     pub(crate) last_exit: Option<Exit>,
 
     /// The last revision in this board's replica of the store.
     pub(crate) applied_revision: usize,
+    /// An event that will advance `applied_revision` is already in the queue.
     pub(crate) is_catch_up_scheduled: bool,
 
     /// The saved state of the outputs. This file survives a crash, but not a power cut.
@@ -88,10 +90,13 @@ pub(crate) struct SimOutput {
     pub(crate) last_call: Option<DriverCall>,
     /// When the first call for "on" finished. A successful "off" or a restart resets this.
     pub(crate) on_since: Option<Duration>,
-    /// How often the output has pulsed or toggled.
+    /// How often the output has pulsed or toggled. The invariants compare this with the number of
+    /// commands or presses.
     pub(crate) switch_count: u64,
+    /// When a client on this board last sent a command. That postpones the failsafe's deadline.
     pub(crate) last_local_command_at: Duration,
-    /// A driver call has succeeded in the current process, with the current definition.
+    /// A driver call has succeeded in the current process, with the current definition. A reload
+    /// may drop such an output only once it is off.
     pub(crate) has_worked: bool,
     /// The times at which a reload has put the output into its safe state.
     pub(crate) retired_at: Vec<Duration>,
@@ -106,7 +111,9 @@ pub(crate) struct DriverCall {
 #[derive(Default)]
 pub(crate) struct SimInput {
     pub(crate) is_on: bool,
+    /// The deadline of a `hold` wire counts from this time.
     pub(crate) changed_at: Duration,
+    /// How often the input has gone on. A wired output may pulse or toggle once per press.
     pub(crate) press_count: u64,
 }
 
@@ -196,6 +203,7 @@ fn output_groups(board_count: usize, rng: &mut Rng) -> [Vec<(&'static str, SimOu
     let failsafe = Failsafe { level: Level::OFF, after: Some(secs(4)) };
     let heater = OutputRules { failsafe: Some(failsafe), ..plain.clone() };
     let valve = OutputRules { longest_on: Some(secs(4)), ..plain.clone() };
+    // The pause between `up` and `down` is 0 or 500 ms.
     let interlock = Interlock { group: "motor".into(), pause: millis(rng.u64(..2) * 500) };
     let motor = OutputRules { interlock: Some(interlock), ..plain.clone() };
     let pulse = OutputRules { pulse: Some(millis(500)), ..plain.clone() };

@@ -60,6 +60,7 @@ pub(crate) struct Command {
     pub(crate) finished_at: Option<Duration>,
     /// When a driver call with the command's level first succeeded.
     pub(crate) confirmed_at: Option<Duration>,
+    /// Set only while the client of a remote command waits for the outcome.
     remote: Option<RemoteClient>,
 }
 
@@ -141,6 +142,7 @@ impl World {
 
         if is_raw_put {
             let request = self.commands[id].put_request(LeaseId::NONE);
+            // A raw put may not use the reserve (`None`), and ignores the response.
             self.send_request(client_board, move |world| world.commit(&request, None), |_, _| ());
         } else if client_board == output_board {
             self.send_local_command(id);
@@ -210,6 +212,7 @@ impl World {
     }
 
     fn await_outcome(&mut self, id: CommandId, revision: Revision, uses_reserve: bool) {
+        // A command that used the reserve has no lease, and has its own variant of the protocol.
         let (state, first_step) = if uses_reserve {
             RemoteCommand::safe(revision)
         } else {
@@ -299,6 +302,8 @@ impl World {
             }
 
             let mut ops = Vec::new();
+            // If the earlier command was acknowledged, restore that too, so that the output's board
+            // does not take the rewritten key for a new command.
             if let Some(reason) = rows.get(&reason_key)
                 && reason.rev.main >= revision
             {

@@ -100,6 +100,7 @@ impl World {
             return Err(Error::Corrupt);
         }
 
+        // A fault can use up the reserve for device reports, but never that for "off" commands.
         let has_reserve = match reserve {
             None => false,
             Some(ReservePurpose::Report) => self.now >= self.faults.no_report_reserve_until,
@@ -112,6 +113,7 @@ impl World {
     }
 
     pub(crate) fn expire_leases_every_second(&mut self) {
+        // Expiring a lease is a write, so it needs a cluster that can commit.
         if self.has_quorum() && !self.rejects_all_writes() {
             self.store.expire_leases(self.now);
             self.replicate();
@@ -170,6 +172,7 @@ impl World {
         let has_alarm = self.has_alarm();
         let is_connected = self.is_connected(board_id);
         let Some(process) = &mut self.boards[board_id].process else { return };
+        // A board that is cut off learns of an alarm only when it reconnects.
         if !is_connected || process.has_alarm == has_alarm {
             return;
         }

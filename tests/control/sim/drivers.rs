@@ -115,6 +115,8 @@ impl World {
         let output = self.boards[drive.board_id].output_mut(drive.name);
         output.last_call = Some(DriverCall { level: drive.level, is_running: false });
         output.has_worked |= !drive.fails;
+        // Even a failed "on" may have switched the hardware, so it starts the on time. Only a
+        // successful "off" ends it.
         if drive.level.is_on() {
             output.on_since.get_or_insert(self.now);
         } else if !drive.fails {
@@ -137,6 +139,7 @@ impl World {
     }
 
     fn finish_read(&mut self, board_id: BoardId, name: &str) {
+        // The invariants use the time of the last read to detect a stale or delayed sensor.
         *self.boards[board_id].sensors.get_mut(name).expect("a known sensor") = self.now;
         // Only the model depends on the value. Other runs just need a value that changes.
         let value = if self.has_model() {

@@ -55,6 +55,7 @@ impl World {
     /// A *sync* reads a snapshot of the board's keys, and then watches them from that revision.
     fn start_sync(&mut self, board_id: BoardId) {
         let process = self.process_mut(board_id);
+        // Stop the old watch. `finish_sync` starts the new watch.
         process.watched_revision = None;
         process.sync_count += 1;
         let sync_number = process.sync_count;
@@ -104,6 +105,7 @@ impl World {
         let handle = move |world: &mut World| {
             // Only a new lease needs space.
             if lease.is_none() {
+                // `None`: a lease may not use the reserve of a store that is over its quota.
                 world.check_space(None)?;
             }
             world.store.grant_or_renew_lease(world.now, lease, LEASE_TTL)

@@ -20,10 +20,13 @@ enum Fault {
     Partition,
     /// The whole cluster has no quorum.
     Outage,
+    /// Requests to the cluster take up to three seconds.
     SlowCommits,
     /// A NOSPACE alarm: only writes that may use the store's reserve succeed.
     OverQuota,
+    /// A board's files and its replica of the store are written seconds late.
     SlowDisk,
+    /// A board cannot sync its state files.
     FullDisk,
     /// Three of four calls to a board's output drivers fail.
     BrokenDrivers,
@@ -31,6 +34,7 @@ enum Fault {
     Corrupt,
     /// The leader's WAL is full. This has the effect of `Corrupt`, but raises no alarm.
     FullWal,
+    /// Reads of the sensor `cellar` do not return until the fault ends.
     HungSensor,
 }
 
@@ -60,7 +64,8 @@ pub(crate) struct ClusterFaults {
     pub(crate) no_report_reserve_until: Duration,
     pub(crate) corrupt_until: Duration,
     pub(crate) full_wal_until: Duration,
-    /// When the last fault so far ends, including the faults of single boards.
+    /// When the last fault so far ends, including the faults of single boards. The model of the
+    /// `priorities` tests reads this to decide when a delayed command can no longer start.
     pub(crate) any_until: Duration,
 }
 
@@ -75,6 +80,7 @@ pub(crate) struct BoardFaults {
 }
 
 impl ClusterFaults {
+    /// Records that some fault lasts until `end`.
     pub(crate) fn extend_to(&mut self, end: Duration) {
         self.any_until = self.any_until.max(end);
     }

@@ -30,6 +30,7 @@ impl World {
         // A board that restarts now cannot get a lease.
         if self.rng.bool() {
             let board_id = self.random_board();
+            // The board is down for one second.
             self.exit_process(board_id, Exit::Crash, secs(1));
         }
         self.run_for(secs(4));
@@ -76,6 +77,8 @@ impl World {
         let level = pump.level;
         let wire = pump.wire.expect("a pump has a wire");
 
+        // A local wire does not need the store. A remote input is unknown by now, and without
+        // `if-unknown` the pump keeps whichever level it had, so there is nothing to check.
         let must_be_on = if wire.input_board == board_id {
             self.wire_wants_on(wire)
         } else {

@@ -134,7 +134,7 @@ impl World {
             self.schedule(Duration::ZERO, move |world| world.start_process(board_id));
             self.schedule_input_changes(board_id);
         }
-        // Each kind of fault is enabled in one of two runs.
+        // Each kind of fault is enabled with a probability of 1 in 2.
         self.schedule_faults(2);
         self.schedule_commands();
         self.expire_leases_every_second();
@@ -201,6 +201,7 @@ impl World {
         self.rng.usize(..self.boards.len())
     }
 
+    /// Records an event for the coverage checks. See `Counts`.
     pub(crate) fn count(&mut self, event: &'static str) {
         *self.counts.entry(event).or_default() += 1;
     }

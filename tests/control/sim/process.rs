@@ -39,12 +39,13 @@ pub(crate) struct SimProcess {
     pub(crate) started_at: Duration,
     /// When the controller learned that it has no quorum, or `None` if it has a quorum.
     pub(crate) no_quorum_since: Option<Duration>,
+    /// Whether this process has ever had a quorum. Until then, the failsafe from its start applies.
     pub(crate) has_had_quorum: bool,
     /// Whether the controller knows of a NOSPACE or CORRUPT alarm.
     pub(crate) has_alarm: bool,
     /// The last revision that the watch has delivered. `None` until a snapshot has been read.
     pub(crate) watched_revision: Option<usize>,
-    /// How many snapshots the controller has requested.
+    /// How many snapshots the controller has requested. Responses to all but the last are dropped.
     pub(crate) sync_count: u64,
     /// The uptime for which a poll is scheduled.
     wakeup: Option<Duration>,
@@ -89,6 +90,7 @@ impl World {
         let board = &mut self.boards[board_id];
         board.process = Some(SimProcess::new(controller, self.now));
         board.epoch += 1;
+        // The invariants track driver calls per process. The hardware keeps its level.
         for output in board.outputs.values_mut() {
             output.on_since = None;
             output.last_call = None;
@@ -97,6 +99,7 @@ impl World {
         self.observe(board_id, Observation::Started(&rows));
         self.poll_controller(board_id);
 
+        // A controller starts without a quorum, and learns the cluster's state a little later.
         let connect_time = self.random_duration(millis(1500));
         self.schedule(connect_time, World::notify_cluster_health);
         self.replicate();
@@ -106,6 +109,7 @@ impl World {
         let board = &self.boards[board_id];
         let config = Config {
             board: format!("b{board_id}"),
+            // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
             start_number: board.epoch,
             list: BoardList::default(),
@@ -116,6 +120,7 @@ impl World {
             guards: Some(board.guard_file.clone()),
             bugs: self.bugs,
         };
+        // The volatile file is newer, so its entries replace those of the durable file.
         let mut saved = board.durable_file.clone();
         saved.extend(board.volatile_file.clone());
         Controller::new(config, rows, saved, &board.durable_file)
@@ -146,6 +151,7 @@ impl World {
             Exit::Crash => "crashes",
             Exit::Stop => "clean stops",
         });
+        // The downtime counts as a fault, during which commands may be delayed.
         self.faults.extend_to(self.now + downtime);
 
         if exit == Exit::Stop {
@@ -227,6 +233,7 @@ impl World {
             for effect in effects {
                 self.execute(board_id, uptime, effect);
             }
+            // A driver's result is an input of the model.
             if has_drive {
                 self.update_model(board_id);
             }

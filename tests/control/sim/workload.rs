@@ -37,6 +37,7 @@ impl World {
             match input {
                 "meter" => {
                     let delay = self.random_duration(FAULT_PHASE);
+                    // One burst of 60 pulses, which lasts for six seconds.
                     self.schedule_meter_pulses(board_id, delay, 60);
                 }
                 "float" => self.schedule_repeatedly(FAULT_PHASE, INPUT_INTERVAL, move |world| {

@@ -105,6 +105,7 @@ fn retries_a_failed_off_but_not_a_failed_on() {
         hall.is_driver_broken = true;
         hall.command(command);
         let has_failed = matches!(hall.outcomes.last(), Some(Outcome::Failed(_)));
+        // A failed "off" has no outcome yet, because the board is still retrying it.
         assert_eq!(has_failed, is_reported_as_failed, "{command}: {:?}", hall.outcomes);
 
         hall.is_driver_broken = false;

@@ -89,6 +89,7 @@ impl SingleBoard {
         let free_line = ListedLine { name: "GPIO5".into(), ..ListedLine::default() };
         let config = Config {
             board: "hall".to_owned(),
+            // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
             start_number: 1,
             list: BoardList { lines: vec![free_line], ..BoardList::default() },
@@ -99,6 +100,7 @@ impl SingleBoard {
             guards: Some(Guards::new()),
             bugs: Bugs::default(),
         };
+        // The file serves both as the newest local state and as the state on the disk.
         self.controller =
             Some(Controller::new(config, &self.store.snapshot(), file.clone(), &file));
         self.uptime = Duration::ZERO;
@@ -225,9 +227,11 @@ impl SingleBoard {
             Effect::Write { request, devices, .. } => {
                 controller.written(now, &devices, self.store.txn(&request).map(drop));
             }
+            // Saves succeed, but the files are not kept. A restart has only the store.
             Effect::Save { .. } => controller.saved(now, Ok(())),
             Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
             Effect::Reply { outcome, .. } => self.outcomes.push(outcome),
+            // These get no response. A test supplies a sensor's value by calling `measured`.
             Effect::Measure(_) | Effect::CheckLease(_) | Effect::Configure(..) => {}
         }
     }

@@ -2,9 +2,8 @@
 //! has its state, and `devices/BOARD/NAME/info` has its full report as JSON.
 //!
 //! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
-//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
-//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
-//! restarts a running board. `take_calls` returns the driver calls since its last use.
+//! The board has an output `lamp` and an input `button`. Keys are relative to `devices/`. `command`
+//! goes to the lamp, and `start` also restarts a running board.
 
 use solder_base::logging::format_utc;
 use solder_control::device::controller::{Role, SensorSpec};
@@ -24,6 +23,7 @@ fn deletes_the_keys_of_a_removed_device_except_its_wires() {
     hall.devices.remove("lamp");
     hall.start();
 
+    // Of all keys that start with `hall/lamp`, only the wire is left.
     assert_eq!(hall.count_keys("hall/lamp"), 1);
     assert_eq!(hall.get("hall/lamp/wire/hall/button"), "toggle");
 }
@@ -93,6 +93,7 @@ fn sensor_publishes_large_changes_and_the_first_value_after_an_error() {
 
     for (reading, published) in [
         (Ok(0.2), "0.2"),
+        // A change of less than `min_change` is not published.
         (Ok(0.25), "0.2"),
         // This counts as a change of 0.1, although 0.3 - 0.2 is less than 0.1 in binary.
         (Ok(0.3), "0.3"),

@@ -26,6 +26,7 @@ fn output_stays_off_after_longest_on_until_its_input_changes() {
     hall.set_button(Level::ON);
     hall.wait(secs(60));
     assert_eq!(hall.take_calls(), "lamp on, lamp off");
+    // The board records its own switch-off in the key that holds the last command.
     assert_eq!(hall.get("hall/lamp/set"), "off");
 
     hall.set_button(Level::OFF);
@@ -55,6 +56,7 @@ fn failsafe_begins_and_ends_after_the_same_delay() {
 
     hall.connect();
     hall.wait(secs(1));
+    // After five seconds with a quorum, the failsafe ends and the earlier command applies again.
     assert_eq!(hall.take_calls(), "lamp on");
 }
 

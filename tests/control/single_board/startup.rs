@@ -33,6 +33,7 @@ fn free_line_keeps_its_direction_and_level() {
     hall.put("hall/GPIO5/set", "on");
     assert_eq!(hall.take_calls(), "GPIO5 on");
     hall.start();
+    // A start drives every output to its restored level, including the unused lamp.
     assert_eq!(hall.take_calls(), "GPIO5 on, lamp off");
 
     hall.put("hall/GPIO5/set", "input pull-up");

@@ -2,9 +2,9 @@
 //! Some tests play another board, `shed`, by writing the reports of its inputs.
 //!
 //! The fixture `SingleBoard` runs the real device controller of the board `hall` in virtual time.
-//! The board has an output `lamp`, an input `button` and the *free line* `GPIO5`, a pin that is not
-//! in the config. Keys are relative to `devices/`. `command` goes to the lamp, and `start` also
-//! restarts a running board. `take_calls` returns the driver calls since its last use.
+//! The board has an output `lamp` and an input `button`. Keys are relative to `devices/`. `command`
+//! goes to the lamp, and `start` also restarts a running board. `take_calls` returns the driver
+//! calls since its last use.
 
 use solder_control::device::{Level, OutputRules};
 
@@ -95,6 +95,7 @@ fn command_overrides_a_wire_until_its_input_changes() {
 
     // A restart is not a change of the input.
     hall.start();
+    // A start drives every output, here to the restored level of the command.
     assert_eq!(hall.take_calls(), "lamp on");
 
     hall.set_button(Level::ON);

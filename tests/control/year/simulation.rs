@@ -43,6 +43,7 @@ pub(crate) struct YearSimulation {
     was_lamp_on: bool,
     lamp_on_count: u64,
     heater: ThermostatModel,
+    /// How often each random event has happened. The test checks that none is too rare.
     pub(crate) event_counts: BTreeMap<&'static str, u64>,
 }
 
@@ -53,6 +54,7 @@ struct HallState {
     power_cut_at: usize,
     starts_at: usize,
     sensor_recovers_at: usize,
+    /// The true temperature, which keeps changing even if the sensor fails.
     degrees: f64,
     /// What the hall's reports in the store say.
     published: ThermostatInputs,
@@ -62,8 +64,10 @@ struct HallState {
 struct ShedState {
     is_running: bool,
     starts_at: usize,
+    /// Whether the shed still trusts the hall's reports. This lags a partition by ten seconds.
     is_connected: bool,
     reconnects_at: usize,
+    /// After a start without a real-time clock, the minute in which NTP sets the clock.
     clock_trusted_at: usize,
     /// How many minutes the clock is ahead, or `None` if it is not trusted.
     clock_skew: Option<isize>,
@@ -99,6 +103,7 @@ impl YearSimulation {
             self.check_porch();
             self.inject_shed_faults();
 
+            // The number in each call of `happens` is the mean interval in hours.
             if self.shed.is_running && self.happens("commands", 4) {
                 self.step(COMMAND_SECOND, YearSimulation::send_command);
             }
@@ -130,6 +135,7 @@ impl YearSimulation {
                 unknown
             });
         }
+        // The lamp's model predicts only the level, so its switch-ons are counted here.
         let is_lamp_on = self.shed.is_running && self.lamp.is_on;
         if is_lamp_on && !self.was_lamp_on {
             self.lamp_on_count += 1;

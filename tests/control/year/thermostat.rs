@@ -17,7 +17,7 @@ use crate::time::{HOUR, millis};
 const MIN_ON: Duration = millis(2_407_001);
 const MIN_OFF: Duration = millis(2_711_003);
 
-/// Returns the same thermostat in the controller's syntax.
+/// Returns the same thermostat as the value of the key that links the real heater to its sensor.
 pub(crate) fn wire_text() -> String {
     let minimum_times =
         format!("min-on {}ms min-off {}ms", MIN_ON.as_millis(), MIN_OFF.as_millis());
@@ -40,6 +40,7 @@ pub(crate) struct ThermostatModel {
     /// The last demand that the thermostat has acted on. With `None`, it acts on any demand.
     last_demand: Option<bool>,
     override_ends_at: Option<Duration>,
+    /// The minimum times count from here.
     switched_at: Duration,
 
     /// The predicted level, and how often the heater has gone on.
@@ -55,6 +56,8 @@ impl ThermostatModel {
 
     pub(crate) fn command(&mut self, is_on: bool) {
         self.switch(is_on);
+        // Marking the current demand as handled is what makes the command last: `act` does nothing
+        // until the demand changes, or until the end of the override clears `last_demand`.
         self.last_demand = Some(self.update_demand());
         self.override_ends_at = Some(self.now + HOUR);
     }
@@ -73,6 +76,7 @@ impl ThermostatModel {
     /// Lets time pass while the board runs.
     pub(crate) fn run_until(&mut self, end: Duration) {
         loop {
+            // `act` may switch the heater now, and returns the time of a switch that has to wait.
             let deadlines = [self.act(), self.override_ends_at];
             match deadlines.into_iter().flatten().min() {
                 Some(deadline) if deadline <= end => self.now = deadline,
@@ -103,7 +107,7 @@ impl ThermostatModel {
         None
     }
 
-    /// Returns whether the thermostat wants the heater on.
+    /// Updates `is_cold` from the temperature, and returns whether the thermostat wants heat.
     fn update_demand(&mut self) -> bool {
         let Some(degrees) = self.inputs.degrees else { return false };
         let threshold = if self.is_cold { 21.0 } else { 20.0 };
@@ -111,6 +115,7 @@ impl ThermostatModel {
         self.is_cold && self.inputs.is_window_open == Some(false)
     }
 
+    /// Returns how long the heater must have had its level before it may switch to `demand`.
     fn minimum_time_before(&self, demand: bool) -> Duration {
         let is_due_to_temperature =
             self.inputs.degrees.is_some() && self.inputs.is_window_open == Some(false);

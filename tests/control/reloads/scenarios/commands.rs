@@ -26,6 +26,7 @@ fn timer_under_a_remote_limit_ends_on_time_across_reloads() {
     pair.put("shed/pump/limit", "hall/switch off");
     pair.command(SHED, "pump", "on for 101s");
 
+    // Each round reloads twice, and then lets one second pass. After 100 rounds, one is left.
     for _ in 0..100 {
         pair.reload_with("fan", plain_output());
         pair.reload_without("fan");
@@ -102,6 +103,7 @@ fn stale_command_does_not_switch_on_an_added_output() {
     pair.disconnect(SHED);
     pair.reload_with("fan", plain_output());
     pair.power_cycle(SHED);
+    // A command applies only to an output that existed when the command was written.
     assert_eq!(pair.on_count("fan"), 0);
 
     // This command is older than the output, but the board sees it only after the reload.

@@ -6,8 +6,8 @@
 //! The fixture `BoardPair` runs the real device controllers of two boards in virtual time. After
 //! `setup(pump)`, the shed has the output `pump`, the input `float` (off) and the sensor `temp` (15
 //! degrees). The hall has the output `lamp` and the input `switch` (off). `put` writes a key below
-//! `devices/`, and `on_count` is how often an output has gone on. The key `OUTPUT/wire/INPUT` with
-//! the value `toggle` switches the output at each press of the input.
+//! `devices/`. The key `OUTPUT/wire/INPUT` with the value `toggle` switches the output at each
+//! press of the input.
 
 use solder_control::device::Level;
 
@@ -66,6 +66,7 @@ fn limit_follows_repeated_renames_without_a_quorum() {
     assert!(pair.is_on("drain"));
 
     pair.set_input(SHED, "dry", Level::ON);
+    // The limit still applies, although both of its devices have new names.
     assert!(!pair.is_on("drain"));
 }
 

@@ -76,6 +76,8 @@ fn removed_output_goes_to_its_failsafe_level_unless_it_has_a_limit() {
 
         pair.reload_without("pump");
 
+        // The limit is satisfied, but nothing checks it once the pump is removed. So the pump must
+        // go off, even though its failsafe level is "on".
         assert_eq!(pair.is_on("pump"), !has_limit);
     }
 }
@@ -91,6 +93,7 @@ fn reload_does_not_extend_longest_on() {
     assert!(!pair.is_on_after("pump", secs(1)));
 
     pair.reload_with("pump", Role::Output(rules));
+    // Another reload does not give the pump any more time.
     assert!(!pair.is_on_after("pump", secs(1)));
 
     // The next run has its full time.
@@ -99,6 +102,8 @@ fn reload_does_not_extend_longest_on() {
     assert!(pair.is_on_after("pump", secs(59)));
 }
 
+/// The first reload switches the pump off, which starts its rest of 100 seconds. The second reload,
+/// halfway through, must not restart the rest.
 #[test]
 fn interrupted_pump_rests_only_once_for_two_reloads() {
     let rules = OutputRules { rest: Some(secs(100)), ..on_for_at_most_60s() };
@@ -176,6 +181,7 @@ fn power_cut_during_a_reload_does_not_restore_the_old_command() {
 fn power_cut_during_a_reload_does_not_restore_the_old_failsafe_level() {
     let mut pair = setup(Role::Output(failsafe(Level::ON, secs(30))));
     pair.retire("pump");
+    // The pump's safe state is its failsafe level, "on".
     assert!(pair.is_on_after("pump", secs(1)));
 
     // The new config is saved, but the power fails before the controller receives it.

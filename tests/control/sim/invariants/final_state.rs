@@ -63,6 +63,7 @@ impl World {
             // A program that has failed may have left any level.
             "lamp" | "heater" if output.is_program && board.faults.has_had_broken_drivers() => true,
             "lamp" | "heater" => self.matches_last_command(board_id, name),
+            // The remaining outputs can end at either level, depending on the order of events.
             _ => true,
         }
     }
@@ -81,6 +82,8 @@ impl World {
         }
 
         for command in commands {
+            // A command is certainly not the last one if it had finished before a later successful
+            // command was sent.
             let is_superseded =
                 command.has_succeeded() && command.finished_at < last_success_sent_at;
             let explains_level = match command.action {
