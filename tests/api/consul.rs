@@ -104,6 +104,7 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
 
     // A passing check wakes the query for checks.
     put(&server, "/kv/unrelated", "1");
+    // Consul names a service's check `service:ID`. A TTL check passes when a client reports that.
     put(&server, "/v1/agent/check/pass/service:job", "");
     let passed = checks.receive();
     assert_eq!(passed.ok_json()[0]["Status"], "passing");
@@ -142,6 +143,7 @@ fn an_index_from_before_a_restore_does_not_hide_the_result() {
     }
     let server = Server::new().started();
 
+    // A blocked query would wait for ten minutes, and exceed the timeout of the connection.
     assert_eq!(get(&server, "/v1/catalog/services?index=999999&wait=10m"), json!({}));
 }
 
@@ -158,6 +160,7 @@ fn a_large_result_is_sent_in_small_chunks() {
     let response = send(&server, "GET", "/v1/health/service/web", "");
 
     assert_eq!(response.ok_json().as_array().map(Vec::len), Some(50));
+    // `chunks` has the size of each HTTP chunk. Small chunks show that the result is streamed.
     assert!(response.chunks.len() > 1, "{:?}", response.chunks);
     assert!(response.chunks.iter().all(|&bytes| bytes < 8192), "{:?}", response.chunks);
     assert_eq!(get(&server, "/v1/catalog/node/nas-7")["Services"]["web"]["Port"], 80);
@@ -203,6 +206,8 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
     put(&server, REGISTER, r#"{"Name": "db", "ID": "db-1", "Check": {"TTL": "1h"}}"#);
     let header = format!("X-Consul-Token: {}", log_in_for_prefix(&server, b"services/web/"));
 
+    // The user may use the service `web` (in any case). It may not touch `db`, take over its ID, or
+    // use the calls that cover all services.
     for (method, path, body, status) in [
         ("PUT", REGISTER, r#"{"Name": "web"}"#, 200),
         ("GET", "/v1/health/service/Web", "", 200),
@@ -266,6 +271,8 @@ fn rejects_invalid_and_unsupported_registrations() {
     }
     let server = Server::new().started();
 
+    // A script check, a gRPC check, an HTTP check without a URL, an invalid duration, a service
+    // mesh sidecar, and a port above 65535.
     for field in [
         r#""Check": {"Args": ["/bin/true"], "Interval": "1s"}"#,
         r#""Check": {"GRPC": "localhost:1", "Interval": "1s"}"#,

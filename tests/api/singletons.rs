@@ -22,5 +22,6 @@ fn a_singleton_is_listed_before_its_board_has_published_its_name() {
 
     let response = connection.send("GET", "/singletons", &[], b"");
     let singletons: Value = serde_json::from_slice(&response.body).unwrap();
+    // The member list does not have the name `hall` yet, but the board must not be left out.
     assert_eq!(singletons[0]["boards"]["hall"], "it failed", "{singletons}");
 }

@@ -103,6 +103,8 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
     for member in cluster.all_but(survivor) {
         cluster.kill(member);
     }
+    // The survivor was not the sender, and cannot be elected without a quorum. So it sends this
+    // alert without being elected.
     assert_eq!(wait_for_alerts(&cluster, "no-quorum", 1), [firing.as_str()]);
 
     // This starts the killed boards again.

@@ -46,6 +46,7 @@ fn assert_rejected(board: &DeviceServer, args: &str) {
 fn rejects_invalid_automations() {
     let Some(board) = start_board() else { return };
 
+    // `automations.golden` has the reason for each rejection, under the command's arguments.
     for args in [
         "wire hall/temp hall/lamp",
         "wire hall/temp hall/lamp --below 20",
@@ -105,6 +106,7 @@ fn adds_pauses_and_removes_the_windows_of_a_schedule() {
         ("--pause", "off"),
         ("--from 18:00 --to 23:00 --remove", "off"),
         ("--resume", "on"),
+        // This window includes noon, but the button is off. The board's name ignores case.
         ("--from 10 --to 14 --replace --while 'HALL/button on'", "off"),
     ] {
         golden::assert_message(flags, &board.cli.ok(format!("gpio schedule hall/lamp {flags}")));
@@ -113,6 +115,7 @@ fn adds_pauses_and_removes_the_windows_of_a_schedule() {
 
     board.set_input("hall/button", "on");
     board.wait_for_output("gpio get hall/lamp -w json", r#""by":"schedule""#);
+    // A schedule is not listed as a wire.
     assert_eq!(board.cli.json("gpio wires"), json!([]));
 
     // Removing the last window removes the schedule.
@@ -127,6 +130,7 @@ fn metrics_include_the_states_and_values_of_devices() {
     board.cli.ok("gpio wire hall/temp hall/lamp --above -5 --until -6.5");
     board.wait_for_state("hall/lamp", "on");
     let automations = board.cli.json("gpio automations");
+    // 21.5 is above -5, so the rule wants the lamp on until the reading falls to -6.5.
     assert_eq!(automations[0]["now"], json!({"wants": "on", "until": "-6.5", "note": ""}));
 
     let response = board.http("GET", "/metrics", "");

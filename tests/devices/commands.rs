@@ -24,7 +24,8 @@ const LAMP: &str = "m0/GPIO6";
 const LAMP_COMMAND_KEY: &str = "devices/m0/GPIO6/set";
 
 /// Removes the note that a board adds when the cluster needs more than 500 ms to confirm a local
-/// command. On a busy machine, that can happen at any time.
+/// command, which is a command for one of the board's own devices. On a busy machine, that can
+/// happen at any time.
 pub(crate) fn without_delay_note(stdout: &str) -> String {
     stdout.replace(". Applied locally: the cluster has not confirmed it yet", "")
 }
@@ -83,6 +84,7 @@ fn a_button_on_one_board_toggles_a_lamp_on_another() {
 
     cli.ok("gpio press m1/GPIO5");
     wait_for_state(&cluster, LAMP, "on");
+    // A wire records its result in the lamp's command key, as a client's command would.
     wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
     assert_eq!(read_key(&cluster, "devices/m0/GPIO6/reason"), "wire from m1/GPIO5");
 
@@ -126,6 +128,7 @@ fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
     assert!(!has_pending_command(&cli, LAMP));
 
     cluster.spawn(0);
+    // Neither "off" is applied, so the lamp returns to its level from before the crash.
     cluster.cli(0).wait_for("gpio get m0/GPIO6", |stdout| stdout == "on\n");
 }
 
@@ -134,6 +137,7 @@ fn cancels_a_pending_command_for_an_unused_line() {
     let Some(mut cluster) = start_simulated_cluster() else { return };
     let cli = cli_for(&cluster, &[1, 2]);
     cluster.kill(0);
+    // Wait until the remaining boards have a leader.
     cluster.leader();
 
     assert_eq!(cli.json("gpio set m0/GPIO7 on --when-back")["pending"], true);
@@ -225,6 +229,7 @@ fn programs_can_act_as_outputs_and_sensors() {
     write_script(&dir.join("level"), "#!/bin/sh\necho 1250\n");
 
     restart_with_config(&mut cluster, 0, CONFIG);
+    // The program prints 1250, which `scale` turns into 1.25.
     wait_for_state(&cluster, "m0/level", "1.25");
     wait_for_state(&cluster, "m0/blinds", "off");
 
@@ -232,6 +237,7 @@ fn programs_can_act_as_outputs_and_sensors() {
     let calls_file = dir.join("blinds.calls");
     let stdout = cluster.cli(0).ok("gpio set m0/blinds on");
     assert_eq!(without_delay_note(&stdout), "m0/blinds is on\n");
+    // The first call, "left off", set the initial level at startup.
     assert_eq!(fs::read_to_string(&calls_file).unwrap(), "left off\nleft on\n");
     wait_for_state(&cluster, "m0/blinds", "on");
 

@@ -74,6 +74,7 @@ fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
     let blocked = wait_for_condition(&board, "warning", "output-blocked", "hall/pump");
     assert_contains(&blocked.to_string(), "`solder gpio set hall/pump auto`");
 
+    // 30 degrees is above 26, so the rule changes to off.
     board.set_temperature("30");
     wait_until_cleared(&board, "output-blocked");
 }

@@ -93,6 +93,7 @@ fn start_cluster_with_automations() -> Cluster {
 }
 
 fn print_idle_cost(label: &str, cluster: &Cluster) {
+    // Wait until the cluster has a leader.
     cluster.leader();
     thread::sleep(WARM_UP);
     let before = TotalUsage::measure(cluster);

@@ -57,6 +57,7 @@ fn fake_hardware() -> Option<TempDir> {
 
     let root = TempDir::new().unwrap();
     write_file(&root, "dev/gpiochip0", "");
+    // The PWM chip has 16 channels.
     write_file(&root, &format!("{PWM_CHIP}/npwm"), "16");
     write_file(&root, "drivers.c", include_str!("fake_drivers.c"));
 
@@ -173,6 +174,7 @@ fn channels_that_were_left_exported_do_not_block_the_period() {
         write_file(&root, &format!("{PWM_CHIP}/pwm{channel}/duty_cycle"), "0");
     }
 
+    // Changing the shared period needs all three disabled, which is harmless without pulses.
     let server = start_server(&root, &(servo(0, "20ms") + &servo(1, "20ms")));
 
     for channel in 0..2 {

@@ -110,6 +110,7 @@ fn editing_a_limit_keeps_its_other_conditions() {
     assert_contains(&why, "-> 2 limit");
     assert_contains(&why, "house/temp below 18 until 20: false (22)");
 
+    // The limit has no such condition: it has `house/window off`.
     assert_rejected(&board, "gpio limit house/heater --remove --while 'house/window on'");
     assert_prints(&board, &format!("gpio limit house/heater --remove {below_18}"));
     assert_prints(&board, "gpio limit house/heater --remove");
@@ -124,6 +125,7 @@ fn one_failing_output_does_not_stop_the_others() {
     assert_contains(&board.cli.fails("gpio set house/lamp house/typo on"), "typo");
     assert_eq!(board.cli.ok("gpio get house/lamp"), "off\n");
 
+    // The window is off, so this limit blocks the heater. The command fails, but switches the lamp.
     assert_prints(&board, "gpio limit house/heater --while 'house/window on'");
     assert_rejected(&board, "gpio set house/heater house/lamp on");
     assert_eq!(board.cli.ok("gpio get house/lamp"), "on\n");
@@ -154,6 +156,7 @@ fn commands_report_when_their_override_ends() {
     let response = board.http("PUT", "/devices/house/heater?keep", "off");
     let response: Value = serde_json::from_str(response.text()).unwrap();
     assert_eq!(response["control"]["decided_by"], "override");
+    // `keep` and `for` give the override two different ends.
     assert_eq!(board.http("PUT", "/devices/house/heater?keep&for=1h", "off").status, 400);
 }
 
@@ -203,6 +206,7 @@ fn rejects_a_limit_with_a_lease() {
     assert_rejected(&board, &format!("put --lease 7 {LIMIT_KEY} x"));
     assert_eq!(board.http("PUT", &format!("/kv/{LIMIT_KEY}?ttl=60"), "x").status, 400);
 
+    // The lease is also detected in a nested transaction, even in a branch that would not run.
     let put = json!({"request_put": {"key": b64(LIMIT_KEY.as_bytes()), "lease": 7}});
     let nested_txn = json!({"failure": [{"request_txn": {"success": [put]}}]});
     let response = board.http("POST", "/v3/kv/txn", &nested_txn.to_string());
@@ -228,6 +232,7 @@ fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
     }
     let guest = "--user guest:secret";
 
+    // Write access to the heater's keys is not enough to change or delete its limit.
     assert_rejected(&board, &format!("{guest} put {LIMIT_KEY} x"));
     assert_rejected(&board, &format!("{guest} del --prefix {LIMIT_KEY}"));
     assert_rejected(&board, &format!("{guest} gpio limit house/heater --remove"));
@@ -236,6 +241,7 @@ fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
     let rule = "01:00 to 02:00 while 00:00 to 12:00 while house/temp below 5";
     assert_rejected(&board, &format!("{guest} put devices/house/heater/schedule '{rule}'"));
 
+    // The guest may change other settings, and sees only the automations whose keys it can read.
     assert_eq!(board.cli.json(format!("gpio combine house/heater any {guest}"))["combine"], "any");
     let list = run(&board, &format!("gpio automations {guest}"));
     assert!(list.contains("limit") && !list.contains("house/missing"), "{list}");
@@ -256,6 +262,8 @@ fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
     assert_rejected(&board, "gpio wire house/fan house/lamp --invert");
 }
 
+/// These limits form cycles too, but cannot oscillate: the first output that comes on only keeps
+/// the others off.
 #[test]
 fn accepts_outputs_that_exclude_each_other() {
     let Some(board) = start_board() else { return };

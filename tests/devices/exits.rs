@@ -166,6 +166,7 @@ fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
     assert_contains(&Cli::new().program("addr2line").ok(args), "solder_daemon");
 }
 
+/// SIGHUP only reloads the config, so the outputs keep their levels and still accept commands.
 #[test]
 fn sighup_does_not_stop_the_server() {
     let Some(mut server) = new_server() else { return };
@@ -205,10 +206,12 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
     let url = format!("http://{}", occupied_port.local_addr().unwrap());
     server.set_env("SOLDER_LISTEN_METRICS_URLS", &url);
     server.try_start().expect_err("the port is in use");
+    // Even a server that fails to start must first switch off what its predecessor has left on.
     assert_eq!(levels(&server), SAFE_LEVELS);
 
     let calls_before = call_count(&server);
     server.try_start().expect_err("the port is still in use");
+    // The outputs are safe already, so a second failed start must not run their programs again.
     assert_eq!(call_count(&server), calls_before);
 }
 

@@ -96,6 +96,7 @@ fn remote_readings_are_unknown_until_there_is_space() {
     wait_for_state(&cluster, "m0/heater", "on");
 
     fill_store(&cluster);
+    // The sensor's reading is now unknown to m0, and a thermostat without a reading switches off.
     wait_for_state(&cluster, "m0/heater", "off");
     wait_for_state(&cluster, "m1/temp", "unknown");
     golden::assert_message("remote reading", &cluster.cli(2).fails("gpio get m1/temp"));
@@ -114,6 +115,7 @@ fn remote_readings_are_unknown_during_a_corrupt_alarm() {
     wait_for_state(&cluster, "m0/heater", "on");
 
     cluster.move_leader_to(0);
+    // Raise the alarm by hand, for the board that has no devices and is not the leader.
     let member_id = cluster.id(2).to_string();
     let alarm = json!({"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": member_id});
     cluster.call(0, "/v3/maintenance/alarm", &alarm);
@@ -150,9 +152,11 @@ fn other_boards_can_command_only_the_safe_level() {
     cluster.spawn(0);
     wait_until_caught_up(&cluster, 0);
     wait_for_state(&cluster, "m0/pump", "unknown");
+    // A board applies any command for its own devices, because that needs no write to the store.
     local.ok("gpio set m0/pump on");
     assert_eq!(remote.ok("gpio set m0/pump off"), "m0/pump is off\n");
     assert_eq!(local.ok("gpio get m0/pump"), "off\n");
+    // All members must have accepted and rejected the same writes.
     cluster.assert_equal_at(cluster.wait_for_status(2).revision);
 
     free_space(&cluster);
@@ -180,6 +184,7 @@ fn a_put_can_command_only_the_safe_level() {
     assert_eq!(put("/kv/devices/m0/fan/set", b"on"), 200);
     wait_for_state(&cluster, "m0/fan", "on");
 
+    // An unsafe level, an unknown device and any other key get the status for a full store.
     assert_eq!(put("/kv/devices/m0/pump/set", b"on"), TOO_MANY_REQUESTS);
     assert_eq!(put("/kv/devices/m0/missing/set", b"off"), TOO_MANY_REQUESTS);
     assert_eq!(put("/kv/devices/m0/pump/label", b"off"), TOO_MANY_REQUESTS);
@@ -197,6 +202,7 @@ fn redundant_commands_cannot_use_up_the_reserve() {
     let mut connection = Connection::open(cluster.address(2)).unwrap();
     let mut switch_heater_off = || connection.send("PUT", &path, &[], b"off").status;
     assert_eq!(switch_heater_off(), 200);
+    // Redundant commands are soon rejected, while the reserve still has space for needed commands.
     let first_error = (1..100).map(|_| switch_heater_off()).find(|&status| status != 200);
     assert_eq!(first_error, Some(TOO_MANY_REQUESTS));
 

@@ -91,6 +91,8 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
     cut_power(cluster.server_mut(0));
 
     // The pump's guard takes precedence over its failsafe. The vent has no guard.
+    // The heater has no failsafe, but nothing enforces its limit now, so it goes off too. The empty
+    // argument means no extra flags.
     assert_eq!(run_fail_safe(cluster.server(0), ""), "heater is off\npump is off\nvent is on\n");
     assert_eq!(read_lines(&cluster.dir(0).join("relay.heater")).last().unwrap(), "off");
 }
@@ -105,6 +107,7 @@ fn fail_safe_keeps_a_renamed_output_off() {
     cut_power(cluster.server_mut(0));
     set_config(cluster.server_mut(0), &config("sump"));
 
+    // The sump has the pump's line, so it inherits the guard, which beats the failsafe "on".
     assert_eq!(run_fail_safe(cluster.server(0), ""), "sump is off\n");
 }
 
@@ -137,6 +140,8 @@ fn guards_and_conditions_follow_swapped_names() {
     let cli = cluster.cli(0);
     cli.ok("gpio limit m0/a --while 'm0/valve on'");
     cli.ok("gpio set m0/b off --keep");
+    // `combine` stands for any other setting of an output. The schedule belongs to another board,
+    // and a rename must also update the valve's name in its condition.
     cluster.put(0, "devices/m0/a/combine", "any");
     cluster.put(0, "devices/shed/fan/schedule", "06:00 to 07:00 while m0/valve on");
 
@@ -190,6 +195,7 @@ fn a_rename_that_cannot_move_a_limit_is_reported_and_can_be_undone() {
     wait::until("the status suggests a fix", || {
         cluster.cli(0).run("status").stdout.contains(UNDO_RENAME_MARKER)
     });
+    // The limit's key has not moved, but the record on disk protects the output under its new name.
     assert_eq!(recorded_guards(&cluster), "limit pump\n");
 
     restart_with_config(&mut cluster, 0, &outputs(&["a", "valve"]));
@@ -253,6 +259,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
 #[test]
 fn pigpio_line_settings_do_not_end_an_override() {
     let Some((mut cluster, mut client)) = start_with_pigpio(&[]) else { return };
+    // 255 is pigpio's full duty cycle, which switches the line on.
     wait::until("PWM starts", || client.call(Command::SetDutyCycle, 17, 255) == 0);
     wait_for_state(&cluster, "m0/GPIO17", "on");
     cluster.cli(0).ok("gpio set m0/GPIO17 off --keep");
@@ -263,6 +270,7 @@ fn pigpio_line_settings_do_not_end_an_override() {
         (Command::SetMode, INPUT),
         (Command::SetMode, OUTPUT),
     ] {
+        // pigpio's errors are negative.
         assert!(client.call(command, 17, value) >= 0, "{command:?}");
     }
 
@@ -319,6 +327,8 @@ fn a_sensor_file_expires_even_if_the_clock_is_behind() {
     };
     let config = [sensor("past", "'1h'"), sensor("future", "'1h'"), sensor("aging", "3")].concat();
     restart_with_config(&mut cluster, 0, &config);
+    // `past` is older than its `max-age`, and `aging` is after 3 seconds. The age of `future` is
+    // unknown, so it does not count as fresh either.
     for name in ["past", "future", "aging"] {
         wait_until_expired(&cluster, name);
     }

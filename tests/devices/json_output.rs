@@ -73,7 +73,7 @@ fn commands_report_the_state_and_the_end_of_an_override() {
     wait::until("the state is reported", || cli.json("gpio get hall/lamp")["state"] == "on");
     assert_fields(&cli.json("gpio why hall/lamp"), &on);
 
-    // The first timed command makes the board check its clock.
+    // The first timed command makes the board check its clock. Until then, `until_time` is null.
     wait::until_ok(TIMEOUT, || {
         let timed = cli.json("gpio set hall/lamp on --for 1h");
         assert_eq!(timed["duration_ms"], 3_600_000);
@@ -126,8 +126,10 @@ fn errors_have_specific_codes() {
     for (command, code) in [
         ("gpio set hall/nothing on", "not-found"),
         ("gpio get attic/lamp", "not-found"),
+        // No command is pending, and no such wire exists.
         ("gpio cancel hall/lamp", "not-found"),
         ("gpio wires remove hall/button hall/lamp", "not-found"),
+        // The button is an input, so nothing can switch it.
         ("gpio set hall/button on", "rejected"),
         ("gpio wire hall/lamp hall/button", "rejected"),
     ] {
@@ -182,6 +184,8 @@ fn a_limit_reports_each_condition() {
     let cli = server.cli();
 
     let added = cli.json("gpio limit hall/lamp --while 'hall/button on'");
+    // The button is off, so the condition does not hold. `confirmed` means that the lamp's board
+    // has loaded the limit.
     let limits = json!([{"condition": "hall/button on", "holds": false}]);
     assert_fields(&added, &json!({"output": "hall/lamp", "confirmed": true, "limits": limits}));
     assert_eq!(cli.json("gpio limit")[0]["limit"], added["limit"]);
@@ -230,6 +234,7 @@ fn commands_for_systemd_work_in_any_format() {
     cli.json("gpio limit hall/lamp --while 'hall/button on'");
     server.kill();
 
+    // SIGKILL has left the pump on, so `fail-safe` applies the pump's failsafe.
     let switched = cli.json_lines(["fail-safe", &config_flag, &data_dir_flag]);
     let pump_off = json!({"device": "pump", "state": "off", "value": 0.0});
     assert!(switched.contains(&pump_off), "{switched:?}");

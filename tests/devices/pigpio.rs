@@ -80,6 +80,7 @@ fn reports_level_changes_and_watchdog_timeouts() {
 
     // A watchdog sends a report when the line has not changed for this many milliseconds.
     client.ok(SetWatchdog, CABLE_IN, 100);
+    // The low five bits of such a report's flags are the line's number.
     assert_eq!(reports.next_report().flags, WATCHDOG_FLAG | CABLE_IN as u16);
 }
 
@@ -91,6 +92,7 @@ fn closes_a_connection_that_sends_http() {
 
     stream.write_all(b"POST / HTTP/1.1\r\n").unwrap();
 
+    // The server closes or resets the connection without sending anything.
     assert_eq!(stream.read(&mut [0; 16]).unwrap_or(0), 0);
 }
 
@@ -112,6 +114,8 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
     let mut edges = Vec::new();
     for level in [0, 1, 0] {
         client.ok(Write, CABLE_OUT, level);
+        // Read reports until this level arrives. The first level, 0, equals the initial level, so
+        // also wait until there has been an edge.
         while last_level != level || edges.is_empty() {
             let report = reports.next_report();
             assert_eq!(report.flags, 0);
@@ -130,6 +134,7 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
 fn pwm_and_servo_settings_can_be_read_back() {
     let Some((cluster, address)) = start_board() else { return };
     let mut client = PigpioClient::connect(address);
+    // A line has a duty cycle or a servo pulse only if that was the last thing set, never both.
     assert_eq!(client.get(GetDutyCycle, UNUSED_LINE), NOT_PWM_GPIO);
     assert_eq!(client.get(GetServoPulse, UNUSED_LINE), NOT_SERVO_GPIO);
 
@@ -157,6 +162,7 @@ fn pwm_and_servo_settings_can_be_read_back() {
         assert_eq!(client.get(GetServoPulse, line), applied, "GPIO{line}");
         assert_eq!(client.get(GetDutyCycle, line), NOT_PWM_GPIO);
     }
+    // 1700 microseconds are 8.5% of the period of 20 ms.
     wait_for_state(&cluster, "m0/GPIO5", "8.5%");
     wait_for_state(&cluster, "m0/arm", "off");
 

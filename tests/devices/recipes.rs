@@ -58,6 +58,7 @@ fn dusk_lamp_is_on_only_in_the_evening() {
         let Some(board) = start_board("Dusk lamp", "porch", hour * HOUR) else { return };
         run_commands(&board, "Dusk lamp");
         board.wait_for_output("gpio automations", &format!("  {state} until "));
+        // The list shows the next change as a timestamp, in which `T` precedes the time of day.
         assert_contains(&board.cli.ok("gpio automations"), next_change);
         board.wait_for_state("porch/lamp", state);
     }
@@ -176,6 +177,7 @@ fn sump_pump_runs_again_after_its_rest() {
 
     board.set_input("cellar/wet", "on");
     board.set_input("cellar/high", "on");
+    // The switches stay on. The pump stops after its longest run, and starts again after its rest.
     for state in ["on", "off", "on"] {
         board.wait_for_state("cellar/pump", state);
     }
@@ -228,11 +230,12 @@ fn garage_door_opens_by_button_and_has_a_reminder_at_night() {
     let Some(board) = start_board("Garage door", "garage", 2 * HOUR) else { return };
     run_commands(&board, "Garage door");
 
-    // The button pulses the opener, which is two changes: on and off.
+    // Holding the button (a long press) pulses the opener, which is two changes: on and off.
     board.set_input("garage/button", "on");
     board.wait_for_output("get devices/garage/opener/info", r#""changes":2"#);
     board.set_input("garage/button", "off");
 
+    // The reminder is on from 22:00 to 06:00 while the door is open, and it is 02:00.
     board.wait_for_state("garage/reminder", "off");
     board.set_input("garage/open", "on");
     board.wait_for_state("garage/reminder", "on");
@@ -264,7 +267,8 @@ fn freezer_alarm_runs_when_it_is_warm_or_the_sensor_fails() {
     board.wait_for_state("pantry/freezer", "-18");
     run_commands(&board, "Freezer alarm");
 
-    // The alarm comes on above -12 degrees, and goes off at -16.
+    // The alarm comes on above -12 degrees, and goes off at -16. With `--if-unknown on`, an
+    // unreadable sensor also raises it. The program does not run at startup.
     for (degrees, state) in [("-10", "on"), ("-17", "off"), ("no sensor", "on")] {
         board.set_temperature(degrees);
         board.wait_for_state("pantry/alarm", state);

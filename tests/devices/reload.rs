@@ -85,6 +85,7 @@ fn a_slow_program_finishes_before_its_output_is_removed() {
 
     board.unblock_relay("pump");
     wait::until("the reload has finished", || board.reload_count() == 1);
+    // The log names the removed devices.
     assert_contains(&board.server().log(), "lamp, pump");
     assert_eq!(board.calls("pump"), ["off", "on", "off"]);
 }
@@ -98,6 +99,7 @@ fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
     board.request_reload(LAMP);
     let condition = board.server().wait_for_condition("reload-failed");
     golden::assert_message("condition", condition["details"].as_str().unwrap());
+    // The whole reload has failed, so the new lamp has not started either.
     assert!(board.calls("lamp").is_empty());
 
     board.repair_relay("pump");
@@ -160,6 +162,8 @@ fn a_limit_follows_two_renames_without_a_quorum() {
     let Some(mut board) = ReloadFixture::start_cluster(2, &config("first")) else { return };
     board.wait_for_state("door", "off");
     board.cli.ok("gpio limit m0/first --while 'm0/door on'");
+    // One of two voters is not a quorum. The board must enforce the limit under each new name
+    // anyway.
     board.cluster.kill(1);
 
     board.reload(&config("second"));
@@ -172,6 +176,7 @@ fn a_limit_follows_two_renames_without_a_quorum() {
     assert_eq!(board.cluster.value(0, "devices/m0/first/limit"), None);
 }
 
+/// A condition on a missing sensor is unknown, and a limit treats unknown like false.
 #[test]
 fn removing_the_sensor_of_a_limit_switches_its_output_off() {
     let config = format!("{PUMP}[devices.tank]\nsensor-command = '/bin/echo 50'\n");
@@ -227,6 +232,7 @@ fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
     board.wait_for_state("lamp", "on");
 }
 
+/// The command was written before the output existed, so it must not apply to the new output.
 #[test]
 fn an_old_command_does_not_switch_on_the_first_output_of_a_board() {
     let Some(board) = ReloadFixture::start("") else { return };

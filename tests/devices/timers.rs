@@ -92,6 +92,7 @@ fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
 fn timed_commands_and_pulses_work_from_any_board() {
     let Some(cluster) = start_cluster() else { return };
 
+    // The recorded levels accumulate, so the second round adds "on off" to those of the first.
     for (member, pump_levels) in [(0, "off on off"), (1, "off on off on off")] {
         let cli = cluster.cli(member);
         assert_eq!(cli.json("gpio pulse m0/door")["pulsed"], true);
@@ -110,6 +111,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
 
     // "off" does not pulse the door.
     assert_ne!(cluster.cli(0).json("gpio set m0/door off --for 1s")["pulsed"], true);
+    // These are the two pulses from the loop, one from each board.
     assert_eq!(levels(&cluster, "door"), "on off on off");
 }
 

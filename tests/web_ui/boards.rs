@@ -36,6 +36,7 @@ fn start_twenty_boards() -> Cluster {
         let name = format!("n{number}");
         let learner = cluster.add_board(&name);
         let is_learner = true;
+        // Add the board to the member list through `n1`, and then start it for the first time.
         cluster.add_member(0, learner, is_learner);
         cluster.respawn_with_members(
             learner,
@@ -68,6 +69,7 @@ fn twenty_boards_fit_on_a_laptop_with_offline_boards_first() {
     browser.open(cluster.server(0), "boards");
 
     let names = format!("{}.map(name => name.innerText).join(' ')", elements(".board .name"));
+    // Offline boards come first. Within each group, numbers in names sort by their value.
     let expected = "n3 n12 n1 n2 n4 n5 n6 n7 n8 n9 n10 n11 n13 n14 n15 n16 n17 n18 n19 n20";
     browser.wait_until(&format!("{names} === '{expected}'"));
     let all_fit = "[...document.querySelectorAll('.board')].every(board => {

@@ -18,6 +18,7 @@ const CONTROL_ROLES: [&str; 8] =
 /// A key on the keyboard.
 pub(super) struct Key {
     name: &'static str,
+    /// The Windows virtual key code, which the DevTools protocol uses on every platform.
     code: u32,
     /// The text that the key types, if any.
     text: &'static str,
@@ -49,12 +50,14 @@ pub(super) fn elements(selector: &str) -> String {
 
 /// A tab in a private window, which shares no cookies, storage or cache with other tests.
 pub(super) struct Browser {
+    /// The locked `Option<Chromium>` of the pool. It is `Some` until the tab is dropped.
     chromium: PoolEntry,
     /// The DevTools id of the window.
     context: Value,
     /// The DevTools id of the connection to the tab.
     session: Option<String>,
-    /// Uncaught exceptions, and violations of the content security policy.
+    /// Uncaught exceptions, and violations of the content security policy. `call` collects them,
+    /// and `assert_no_errors` checks them.
     errors: Vec<String>,
 }
 
@@ -131,9 +134,11 @@ impl Browser {
 
     /// Emulates a screen of this width. A narrow screen is a mobile device.
     pub(super) fn set_width(&mut self, width: u32) {
+        // 844 pixels is the height of a typical phone.
         self.set_size(width, 844);
     }
 
+    /// Emulates a screen of this size. Below a width of 600 pixels, it is a mobile device.
     pub(super) fn set_size(&mut self, width: u32, height: u32) {
         let params = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", params);
@@ -148,6 +153,8 @@ impl Browser {
     /// Waits for an element, and clicks it.
     #[track_caller]
     pub(super) fn click(&mut self, selector: &str) {
+        // `click()` returns nothing, so the comma operator supplies `true`. While the element is
+        // missing, the expression throws and is tried again.
         self.wait_until(&format!("({}.click(), true)", element(selector)));
     }
 
@@ -250,6 +257,7 @@ impl Drop for Browser {
             // Chromium may be the cause of the failure, so the next test starts a new process.
             *self.chromium = None;
         } else {
+            // Without a session, the call goes to the browser itself instead of the tab.
             self.session = None;
             self.call("Target.disposeBrowserContext", json!({"browserContextId": self.context}));
         }

@@ -59,6 +59,7 @@ fn failed_device_replaces_the_fault_tolerance_in_the_headline() {
 
     add_failed_hall_blinds(server);
 
+    // "3 of 3" counts the boards that are online.
     golden::assert_message("headline", &browser.wait_for_text(HEADLINE, "attention: 3 of 3"));
     browser.wait_until(&format!("{}.startsWith('Blinds on hall failed')", text_of(STATUS_LINE)));
     assert!(!browser.text("body").contains("may fail"));
@@ -97,10 +98,11 @@ fn lost_quorum_is_shown_as_an_error_and_prevents_adding_a_board() {
 
     assert_eq!(browser.eval(&can_add_board), false);
     browser.go_to("home");
+    // A cluster without devices shows a welcome text in Home. It must not offer the button either.
     browser.wait_for(".welcome");
     assert_eq!(browser.eval(&can_add_board), false);
 
-    // The condition has a title and a severity, and its backticks have become code.
+    // The condition has a title, and its backticks have become code.
     browser.go_to("boards");
     golden::assert_message("title", &browser.text(&format!("{NO_QUORUM} h3")));
     assert!(!browser.text(NO_QUORUM).contains('`'));

@@ -62,6 +62,7 @@ fn devices_are_marked_as_outdated_while_the_server_is_unreachable() {
     // The sections still show their last state.
     browser.go_to("boards");
     browser.wait_for("main .board");
+    // The device rows are gone, so Home has to be drawn again without the server.
     browser.wait_for_count("main .row", 0);
     browser.go_to("home");
     browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
@@ -84,6 +85,7 @@ fn pending_command_survives_a_reload_and_can_be_cancelled() {
     browser.wait_for(".row[data-appearance=outdated]");
     browser.click(HALL_LAMP);
     golden::assert_message("row", &browser.wait_for_text(".row", "Cancel"));
+    // The lamp was last known to be on, so the click has asked for "off".
     assert_eq!(get(&server, "devices/hall/lamp/set").as_deref(), Some("off"));
 
     // A URL without a fragment loads the page again.

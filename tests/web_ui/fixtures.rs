@@ -73,6 +73,7 @@ pub(super) fn add_hall_outputs(server: &Server, names: &[&str]) {
 
 /// Makes the lamp of `hall` report that it cannot be switched on.
 pub(super) fn fail_hall_lamp(server: &Server, error: &str) {
+    // `wanted` is a requested level that the output does not have.
     let info = json!({
         "state": "unknown", "direction": "output", "line": "GPIO17", "wanted": "on", "error": error,
     });

@@ -39,6 +39,7 @@ fn show_section(browser: &mut Browser, section: &str) {
 fn every_section_fits_the_screen_and_names_its_controls() {
     let Some(mut browser) = Browser::start() else { return };
     let server = start_kitchen();
+    // A long key and value try to make the page wider than the screen.
     put(&server, &"long".repeat(60), &"value ".repeat(100));
     let service = json!({"addresses": ["127.0.0.1"], "port": free_address().port()});
     put(&server, "services/web/kitchen", &service.to_string());
@@ -140,6 +141,7 @@ fn phone_hides_a_room_that_has_only_favourites() {
 
     browser.set_width(PHONE);
     browser.open(&server, "");
+    // The lamp is the garden's only device, and has moved to the top. The button stays in Kitchen.
     browser.wait_until(&format!("{} && {rooms} === 'Kitchen'", element(TILE_AT_TOP)));
 
     browser.set_width(DESKTOP);
@@ -158,6 +160,7 @@ fn room_summary_counts_only_the_devices_shown_in_the_room() {
     browser.open(&server, "");
     browser.wait_until(&format!("{} && {summary} === '1 on'", element(TILE_IN_LIST)));
 
+    // On a phone, the lamp's tile is outside the room, so the room has nothing that is on.
     browser.set_width(SMALL_PHONE);
     browser.wait_until(&format!("{} && {summary} === ''", element(TILE_AT_TOP)));
 }

@@ -72,6 +72,7 @@ fn login_link_gives_a_phone_access_until_its_token_is_revoked() {
 
     // An invalid code for another token shows an error, but does not end the session.
     scan_link(&mut browser, &format!("{url}#{}", code.replace("phone.", "tablet.")));
+    // This waits until the error appears.
     browser.text("main .error");
     browser.open_url(&url);
     wait_until_logged_in_as_phone(&mut browser);
@@ -132,6 +133,8 @@ fn user_sees_only_the_tabs_that_their_permissions_allow() {
     browser.open(&server, "");
 
     // The user without roles must be first, because the cookie of a token would take precedence.
+    // Everyone sees Boards. Keys needs some readable keys, Home needs `devices/`, and Services
+    // needs `services/`.
     for (name, credentials, tabs) in [
         ("guest", guest, &["#boards"][..]),
         ("app", app, &["#boards", "#keys"]),

@@ -19,7 +19,7 @@ const SEARCH_FIELD: &str = "main input[type=search]";
 const SEARCH_SUMMARY: &str = "main .filter p";
 
 /// Adds the boards `Küche-1` to `Küche-50`, each with a lamp and a service. The status of each lamp
-/// is padded with this many bytes.
+/// is padded with `padding_bytes` spaces, in its field `time`.
 fn add_fake_boards(server: &Server, padding_bytes: usize) {
     let padding = " ".repeat(padding_bytes);
     let lamp = json!({"state": "off", "direction": "output", "line": "GPIO17", "time": padding});
@@ -59,7 +59,7 @@ fn search_finds_a_device_among_fifty_boards() {
     browser.set_width(PHONE);
     browser.open(&server, "");
 
-    // The whole list needs little scrolling.
+    // The whole list, with the room of `kitchen`, needs little scrolling.
     browser.wait_for_count(".room", FAKE_BOARDS + 1);
     let screens = browser.eval("document.documentElement.scrollHeight / innerHeight");
     assert!(screens.as_f64().unwrap() < 5.0, "{screens} screens");
@@ -135,5 +135,6 @@ fn no_board_disappears_while_a_long_device_list_is_reloaded() {
     put(&server, "devices/Küche-50/lamp/info", &lamp.to_string());
     browser.wait_for(".row[data-appearance=on]");
 
+    // The page must never have shown only the first parts of the list.
     assert_eq!(browser.eval("window.fewestRooms"), FAKE_BOARDS);
 }

@@ -54,6 +54,7 @@ fn device_history_survives_a_restart() {
     let history = lamp_history(&server);
     let [.., on, off] = &history[..] else { panic!("{history:?}") };
     assert_eq!([&on.state, &off.state], ["on", "off"]);
+    // The same client has sent both commands.
     assert_eq!(on.cause, off.cause);
     golden::assert_message("cause", &on.cause);
 
@@ -87,6 +88,7 @@ fn device_label_is_json_or_a_plain_name() {
         json!({"name": "Ceiling light", "room": "Kitchen", "picture": "lamp", "favourite": true});
     assert_eq!(set_lamp_label(&server, &label.to_string()), label);
     assert_eq!(set_lamp_label(&server, "Ceiling light"), json!({"name": "Ceiling light"}));
+    // An empty label counts as no label.
     assert_eq!(set_lamp_label(&server, "{}"), Value::Null);
 }
 
@@ -126,6 +128,7 @@ fn deleted_keys_and_their_values_are_available_until_compaction() {
         client.get_json(&format!("/page/history?key={}&before={deleted_at}", hex("a/deleted")));
     assert_eq!(history["versions"][0]["value"], "2", "{history}");
 
+    // The list comes from the history, so compacting past the deletion empties it.
     post(&server, "/v3/kv/compaction", &json!({"revision": (deleted_at + 1).to_string()}));
     assert_eq!(client.get_json(&list_path)["entries"], json!([]));
 }
@@ -148,6 +151,7 @@ fn key_has_an_age_only_if_it_was_written_since_the_server_started() {
 
     assert!(server.terminate().success());
     server.start();
+    // The samples do not survive a restart.
     assert_eq!(key_age(&server, "heating"), Value::Null);
 }
 

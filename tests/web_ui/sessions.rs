@@ -50,6 +50,8 @@ fn cors_flag_does_not_open_the_web_ui_to_other_sites() {
     let server = Server::new().args(["--cors=*"]).started();
     let with_header = |name, value| WebUiClient::without_headers(&server).with_header(name, value);
 
+    // `--cors=*` opens the API to other sites, but never `/page/`. A browser marks a request from
+    // another site with `Origin` or with `Sec-Fetch-Site`.
     let other_origin = with_header("Origin", "http://app.example");
     assert_eq!(other_origin.get("/version").status, 200);
     assert_eq!(other_origin.get("/page/board").status, 403);
@@ -61,6 +63,7 @@ fn cors_flag_does_not_open_the_web_ui_to_other_sites() {
 #[test]
 fn api_calls_from_the_web_ui_need_the_csrf_token() {
     let server = Server::new().started();
+    // This writes a=1, in base64. An empty store has revision 1, so the write gets revision 2.
     let put = json!({"key": "YQ==", "value": "MQ=="});
 
     let with_token = WebUiClient::open(&server);
@@ -89,6 +92,7 @@ fn password_login_sets_a_cookie_that_works_only_for_the_web_ui() {
     assert_eq!(session.client.get_json("/page/keys")["entries"], json!([]));
 
     let api_client = WebUiClient::without_headers(&server).with_header("Cookie", &session.cookie);
+    // Outside `/page/`, the server ignores the cookie even if a client sends it.
     assert_eq!(api_client.get("/kv/a").status, 401);
 }
 

@@ -38,6 +38,7 @@ fn tap_requests_a_wake_lock_unless_one_is_held() {
     browser.set_width(DESKTOP);
     browser.open(&server, "");
     browser.wait_for(KITCHEN_LAMP);
+    // There has been no gesture yet, so no lock is granted.
     assert_eq!(browser.eval("locks.length"), 0);
 
     tap_background(&mut browser);

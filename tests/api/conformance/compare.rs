@@ -43,7 +43,9 @@ pub(super) fn differences(step: &Value, expected: &Value, actual: &Value) -> Vec
 /// A recursive walk over two values.
 #[derive(Default)]
 struct Comparison {
+    /// The patterns in the step's `ignore`.
     ignored: Vec<Path>,
+    /// The patterns in the step's `approx`, each with the largest allowed difference.
     tolerances: Vec<(Path, i128)>,
     /// The position of the values that are being compared.
     path: Path,
@@ -125,6 +127,7 @@ impl Comparison {
             other => vec![other.clone()],
         };
         for expected in expected_items {
+            // The null step means that `ignore` and `approx` do not apply inside these items.
             let is_equal = |item: &Value| differences(&Value::Null, expected, item).is_empty();
             if let Some(index) = unmatched.iter().position(is_equal) {
                 unmatched.remove(index);
@@ -254,6 +257,7 @@ pub(super) fn truncate(text: &str) -> String {
 mod tests {
     use serde_json::{Value, json};
 
+    /// Compares with a step that ignores `a[*].x` and `*.y`, and lets `ttl` differ by 2.
     fn count_differences(expected: Value, actual: Value) -> usize {
         let step = json!({"ignore": ["a[*].x", "*.y"], "approx": {"ttl": 2}});
         super::differences(&step, &expected, &actual).len()
@@ -264,6 +268,7 @@ mod tests {
         let defaults = json!({"a": 0, "b": "0", "c": "PUT", "d": []});
         assert_eq!(count_differences(defaults, json!({"e": false})), 0);
         assert_eq!(count_differences(json!({"a": "1"}), json!({})), 1);
+        // An empty message is not a default: proto3 distinguishes it from a missing message.
         assert_eq!(count_differences(json!({}), json!({"a": {}})), 1);
     }
 

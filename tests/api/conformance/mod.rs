@@ -222,6 +222,7 @@ fn a_message_is_one_chunk_with_its_newline() {
     stream.message().unwrap().expect("the confirmation of the watch");
 
     let mut client = server.client();
+    // Small and large events must each arrive as one chunk.
     for value_bytes in [0, 10, 3000, 100_000] {
         client.put(b"k", &vec![b'v'; value_bytes]).unwrap();
         stream.message().unwrap().expect("an event");

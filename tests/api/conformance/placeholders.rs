@@ -28,7 +28,9 @@ pub(super) struct Placeholders {
     start_revision: i64,
     /// `{{L1}}` is this number plus 1.
     lease_id_base: i64,
+    /// The lease IDs that were expanded so far. The runner revokes them after the case.
     used_lease_ids: BTreeSet<i64>,
+    /// The values for `{{v:NAME}}`, by name.
     captured: BTreeMap<String, Value>,
 }
 

@@ -104,7 +104,9 @@ impl OwnedRequest {
 struct Runner {
     address: SocketAddr,
     placeholders: Placeholders,
+    /// The streams that `open` has started, by their name in the case.
     streams: BTreeMap<String, BackgroundStream>,
+    /// The requests that `start` has sent, by name. Each channel delivers the response.
     blocked_calls: BTreeMap<String, Receiver<io::Result<Response>>>,
 }
 
@@ -336,6 +338,7 @@ fn items_of_watch(items: &[Value], id: &str) -> Value {
     items.iter().filter(|item| watch_id(item) == id).cloned().collect()
 }
 
+/// The ID 0 is a default value, so JSON omits it.
 fn watch_id(item: &Value) -> &str {
     item["watch_id"].as_str().or(item["msg"]["result"]["watch_id"].as_str()).unwrap_or("0")
 }
@@ -349,6 +352,7 @@ fn string<'a>(step: &'a Value, field: &str) -> &'a str {
     step[field].as_str().unwrap_or_else(|| panic!("no {field} in {step}"))
 }
 
+/// Returns the duration in a field of the step, or `default_ms` if the field is missing.
 fn millis(step: &Value, field: &str, default_ms: u64) -> Duration {
     Duration::from_millis(step[field].as_u64().unwrap_or(default_ms))
 }

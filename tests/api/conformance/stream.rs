@@ -26,7 +26,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct BackgroundStream {
     /// If set, a message with events is one item too.
     pub(super) keeps_messages_whole: bool,
+    /// A second handle to the reading thread's socket, with which `close` interrupts that thread.
     socket: TcpStream,
+    /// The messages from the reading thread. An error is the last one.
     lines: Receiver<io::Result<String>>,
     has_ended: bool,
     /// The items that have arrived, but that no step has taken yet.

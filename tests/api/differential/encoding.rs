@@ -163,6 +163,8 @@ impl Encoder<'_> {
         let fits_float = number.unsigned_abs() < 1 << 50;
         match self.rng.u32(..12) {
             0 if fits_float => format!("{number}.0"),
+            // Ten times the number, with the exponent -1. For zero, that would be the invalid
+            // `00e-1`.
             1 if fits_float && number != 0 => format!("{number}0e-1"),
             2 if fits_float => format!("\"{number}.00\""),
             3 if fits_float => format!("\"{number}e0\""),

@@ -65,7 +65,9 @@ impl fmt::Display for Call {
 
 pub(super) struct Generator {
     rng: Rng,
+    /// The newest revision that etcd has reported. An empty store has revision 1.
     revision: i64,
+    /// The revision of the last successful compaction, or 0.
     compacted_revision: i64,
     /// The revision of a compaction whose response has not arrived yet, or 0.
     pending_compaction: i64,
@@ -86,6 +88,7 @@ impl Generator {
             0..22 => ("/v3/kv/put", self.put()),
             22..52 => ("/v3/kv/range", self.range()),
             52..62 => ("/v3/kv/deleterange", self.delete()),
+            // 0 is the nesting depth.
             62..86 => ("/v3/kv/txn", self.txn(0)),
             86..88 => ("/v3/kv/compaction", self.compaction()),
             _ => self.lease_call(),
@@ -225,6 +228,7 @@ impl Generator {
 
     fn txn_operation(&mut self, depth: u32) -> Proto {
         let field = match self.rng.u32(..40) {
+            // An operation without a request, which is invalid.
             0 => return Message(Vec::new()),
             1..16 => ("request_put", self.put()),
             16..26 => ("request_range", self.range()),

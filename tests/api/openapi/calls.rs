@@ -15,6 +15,7 @@ use super::errors::{ErrorFormat, error_responses};
 
 /// Adds each call that has an HTTP path to `paths`, and its message types to `schemas`.
 pub(super) fn add_calls(paths: &mut Value, schemas: &mut Value) {
+    // A call with an empty path has no HTTP route.
     for call in api::calls().filter(|call| !call.target.path.is_empty()) {
         let mut operation = call_operation(&call, schemas);
         paths[call.target.path] = json!({"post": operation});
@@ -94,6 +95,7 @@ fn call_responses(call: &CallInfo, schemas: &mut Value) -> Value {
 
     let mut responses = error_responses(error_format);
     responses["200"] = success;
+    // Every call also accepts a WebSocket handshake, which has these two statuses.
     responses["101"] = reference("responses", "WebSocket");
     responses["426"] = reference("responses", "WebSocketVersion");
     responses

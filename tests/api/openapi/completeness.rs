@@ -27,6 +27,7 @@ fn read_source(file: &str) -> String {
     code.join("\n")
 }
 
+/// Returns the text between each pair of double quotes.
 fn string_literals(code: &str) -> impl Iterator<Item = &str> {
     code.split('"').skip(1).step_by(2)
 }
@@ -39,6 +40,7 @@ fn described_paths() -> &'static Map<String, Value> {
 fn every_public_route_is_described() {
     let source = read_source("routes.rs");
     let mut routes: Vec<&str> = string_literals(&source).collect();
+    // Keep the literals that are paths, but not format strings.
     routes.retain(|text| text.starts_with('/') && !text.contains('{'));
     routes.retain(|route| !UNDESCRIBED_ROUTES.contains(route));
     assert!(routes.contains(&"/metrics") && routes.contains(&"/kv/"), "the routes have moved");

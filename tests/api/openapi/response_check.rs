@@ -61,6 +61,7 @@ fn accepts_responses_that_match_the_description() {
         return;
     }
 
+    // In this API, keys are base64 and 64-bit integers are strings.
     let keys = r#"{"kvs":[{"key":"YQ==","version":"1"}],"count":"1"}"#;
     assert_eq!(objection(RANGE, JSON_OK, keys), None);
     assert_eq!(objection(RANGE, JSON_ERROR, r#"{"code":3,"message":"no key"}"#), None);
@@ -73,6 +74,7 @@ fn ignores_etcd_and_undescribed_paths() {
     }
 
     // Only etcd sends a `Date` header.
+    // The client does not check etcd's responses, so it accepts the unknown field `colour`.
     let from_etcd = format!("{JSON_OK}\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT");
     assert_eq!(objection(RANGE, &from_etcd, r#"{"colour":"red"}"#), None);
     assert_eq!(objection("GET /undescribed", "418 Teapot", ""), None);

@@ -164,6 +164,7 @@ struct ResponseSummary {
 }
 
 impl ResponseSummary {
+    /// Asserts status 200, and a response of at least `bytes_min` bytes.
     #[track_caller]
     fn assert_ok(&self, bytes_min: usize) {
         assert!(self.status_line.contains(" 200 ") && self.bytes >= bytes_min, "{self:?}");

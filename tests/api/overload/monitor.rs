@@ -18,8 +18,11 @@ const P99_LATENCY_MAX: Duration = Duration::from_secs(20);
 /// The memory is the process's anonymous memory (`RssAnon`), which the kernel cannot reclaim.
 pub(super) struct Monitor {
     should_stop: Arc<StopFlag>,
+    /// Returns one latency for each pair of requests.
     client_thread: JoinHandle<Vec<Duration>>,
+    /// Returns the peak memory in bytes.
     memory_thread: JoinHandle<u64>,
+    /// The memory before the load. It is only printed.
     initial_bytes: u64,
 }
 

@@ -48,6 +48,7 @@ fn rejects_bodies_of_a_gigabyte() {
             write_until_closed(&mut socket, megabyte, GIB / MIB);
 
             let status_line = read_status_line(&mut socket);
+            // Any error will do, or a reset connection. What matters is the memory limit below.
             assert!(!status_line.contains(" 200 "), "{path} with {header}: {status_line}");
         }
     }

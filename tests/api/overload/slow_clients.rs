@@ -84,7 +84,9 @@ fn stalled_watchers_of_large_values_use_bounded_memory() {
 
 /// Writes to a prefix whose watchers never read their events.
 struct WatchLoad {
+    /// How many stalled watchers to open, if the limit of open files allows it.
     watchers: u64,
+    /// How many values of `value_bytes` to write. Each is an event for every watcher.
     puts: usize,
     value_bytes: usize,
 }
@@ -95,6 +97,7 @@ impl WatchLoad {
         let watchers = allowed_connections(self.watchers);
         let mut server = Server::new();
         if !is_etcd() {
+            // Leave room for the normal clients.
             server = server.args(format!("--max-connections={}", watchers + 100));
         }
         server.start();

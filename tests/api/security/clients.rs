@@ -35,6 +35,7 @@ fn revocations_apply_to_the_next_connection_on_every_listener() {
          --listen-metrics-urls=https://{metrics}"
     ));
 
+    // Bob is revoked. With a revocation list, a client without a certificate is rejected too.
     for address in [server.address(), metrics] {
         assert_eq!(https_status(address, Some(pki.identity("alice"))), Some(200));
         assert_eq!(https_status(address, Some(pki.identity("bob"))), None);
@@ -80,6 +81,7 @@ fn a_self_signed_certificate_in_the_ca_file_connects() {
     let leaf = pki.create("leaf", leaf_params("leaf"), None);
     pki.create("signed-by-leaf", leaf_params("root"), Some(&leaf));
 
+    // A listed certificate must still be valid now, and for use by a client.
     let mut expired = ca_params("expired");
     expired.not_after = date_time_ymd(2020, 1, 1);
     pki.create("expired", expired, None);
@@ -167,6 +169,8 @@ fn https_metrics_need_no_token_but_the_client_port_does() {
     let server =
         pki.start_server(&format!("{SERVER_CERT} --listen-metrics-urls=https://{metrics}"));
 
+    // The metrics port needs no credential, but rejects plain HTTP (400). The client port responds
+    // with 401, because HTTPS needs an access token there.
     assert_eq!(https_status(metrics, None), Some(200));
     assert_eq!(get_status(TcpStream::connect(metrics).unwrap(), "/metrics", ""), Some(400));
     assert_eq!(https_status(server.address(), None), Some(401));
@@ -201,12 +205,14 @@ fn auto_tls_enforces_a_ca_file() {
     let server = pki.start_server(&format!("--auto-tls {TRUSTED_CA}"));
 
     assert_eq!(https_status(server.address(), Some(pki.identity("alice"))), Some(200));
+    // With a CA file, a client needs a certificate or an access token, even with `--auto-tls`.
     assert_eq!(https_status(server.address(), None), Some(401));
 }
 
 type Versions = &'static [&'static SupportedProtocolVersion];
 
 /// Connects with one of these TLS versions. Returns `None` if the handshake fails.
+/// The client accepts any server certificate (`Trust::Any`), and has none of its own (`None`).
 fn negotiated_suite(server: &Server, versions: Versions) -> Option<CipherSuite> {
     let config = Trust::Any.config_with(None, versions).unwrap();
     let mut stream = with_tls(TcpStream::connect(server.address()).unwrap(), config);

@@ -60,6 +60,7 @@ fn etcd_serve_keeps_its_data_directory_despite_etcds_variables() {
     let first_server = spawn_server(&Cli::new().current_dir(pki.dir()), &args);
     drop(first_server);
 
+    // Like `solder serve`, `etcd serve` must not let these variables select another data directory.
     let cli = etcd_cli(&pki).env("ETCD_NAME", "hall").env("ETCD_DATA_DIR", "other");
     let _server = spawn_server(&cli, &args);
 

@@ -22,6 +22,8 @@ use super::requests::get_status;
 fn start_with_jwt(pki: &Pki, options: &str) -> (Cluster, String) {
     let flags = pki.flags(&format!("--auth-token=jwt,{options}"));
     let mut cluster = Cluster::named(&["a"]);
+    // This is the first start of member 0, with only itself in the member list. The lowest bcrypt
+    // cost keeps password hashing fast.
     cluster.respawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
     cluster.wait_until_serving(0);
 
@@ -75,6 +77,7 @@ fn checks_the_algorithm_and_the_start_time() {
     let claims = BASE64.decode(real_token.split('.').nth(1).unwrap()).unwrap();
     let mut claims: serde_json::Value = serde_json::from_slice(&claims).unwrap();
 
+    // A token is valid only if it names the configured algorithm, and its start time has passed.
     for (header, not_before, is_valid) in [
         (r#"{"alg":"HS256"}"#, 1, true),
         (r#"{"alg":"HS256"}"#, YEAR_2100, false),

@@ -32,7 +32,8 @@ fn with_addresses(mut params: CertificateParams, cluster: &Cluster) -> Certifica
     params
 }
 
-/// Starts a member with the certificate `name`.
+/// Starts a member with the certificate `name`. `respawn_with_members` also serves for a first
+/// start, and its second argument is the initial member list.
 fn start_member(cluster: &mut Cluster, member: usize, pki: &Pki, name: &str, extra_flags: &str) {
     let flags = pki.flags(&format!(
         "--peer-cert-file=DIR/{name}.crt --peer-key-file=DIR/{name}.key \
@@ -65,6 +66,7 @@ fn members_with_auto_tls_reconnect_after_a_restart() {
 fn members_dial_with_a_separate_client_certificate() {
     let mut cluster = https_cluster(&["a", "b"]);
     let pki = Pki::new(&["client"]);
+    // This certificate is invalid for dialing, so the members connect only if they use `client`.
     let mut server_only = with_addresses(leaf_params("server"), &cluster);
     server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     pki.issue("server", server_only);
@@ -95,6 +97,7 @@ fn assert_excludes_third_member(rule: &str, message: &str) {
     let names = ["a", "b", "c"];
     let mut cluster = https_cluster(&names);
     let pki = Pki::new(&[]);
+    // This revokes the certificate of c, but matters only if `rule` names the file.
     pki.write("crl", pki.revocation_list(&["c"]).der());
     for name in names {
         pki.issue(name, with_addresses(leaf_params(name), &cluster));
@@ -121,11 +124,13 @@ fn a_member_with_another_common_name_is_excluded() {
 
 #[test]
 fn a_member_with_another_host_name_is_excluded() {
+    // `leaf_params` uses a member's name both as the common name and as a DNS name.
     assert_excludes_third_member("--peer-cert-allowed-hostname=a,b", BAD_CERTIFICATE_ALERT);
 }
 
 /// Creates two certificates. `ca.crt` has the common name `listed`, and states that it is not a CA.
-/// It has signed `signed.crt` anyway.
+/// It has signed `signed.crt` anyway. A certificate is *listed* if it is in the trusted file. Here
+/// that file is `ca.crt`, which members can also use as their own certificate.
 fn pki_without_ca(cluster: &Cluster) -> Pki {
     let mut listed = with_addresses(leaf_params("listed"), cluster);
     listed.is_ca = IsCa::ExplicitNoCa;
@@ -136,6 +141,9 @@ fn pki_without_ca(cluster: &Cluster) -> Pki {
     pki
 }
 
+/// A member could evade the list of allowed names by signing itself a certificate with another
+/// name. So with such a restriction, only real CAs may sign. `a` and `b` use the listed certificate
+/// itself, and are accepted. `c` has an allowed name, but its signer is not a CA.
 #[test]
 fn a_listed_member_cannot_sign_for_an_allowed_name() {
     let mut cluster = https_cluster(&["a", "b", "c"]);
@@ -151,7 +159,8 @@ fn a_listed_member_cannot_sign_for_an_allowed_name() {
 }
 
 /// The same certificates as in the previous test are accepted if no flag restricts which peers may
-/// connect.
+/// connect. A member then gains nothing by signing. Older versions let every listed certificate
+/// sign, so rejecting these could split a cluster during an upgrade.
 #[test]
 fn without_rules_any_listed_certificate_signs_for_members() {
     let mut cluster = https_cluster(&["a", "b"]);

@@ -78,8 +78,8 @@ impl Pki {
         create(self.dir.path(), name, params, signer)
     }
 
-    /// Returns a list that revokes these certificates. Its `next_update` has passed, which servers
-    /// must tolerate.
+    /// Returns a list that revokes these certificates, by the serial numbers that `leaf_params`
+    /// derives from their names. Its `next_update` has passed, which servers must tolerate.
     pub(super) fn revocation_list(&self, names: &[&str]) -> CertificateRevocationList {
         let revoked = names.iter().map(|name| RevokedCertParams {
             serial_number: SerialNumber::from_slice(name.as_bytes()),

@@ -28,8 +28,10 @@ fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
     server.start();
 
     let connect = |file| UnixStream::connect(pki.path(file)).unwrap();
+    // The last argument holds extra headers. The TLS socket rejects plain HTTP with status 400.
     assert_eq!(get_status(connect("plain"), "/version", ""), Some(200));
     assert_eq!(get_status(connect("tls"), "/version", ""), Some(400));
+    // This client accepts any server certificate, and has none of its own (`None`).
     let secured = with_tls(connect("tls"), Trust::Any.config(None).unwrap());
     assert_eq!(get_status(secured, "/version", ""), Some(200));
 

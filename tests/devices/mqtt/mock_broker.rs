@@ -33,12 +33,14 @@ struct State {
     sessions: BTreeMap<SocketAddr, Session>,
     /// The IDs of all clients that have connected with a last will, as a publishing board does.
     publisher_ids: BTreeSet<String>,
+    /// If set, every client must send this password.
     password: Option<String>,
 }
 
 struct Session {
     client_id: String,
     stream: TcpStream,
+    /// The topic filters that the client has subscribed to.
     filters: Vec<String>,
 }
 
@@ -122,10 +124,12 @@ impl MockBroker {
             send(&stream, &Packet::new(CONNACK, &[0, BAD_PASSWORD]).encode());
             return;
         }
+        // This sends the CONNACK that accepts the client.
         self.state().handle(peer, &connect);
 
         let mut last_will = login.last_will;
         while let Ok(packet) = Packet::read(&mut stream) {
+            // A client that disconnects cleanly withdraws its last will.
             if packet.kind == DISCONNECT {
                 last_will = None;
             }

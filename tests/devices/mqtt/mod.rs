@@ -156,6 +156,7 @@ fn corrects_stale_messages_and_publishes_only_real_devices() {
             && broker.topics("homeassistant/device/solder-old").is_empty()
     });
     assert!(broker.topics("solder/m1/removed").is_empty());
+    // The config of another program is left alone.
     assert_eq!(broker.topics("homeassistant/device/other").len(), 1);
     let config = broker.retained_json(M1_CONFIG_TOPIC);
     assert_eq!(config["components"]["GPIO6"]["unique_id"], "solder-m1-GPIO6");
@@ -213,6 +214,7 @@ fn a_clone_of_a_running_board_publishes_under_another_prefix() {
     restart_with_config(&mut clone, 0, &publisher_config(&broker));
 
     wait::until("the clone publishes", || broker.topics("homeassistant/device/solder_").len() == 1);
+    // The original's topics are untouched, although both boards are called `m0`.
     assert_eq!(broker.retained("solder/m0/GPIO6"), "on");
     assert!(broker.topics("solder/m0/GPIO7").is_empty());
 }
@@ -276,6 +278,7 @@ fn clusters_that_share_a_broker_use_different_topics() {
             && broker.topics("homeassistant/device/solder_").len() == 1
     });
     let client_ids = broker.publisher_ids();
+    // The clusters need different client IDs, or the broker would disconnect one for the other.
     assert!(client_ids.len() >= 2, "{client_ids:?}");
 }
 
@@ -359,6 +362,8 @@ fn home_assistant_gets_device_classes_and_an_area() {
     // The board's area is the most common room of its devices.
     let config = broker.retained_json(TOPIC);
     assert_eq!(config["device"]["suggested_area"], "Hall");
+    // Home Assistant's platform and device class follow from `class`, or else from what a sensor
+    // measures. A counter in liters is taken for water, but a plain sensor in liters is not.
     for (name, platform, device_class, state_class) in [
         ("lamp", "light", None, None),
         ("fan", "fan", None, None),

@@ -23,6 +23,7 @@ const RETAIN_FLAG: u8 = 1;
 
 #[derive(Debug)]
 pub(crate) struct Packet {
+    /// One of the packet types above, such as `CONNECT`.
     pub(crate) kind: u8,
     flags: u8,
     pub(crate) body: Vec<u8>,
@@ -45,6 +46,7 @@ impl Packet {
         let first_byte = read_byte(stream)?;
 
         let mut length = 0;
+        // The length has up to four bytes with seven bits each. The top bit means that more follow.
         for shift in [0, 7, 14, 21] {
             let byte = read_byte(stream)?;
             length |= usize::from(byte & 0x7f) << shift;
@@ -73,6 +75,7 @@ impl Packet {
     /// Returns the response of a broker that accepts this packet, if it needs a response.
     pub(crate) fn acknowledgement(&self) -> Option<Packet> {
         match self.kind {
+            // No earlier session exists (0), and the connection is accepted (0).
             CONNECT => Some(Packet::new(CONNACK, &[0, 0])),
             SUBSCRIBE => {
                 // The packet ID, and a 0 (success) for each filter.
@@ -140,7 +143,8 @@ impl Login {
         const PASSWORD_FLAG: u8 = 0x40;
         const USER_FLAG: u8 = 0x80;
 
-        // The strings follow the protocol's name and version, the flags, and the keep-alive.
+        // The strings follow the protocol's name (bytes 0 to 5), its version (6), the flags (7),
+        // and the keep-alive (8 and 9). Every last will is treated as retained.
         let has = |flag: u8| connect.body[7] & flag != 0;
         let mut rest = &connect.body[10..];
         let mut next = || take_string(&mut rest);

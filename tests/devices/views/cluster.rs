@@ -68,6 +68,7 @@ impl DeviceCluster {
             pigpio_addresses: [(); BOARDS].map(|()| [(); BOARDS].map(|()| free_address())),
         };
         for board in 0..BOARDS {
+            // The model starts with the same reading.
             boards.set_sensor(board, "20");
         }
         boards
@@ -126,6 +127,7 @@ impl DeviceCluster {
                 Outcome::Applied(response.text().to_owned())
             }
             Ok(response) => Outcome::of_error(format!("{}: {}", response.status, response.text())),
+            // The request was never sent.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 Outcome::Rejected(error.to_string())
             }
@@ -145,6 +147,7 @@ fn device_config(kind: Kind) -> String {
         }
         Kind::Loopback { line } => format!("line = 'GPIO{line}'"),
         Kind::Button { line } => {
+            // A button that connects its line to ground, and so is "off" until it is pressed.
             format!("line = 'GPIO{line}'\nbias = 'pull-up'\nactive-low = true")
         }
         Kind::Dimmer => "pwm = 'pwmchip0:0'".to_owned(),

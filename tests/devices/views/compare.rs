@@ -42,10 +42,12 @@ pub(super) fn compare(allowed: &AllowedStates, views: &[View]) -> Result<States,
         let shown = views_by_state(entry, views);
         let states: Vec<&String> = shown.keys().collect();
         match states[..] {
+            // No readable view has the entry, and none needs to have it.
             [] => {}
             [state] if allowed.contains(state) => {
                 agreed.insert(entry.clone(), state.clone());
             }
+            // The model has no such entry, and the views agree that it is missing.
             [state] if allowed.is_empty() && state == MISSING => {}
             _ => differences += &describe_difference(entry, allowed, &shown),
         }

@@ -41,6 +41,7 @@ pub(super) fn fast_views(
                 read_loopbacks(boards, model, via),
             ),
         ];
+        // Reading keys needs a quorum. The other views come from the board alone.
         if model.has_quorum() {
             views.push(View::new(format!("the keys at m{via}"), scope, read_keys(boards, via)));
         }
@@ -101,6 +102,7 @@ fn parse_table(table: &str) -> States {
     for row in table.lines().skip(1) {
         let mut words = row.split_whitespace();
         let (Some(name), Some(state)) = (words.next(), words.next()) else { continue };
+        // The table also has rows for free GPIO lines, and notes. Neither is a device.
         let is_unused_line = name.contains("/GPIO") && matches!(state, "input" | "output");
         if is_unused_line || name == "Note:" {
             continue;
@@ -122,6 +124,7 @@ fn read_loopbacks(boards: &DeviceCluster, model: &Model, owner: usize) -> io::Re
     let mut states = States::new();
     for (name, device) in &model.boards[owner].devices {
         let Kind::Lamp { line, is_active_low } = device.kind else { continue };
+        // The last argument is unused for a read. An active-low lamp is off while its line is high.
         let is_high = client.try_call(Command::Read, line + LOOPBACK_OFFSET, 0)? == 1;
         let state = if is_high == is_active_low { "off" } else { "on" };
         states.insert(DeviceId::new(owner, name).to_string(), state.to_owned());
@@ -192,6 +195,7 @@ fn state_in_keys(keys: &BTreeMap<String, String>, device: &str) -> io::Result<St
             return Ok(format!("{state}, but {info_state} in its info key"));
         }
     }
+    // An online board must have applied its last command, so the command equals the state.
     if let Some(command) = keys.get(&format!("{device}/set"))
         && state != OFFLINE
         && command != state

@@ -30,7 +30,8 @@ pub(super) const LOOPBACK_OFFSET: u32 = 10;
 pub(super) const BUTTON_LINES: [u32; 2] = [20, 21];
 pub(super) const SENSOR: &str = "temp";
 
-/// A command without a response may be applied until its lease expires, after 20 s.
+/// A command without a response may be applied until its lease expires, after 20 s. The other 5 s
+/// are a margin.
 const LATE_COMMAND_WINDOW: Duration = Duration::from_secs(25);
 
 /// The time that the board of an output may need to load a new wire.
@@ -88,8 +89,9 @@ pub(super) struct Device {
     pub(super) states: BTreeSet<String>,
     /// The states that a late command may still cause, each with its deadline.
     late_states: BTreeMap<String, Instant>,
-    /// The states to which a fault may return the device, because the cluster may not have stored
-    /// a later change yet.
+    /// The states to which a fault may return the device, because the cluster may not have stored a
+    /// later change yet. `record_fault` turns them into late states, and `record_agreement` clears
+    /// them.
     rollback_states: BTreeSet<String>,
 }
 
@@ -128,6 +130,8 @@ impl Device {
         self.rollback_states.extend(states);
     }
 
+    /// Whether a change may still be undone. The step that toggles a lamp then accepts either
+    /// level.
     pub(super) fn has_unconfirmed_change(&self) -> bool {
         !self.rollback_states.is_empty()
     }
@@ -154,7 +158,8 @@ pub(super) enum Status {
 pub(super) struct BoardModel {
     pub(super) status: Status,
     pub(super) devices: BTreeMap<String, Device>,
-    /// The lamps that were removed from the config, with their lines, oldest first.
+    /// The lamps that were removed from the config, with their lines, oldest first. `restore_lamp`
+    /// uses them to bring an old name back.
     removed_lamps: Vec<(String, u32)>,
 }
 
@@ -292,6 +297,7 @@ impl Model {
                 }
                 WireAction::Follow => {
                     // If one report has both the press and the release, the lamp does not change.
+                    // Otherwise it follows the button on and off again, and ends up off.
                     let mut states = lamp.states.clone();
                     states.insert("off".to_owned());
                     lamp.set_unconfirmed(states);
@@ -359,7 +365,7 @@ impl Model {
         self.running_boards().len() > BOARDS / 2
     }
 
-    /// Returns what the views may show now.
+    /// Returns what the views may show now. `compare` checks the views against this.
     pub(super) fn allowed_states(&self) -> AllowedStates {
         let mut allowed = AllowedStates::new();
         for board in 0..BOARDS {
@@ -386,6 +392,7 @@ impl Model {
 
     /// Returns the electrical levels that a lamp's line may have, where "on" is high.
     fn line_levels(&self, board: usize, line: u32) -> Vec<String> {
+        // Nothing drives a line without a lamp, so it is low.
         let Some(lamp) = self.device_on_line(board, line) else { return vec!["off".to_owned()] };
         let states = lamp.possible_states().into_iter();
         match lamp.kind {

@@ -51,6 +51,7 @@ pub(super) struct Mosquitto {
     pub(super) address: SocketAddr,
     /// `None` if the run uses Home Assistant's broker.
     process: Option<Process>,
+    /// Holds the broker's config file, and its retained messages across a restart.
     dir: TempDir,
 }
 
@@ -125,6 +126,7 @@ impl Mosquitto {
         stream.write_all(&Packet::new(CONNECT, CONNECT_BODY).encode())?;
 
         let response = Packet::read(&mut stream)?;
+        // The body `[0, 0]` means a new session and success.
         if response.kind != CONNACK || response.body != [0, 0] {
             return Err(io::Error::other(format!("unexpected response: {response:?}")));
         }
@@ -177,11 +179,13 @@ fn parse_states(retained: &Retained) -> io::Result<States> {
         if !retained.contains_key(&state_topic) {
             states.insert(format!("the topic {state_topic}"), "announced, but empty".to_owned());
         }
+        // A dimmer's slider has the topic `DEVICE/level`. Count that as the device itself.
         announced.insert(state_topic.trim_end_matches("/level").to_owned());
     }
 
     for (topic, payload) in retained {
         let levels: Vec<&str> = topic.split('/').collect();
+        // Each topic is a device's state, a known companion of a board or device, or a leftover.
         match levels[..] {
             ["solder", "bridge" | "cluster"] | ["homeassistant", ..] => {}
             ["solder", board, "availability"] if is_cluster_member(board) => {}

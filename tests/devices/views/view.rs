@@ -43,6 +43,7 @@ impl View {
     }
 
     pub(super) fn must_have(&self, entry: &str) -> bool {
+        // Only the names that `wire_name` creates contain this word.
         let is_wire = entry.contains(" from ");
         match self.scope {
             Scope::DevicesAndWires => true,

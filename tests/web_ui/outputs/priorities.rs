@@ -42,6 +42,7 @@ fn on_and_off_override_the_rules_until_auto_is_selected() {
         dialog.wait_for_text(".panel", "Until the next command");
         assert_eq!(dialog.browser.eval("document.activeElement.innerText"), button);
     }
+    // The overridden thermostat still shows its next change.
     dialog.wait_for_text(".automations", "This rule wants off at 21 °C");
 
     dialog.tap("Auto");
@@ -84,6 +85,7 @@ fn limit_shows_each_condition_and_rejects_commands() {
     dialog.wait_for_text("[data-code=limit-broken]", "attic");
     assert_eq!(dialog.browser.eval(&format!("{TOP_DIALOG}.scrollWidth <= innerWidth")), true);
 
+    // The limit outranks an override, so both a command and a timer fail, and Auto stays selected.
     dialog.tap("On");
     golden::assert_message("command", &dialog.error());
     dialog.wait_for_text(SELECTED_MODE, "Auto");
@@ -116,6 +118,7 @@ fn older_board_has_no_priority_controls_and_a_warning_about_its_limit() {
 
     let mut dialog = DeviceDialog::open(browser, server, "hall/lamp");
 
+    // Such a board does not enforce limits, so the dialog warns about the stored limit.
     golden::assert_message("warning", &dialog.error());
     assert_eq!(dialog.browser.count(".override button, .rule-actions button"), 0);
 }

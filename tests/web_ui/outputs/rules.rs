@@ -21,6 +21,7 @@ use crate::web_ui::fixtures::{
     KITCHEN_LAMP, MARKUP, get, put, start_as_kitchen, thermometer_config, wait_for_value,
 };
 
+/// The key with the heater's schedule.
 const SCHEDULE: &str = "devices/house/heater/schedule";
 
 /// The key that says whether `any` or `all` rules must want the heater on.
@@ -77,6 +78,7 @@ fn adding_a_rule_does_not_replace_the_rule_of_another_client() {
     dialog.fill("From", "6:00");
     dialog.fill("To", "7:30");
 
+    // An output has one schedule key. Another client writes it while the form is open.
     let other_rule = "08:00 to 09:00 while house/window off";
     dialog.put(SCHEDULE, other_rule);
     dialog.tap("Save");
@@ -116,6 +118,7 @@ fn rule_is_removed_only_after_a_confirmation() {
     golden::assert_message("confirmation", &dialog.wait_for_text("header", "long press"));
     assert!(get(&dialog.server, wire).is_some());
 
+    // The confirmation is now the top dialog, and has its own Remove button.
     dialog.tap("Remove");
     wait::until("the rule is deleted", || get(&dialog.server, wire).is_none());
 }

@@ -96,6 +96,8 @@ impl Run {
     /// returns.
     fn set_when_back(&mut self, via: usize, output: &DeviceId, level: &str) -> StepResult {
         let outcome = self.run_command(via, &format!("gpio set {output} {level} --when-back"));
+        // Success may only mean that the command is stored. The model can still set the level,
+        // because it expects the state "offline" until the board runs again.
         self.record_outcome(output, level, &outcome)
     }
 
@@ -104,6 +106,7 @@ impl Run {
         let device = self.model.device(lamp);
         let Outcome::Applied(stdout) = &outcome else {
             // Without a response, either level is possible.
+            // `record_outcome` allows "on" as well, unless the command was rejected.
             device.allow("off");
             return self.record_outcome(lamp, "on", &outcome);
         };

@@ -94,6 +94,7 @@ impl Run {
         let board = self.pick_board();
         let fault = self.pick_fault();
         let level = if self.rng.bool() { "on" } else { "off" };
+        // Any board except the one that will fail.
         let via = (board + self.rng.usize(1..BOARDS)) % BOARDS;
         // The random delay makes the fault hit different stages of the command.
         let delay = Duration::from_millis(self.rng.u64(0..150));

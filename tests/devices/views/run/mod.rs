@@ -47,9 +47,13 @@ pub(super) struct Run {
     publisher: usize,
     /// One for each board.
     web_uis: Vec<WebUiClient>,
+    /// When a button was last pressed. The steps in `wires` use it to keep presses apart, and to
+    /// tell whether a press may still affect a new wire.
     last_press: Option<Instant>,
-    /// The last board whose config has changed since all views agreed.
+    /// The last board whose config has changed since all views agreed. The steps in `faults` wait
+    /// for agreement before they kill or pause that board.
     reconfigured_board: Option<usize>,
+    /// The origin of the timestamps in `history`.
     start_time: Instant,
     /// One line for each event, for the failure message.
     history: String,
@@ -113,6 +117,7 @@ impl Run {
     }
 
     fn random_step(&mut self) -> StepResult {
+        // The width of each range is the step's probability in percent.
         match self.rng.u32(0..100) {
             0..50 => self.switch_output()?,
             50..64 => self.press_button()?,
