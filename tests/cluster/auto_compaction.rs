@@ -48,6 +48,7 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
     cluster.spawn(learner);
 
     let revision = write_history(&cluster);
+    // A compaction applies to the whole cluster, so `is_compacted` can check it at the leader.
     until("the learner has compacted", || is_compacted(&cluster, revision));
 
     // Any setting of the leader overrides the learner's, including "0", which disables compaction.

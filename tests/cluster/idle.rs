@@ -157,6 +157,7 @@ fn health_checks_with_unchanged_results_rebuild_no_keys() {
         accept_checks(&listener);
         server.client().prefix(b"services/").is_ok_and(|found| found.kvs.len() == SERVICES)
     });
+    // Publishing has caused rebuilds. Later checks all succeed again, so they must cause no more.
     let rebuilds = server.log().matches(REBUILD_LOG).count();
     assert!(rebuilds > 0, "the log reports no rebuilds");
 

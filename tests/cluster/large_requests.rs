@@ -68,6 +68,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     let mut cluster = Cluster::named(&members);
     cluster.configure("new", &members, &HIGH_LIMITS);
     cluster.configure("old", &members, &[]);
+    // Only `new` has the high limits, and `old` acts like version 0.2.
     cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
     cluster.start_all();
     wait::until("both members are listed", || cluster.member_ids("new").keys().eq(members));
@@ -92,6 +93,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
 
     cluster.terminate("old");
     cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
+    // The member has stored a large request, so version 0.2 must refuse to start.
     cluster.spawn("old");
     golden::assert_message("downgrade", &cluster.exit_message("old"));
 }

@@ -63,6 +63,7 @@ fn lookup_index_follows_the_last_write_and_survives_a_restart() {
 
     client.delete(b"services/web/nas").unwrap();
     assert_eq!(get(&server, "/services"), json!({}));
+    // The index of a service without instances still advances, so that blocking queries return.
     let removed_at = index_of_web(&server);
     assert!(removed_at > added_at);
 
@@ -135,6 +136,7 @@ fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
     }
     server.wait_for_log(CACHE_DROPPED_LOG);
 
+    // Dropping the cache must not move the index backwards.
     let index = index_of_web(&server);
     assert!(index >= first_index);
 

@@ -97,6 +97,7 @@ fn many_instances_and_blocking_queries_need_little_memory_and_no_writes() {
     let mut waiters: Vec<Connection> =
         (0..WAITERS).map(|number| start_blocking_query(&server, number % SERVICES)).collect();
 
+    // Neither the waiting clients nor the renewals of the lease may write to the disk.
     until("the WAL is no longer written", || {
         let before = server.usage().wal_bytes();
         thread::sleep(IDLE_PERIOD);

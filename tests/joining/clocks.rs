@@ -69,10 +69,13 @@ fn boards_with_clocks<const N: usize>(offsets: [&str; N]) -> Option<(LanFixture,
     for (board, clock) in clocks.iter().enumerate() {
         clock.boot(offsets[board]);
         let dir = clock.dir.to_str().unwrap();
+        // libfaketime reads the offset from a file on every call, and shifts only the wall clock.
         lan.set_env(board, "LD_PRELOAD", &library);
         lan.set_env(board, "FAKETIME_TIMESTAMP_FILE", &format!("{dir}/offset"));
         lan.set_env(board, "FAKETIME_NO_CACHE", "1");
         lan.set_env(board, "FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        // The server looks in these directories for its runtime files, the boot ID and NTP's
+        // marker.
         lan.set_env(board, "RUNTIME_DIRECTORY", &format!("{dir}/run"));
         lan.set_env(board, "SOLDER_TEST_CLOCK_ROOT", dir);
     }
@@ -124,6 +127,7 @@ fn accepts_at(lan: &LanFixture, board: usize, origin: &str, token: &str) -> bool
 fn has_stored_expiry_time(lan: &LanFixture) -> bool {
     let contents = read_files(&lan.data_dir(0).join("wal"));
     assert!(!contents.is_empty(), "there is no WAL");
+    // `until_s` is the field of a stored token that holds its expiry time.
     contents.iter().any(|segment| segment.contains("until_s"))
 }
 
@@ -174,6 +178,7 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
     lan.restart(1);
     clocks[1].synchronize("+0");
 
+    // The invitation is still valid, even for a board whose clock is nine days ahead.
     lan.join(2, &url);
     for board in lan.all() {
         wait::until("the board accepts both tokens", || {
@@ -188,6 +193,7 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
 fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
     let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
     lan.start_with(0, &[]);
+    // The clock is unconfirmed, so the token gets a lifetime but no expiry date yet.
     let token = new_token(&lan, 0, "guest", "48h");
     assert!(!has_stored_expiry_time(&lan));
 
@@ -213,6 +219,7 @@ fn a_token_survives_the_correction_of_a_wrongly_confirmed_clock() {
     lan.start_with(0, &[]);
     let token = new_token(&lan, 0, "guest", "48h");
 
+    // The clock jumps past the token's expiry date, but almost no time has really passed.
     clock.set("+0");
 
     assert!(accepts(&lan, 0, &token));
@@ -232,6 +239,7 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
     lan.kill(0);
     clocks[1].set("-3d");
     wait::until("the token expires", || !accepts(&lan, 1, &short_lived));
+    // The learner records the expiry in a local file, so that a reboot cannot revive the token.
     wait::until("the expiry is saved", || lan.tls_dir(1).join("expired-tokens").exists());
 
     lan.stop(1);
@@ -257,6 +265,7 @@ fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
     let login = lan.client(0).call("/v3/auth/authenticate", &credentials).unwrap();
     let token = login["token"].as_str().unwrap();
 
+    // A jump forward must not end the JWT's 15 s, and a jump back must not extend them.
     clock.set("+3d");
     assert!(accepts_at(&lan, 0, ORIGIN, token));
 
@@ -311,6 +320,7 @@ fn the_times_of_roles_and_failed_services_follow_a_correction() {
     clocks[0].set("+0");
 
     let recently = format_utc(now_s() - TOLERANCE_S);
+    // UTC times in this format sort chronologically as text.
     wait::until("the failure is recent", || failing_since(&lan).as_ref() > Some(&recently));
     wait::until("both roles are recent", || {
         let response = lan.call(1, "/v3/cluster/roles", &json!({}));

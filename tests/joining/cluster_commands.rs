@@ -84,6 +84,7 @@ fn every_board_reports_on_all_boards() {
         assert_eq!(column(&health, "/health"), [true; 5]);
 
         let list = retry_json(&lan, board, "member list");
+        // The list is sorted in natural order, and the `--cluster` commands use the same order.
         assert_eq!(column(&list["members"], "/name"), NAMES);
         let ids = column(&list["members"], "/ID");
 
@@ -115,6 +116,7 @@ fn assert_status_describes_all_boards(lan: &LanFixture, queried: usize) {
         assert_eq!(row["version"], env!("CARGO_PKG_VERSION"));
         assert_eq!(row["arch"], std::env::consts::ARCH);
         assert_eq!(row["addresses"][0], lan.peer_address(board).ip().to_string());
+        // Only the board itself knows its free space, so the request has reached it.
         assert!(row["diskFreeBytes"].as_u64() > Some(0), "{row}");
     }
 }

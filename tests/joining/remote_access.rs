@@ -108,6 +108,7 @@ fn a_laptop_logs_in_and_fails_over_until_its_token_is_revoked() {
     assert!(!laptop.run("get a").is_success());
 
     let (_, secret) = url.split_once('#').unwrap();
+    // The correct URL works, and the command does not print its secret.
     assert!(!login(&lan, &url).contains(secret));
     assert_eq!(laptop.ok("put a 1"), "OK\n");
     assert_eq!(laptop.ok("endpoint health --cluster").lines().count(), 3);
@@ -128,7 +129,7 @@ fn a_laptop_logs_in_and_fails_over_until_its_token_is_revoked() {
     laptop.ok("logout");
 }
 
-/// A browser on the phone: it keeps cookies between requests.
+/// A phone's browser, which keeps cookies between requests. It is curl on the `LAPTOP` machine.
 struct Browser<'a> {
     lan: &'a LanFixture,
 }
@@ -227,10 +228,12 @@ fn assert_stolen_flag_revokes_invitations(lan: &LanFixture, board: usize) {
     let id = lan.id(board);
     assert_ne!(lan.cli(0).ok("invite --list"), "");
 
+    // A plain removal keeps the invitations.
     let notes = notes_of(lan, 0, &format!("member remove {}", cluster::name(board)));
     assert_wording("remove", &notes);
     assert_ne!(lan.cli(0).ok("invite --list"), "");
 
+    // `--stolen` still works after the removal, but needs the ID instead of the name.
     let notes = notes_of(lan, 0, &format!("member remove {id:x} --stolen"));
     assert_wording("remove --stolen", &notes);
     assert_eq!(lan.cli(0).ok("invite --list"), "");

@@ -19,6 +19,7 @@ const WRITERS: usize = 8;
 #[test]
 fn a_learner_fails_no_request_while_the_voters_restart() {
     let learners = env_number("LEARNERS").unwrap_or(2);
+    // The `""` arguments are empty config files.
     let mut cluster = loopback::form_cluster(VOTERS, "");
     loopback::add_learners(&mut cluster, learners, "");
     let stop = &StopFlag::default();
@@ -39,6 +40,7 @@ fn a_learner_fails_no_request_while_the_voters_restart() {
 
 /// Restarts every voter once in each round, beginning with the leader.
 fn restart_voters(cluster: &mut Cluster) {
+    // There are two rounds, or four with `THOROUGH=1`.
     for _ in 0..rounds(2, 4) {
         let leader = cluster.leader();
         for offset in 0..VOTERS {

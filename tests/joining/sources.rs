@@ -37,10 +37,12 @@ fn watches_on_learners_survive_failures_of_their_sources() {
 
     let mut watches = Vec::new();
     for address in cluster.addresses() {
+        // Each watch starts at revision 1, so it must receive the key's whole history.
         watches.push(ResumingWatch::new(address, KEY, 1));
     }
 
     let mut rng = fastrand::Rng::with_seed(1);
+    // There are three rounds unless `ROUNDS` is set. Every third round freezes its victim.
     for round in 0..random::rounds(3, 3) {
         let sources = wait_for_sources(&cluster, &ids);
         assert!(sources.values().all(|&count| count <= LEARNERS_PER_SOURCE_MAX), "{sources:?}");
@@ -68,6 +70,7 @@ fn watches_on_learners_survive_failures_of_their_sources() {
             });
         }
 
+        // A frozen victim is still running, and must exit before it can start again.
         cluster.kill(victim);
         cluster.server_mut(victim).start();
         burst.join().unwrap();
@@ -77,7 +80,8 @@ fn watches_on_learners_survive_failures_of_their_sources() {
 
 fn start_cluster() -> Cluster {
     // A learner leaves a source whose heartbeat is three intervals late, and then stays with the
-    // leader for longer each time. With the default interval, a busy machine causes that.
+    // leader for longer each time. With the default interval, a busy machine causes that, so the
+    // test sets a longer interval. The `""` arguments are empty config files.
     let mut cluster = loopback::form_cluster(VOTERS, "");
     cluster.cli(0).ok("cluster set --heartbeat-interval=400 --election-timeout=4000");
 

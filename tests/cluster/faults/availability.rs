@@ -50,6 +50,7 @@ pub(super) fn measure_downtime(
     scenario: impl FnOnce(&mut Cluster),
 ) -> Duration {
     let addresses = cluster.addresses();
+    // The start and the end count as acknowledgements, so that an outage at either end is a gap.
     let ack_times = Mutex::new(vec![Instant::now()]);
 
     let stop = StopFlag::default();

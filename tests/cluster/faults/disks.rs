@@ -38,6 +38,8 @@ fn cluster_survives_a_full_disk_on_a_follower_or_the_leader() {
     let workload = Workload::new(&cluster, seed);
 
     workload.run_during(&mut cluster, |cluster| {
+        // The last argument is the leader. So the full disk is first a follower's, then the
+        // leader's.
         fill_and_free_disk(cluster, &disk, HEALTHY);
         fill_and_free_disk(cluster, &disk, FAULTY);
     });
@@ -47,7 +49,8 @@ fn cluster_survives_a_full_disk_on_a_follower_or_the_leader() {
     drop(cluster);
 }
 
-/// Fills the disk while `leader` leads. Writes must succeed again once there is free space.
+/// Fills the disk while `leader` leads. Writes must succeed again once there is free space. The
+/// downtime is only printed.
 fn fill_and_free_disk(cluster: &mut Cluster, disk: &SmallDisk, leader: usize) {
     cluster.move_leader_to(leader);
     let downtime = measure_downtime(cluster, |cluster| {

@@ -6,8 +6,8 @@
 //! Each member is a process in its own network namespace, so the test can drop packets between
 //! members. The default election timeout is 1 s. `wait_for_write` returns the time until one of the
 //! given members accepts a put. `measure_downtime` returns the longest gap between the writes of
-//! background clients. `NOISE_FACTOR` usual latencies are subtracted from each result, to allow for
-//! a busy machine.
+//! background clients. Each result is reduced by `NOISE_FACTOR` times the usual write latency, to
+//! allow for a busy machine.
 
 use std::thread;
 use std::time::Duration;
@@ -53,6 +53,7 @@ fn rolling_restart_does_not_wait_for_an_election_timeout() {
             operations::rolling_restart(cluster);
             thread::sleep(Duration::from_millis(500));
         });
+        // One attempt that is clearly shorter than the election timeout of 5 s passes the test.
         if downtime < Duration::from_secs(4) {
             return;
         }

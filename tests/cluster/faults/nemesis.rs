@@ -22,7 +22,9 @@ pub(super) enum Fault {
     IsolateAny,
     /// Partitions the members into two random groups.
     Partition,
+    /// Drops the packets that the leader sends to its peers. It still receives theirs.
     DropFromLeader,
+    /// Drops the packets that the peers send to the leader. They still receive its heartbeats.
     DropToLeader,
     /// Cuts random links in one direction.
     AsymmetricPartition,
@@ -31,12 +33,14 @@ pub(super) enum Fault {
     /// Disconnects the leader from its peers and from clients.
     UnplugLeader,
     UnplugAny,
+    /// Limits the leader's bandwidth.
     ThrottleLeader,
     /// Delays and drops some packets of all members.
     LossyNetwork,
     KillAny,
     KillLeader,
     KillAll,
+    /// Freezes the leader's process. Its connections stay open.
     PauseLeader,
     PauseAny,
     /// Restarts killed members and resumes paused ones, but does not heal the network.
@@ -122,6 +126,7 @@ impl<'a> Nemesis<'a> {
     pub(super) fn inject(&mut self, fault: Fault) {
         let cluster = &mut *self.cluster;
         let rng = &mut self.rng;
+        // This member is the target of every fault that affects an arbitrary member.
         let any = rng.usize(..cluster.size());
 
         match fault {

@@ -63,6 +63,7 @@ pub(super) fn kill_and_outpace(cluster: &mut Cluster, member: usize) {
     let value = [b'.'; 32 << 10];
     let mut leader = cluster.client(cluster.newest_leader());
     for write in 0..LOG_OVERFLOW_BYTES / value.len() {
+        // Only the size of the log matters, so 50 keys are overwritten in turn.
         let key = format!("filler/{}", write % 50);
         leader.retry(TIMEOUT, |client| client.put(key.as_bytes(), &value));
     }

@@ -73,6 +73,7 @@ fn isolated_leader_serves_only_serializable_reads() {
 
     // The majority elects a new leader, and the old one steps down.
     wait_for_write(&cluster.addresses_but(leader));
+    // A leader ID of 0 means that the member knows no leader.
     wait::until("the isolated leader steps down", || cluster.wait_for_status(leader).leader == 0);
     assert_eq!(serializable_read(cluster.client(leader), b"k"), b"old");
 

@@ -21,6 +21,7 @@ const ERR_ALREADY_BOOTSTRAPPED: &str = "has already been bootstrapped";
 #[test]
 fn lagging_member_catches_up_from_a_snapshot_under_load() {
     let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    // The seeds in this file are arbitrary. They fix the clients' random choices.
     let seed = 1;
     let workload = Workload::new(&cluster, seed);
 

@@ -13,7 +13,7 @@ use super::{copy_dir, wait_until_listening};
 
 pub(crate) const MIB: u64 = 1 << 20;
 
-/// Stops the member, and moves its data to the disk.
+/// Stops the member, and moves its data to the disk. A symlink keeps the old path valid.
 pub(crate) fn stop_and_move_data(cluster: &mut Cluster, member: usize, disk: &SmallDisk) {
     cluster.stop(member);
 

@@ -44,6 +44,7 @@ impl WebSocket {
 
     /// Returns the text of the next frame. A server's frames are not masked.
     pub(crate) fn receive(&mut self) -> String {
+        // The first byte is the frame's type, which this ignores. The second byte is its length.
         let length = match self.0.read(2)[1] {
             LONG_LENGTH => u16::from_be_bytes(self.0.read(2).try_into().unwrap()),
             length => length.into(),

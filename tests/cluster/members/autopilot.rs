@@ -29,7 +29,9 @@ const DEMOTED_LOG: &str = "this board is a learner now: it was unreachable for";
 /// What one member reports about the role of another member.
 #[derive(Debug)]
 struct RoleReport {
+    /// The explanation of the role, or empty if the observer reports none.
     reason: String,
+    /// Whether the response also has the member in its separate list `unreached`.
     is_unreachable: bool,
 }
 
@@ -162,7 +164,8 @@ fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
     });
 }
 
-/// A leader starts to connect to the learners only when it is elected.
+/// A leader starts to connect to the learners only when it is elected. It must not list a learner
+/// as unreachable while the reason still says that no response is known yet.
 #[test]
 fn new_leader_gives_a_learner_time_to_respond() {
     if skip_on_etcd() {

@@ -61,6 +61,7 @@ fn check_add_learner(cluster: &Cluster, via: usize) -> Value {
     assert_eq!(members.len(), 4, "{response}");
     assert!(members.contains(&learner), "{response}");
     assert!(members.is_sorted_by_key(|member| id(&member["ID"])), "{response}");
+    // As in etcd, the header of a membership response has no revision.
     assert_eq!(response["header"].get("revision"), None);
 
     if is_etcd() {
@@ -135,6 +136,7 @@ fn rejects_a_removal_that_would_lose_the_quorum() {
     let remove_alive = request_for(&cluster, alive);
 
     cluster.kill(dead);
+    // Removing the live follower would leave two voters, one of them dead, and so no quorum.
     wait::until("the leader rejects removing the live follower", || {
         change(&cluster, leader, "remove", &remove_alive).error() == errors::UNHEALTHY
     });

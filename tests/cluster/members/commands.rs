@@ -54,6 +54,7 @@ fn list_and_endpoint_commands_cover_all_members() {
 
     // With `--cluster`, one endpoint is enough.
     let health = cli.ok(format!("endpoint health --cluster --endpoints {}", cluster.address(0)));
+    // This is etcdctl's wording.
     let healthy = "is healthy: successfully committed proposal";
     assert_eq!(health.matches(healthy).count(), 3, "{health}");
 
@@ -145,6 +146,7 @@ fn commands_skip_and_name_a_dead_member() {
     assert_contains(&status.stderr, &format!("m0 ({:x})", cluster.member_ids(1)["m0"]));
     assert_contains(&status.stderr, &missing_voter);
 
+    // The error for a duplicate peer URL names the member that has the URL.
     let error = cli.fails(format!("member update m2 --peer-urls={}", cluster.peer(0)));
     assert_contains(&error, &format!("{}: m0 (", errors::PEER_URL_EXISTS.message));
 }
@@ -160,6 +162,7 @@ fn adds_updates_and_removes_a_member() {
     let id = added.split_whitespace().nth(1).unwrap();
     assert_redacted("add", &sort_initial_cluster(&added));
     assert_contains(&added, &format!("SOLDER_INITIAL_ADVERTISE_PEER_URLS=\"{url}\"\n"));
+    // The columns are ID, state, name, peer URLs, client URLs and whether the member is a learner.
     assert_contains(&cli.ok("member list"), &format!("{id}, unstarted, , {url}, , true\n"));
 
     let updated = cli.ok(format!("member update {id} --peer-urls={}", unreachable_url()));

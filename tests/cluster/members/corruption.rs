@@ -102,6 +102,7 @@ fn corrupt_member_ends_its_watches() {
     let connection = Connection::open(cluster.address(DAMAGED)).unwrap();
     let mut event_stream = Stream::open(connection, &Request::get("/kv/watched?watch")).unwrap();
     assert_eq!(event_stream.status(), 200);
+    // Consume the stream's initial message, so that the next message is the error.
     assert!(event_stream.message().unwrap().is_some());
 
     compact(&cluster, HEALTHY, 10);

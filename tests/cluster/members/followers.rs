@@ -53,7 +53,8 @@ fn key_value_calls() -> Vec<Call> {
     ]
 }
 
-/// Calls that remove data. The second of two equal calls finds nothing left to do.
+/// Lease, compaction and delete calls. Several are repeated, to get the response for work that is
+/// already done. The TTL 9000000001 is one second above the maximum.
 fn lease_and_compaction_calls() -> Vec<Call> {
     vec![
         ("/v3/lease/grant", json!({"TTL": "1000", "ID": "77"})),
@@ -90,7 +91,8 @@ fn admin_calls() -> Vec<Call> {
         ("/v3/maintenance/downgrade", json!({"action": "VALIDATE", "version": "3.4.0"})),
         ("/v3/cluster/member/list", json!({})),
         ("/v3/cluster/member/list", json!({"linearizable": true})),
-        // These changes all fail: a peer URL must not have a path, and no member has the ID 1.
+        // These changes all fail: a new member needs a peer URL without a path, and no member has
+        // the ID 1.
         ("/v3/cluster/member/add", json!({})),
         ("/v3/cluster/member/add", json!({"peerURLs": [format!("{url}/")]})),
         ("/v3/cluster/member/promote", json!({"ID": "1"})),
@@ -154,6 +156,7 @@ fn follower_responds_to_every_call_like_the_leader() {
         let actual = normalized_response(follower, path, &body);
 
         assert_eq!(actual, expected, "{path} {body}");
+        // Two equal timeouts or "unavailable" errors would prove nothing.
         assert!(actual["status"] != 503 && actual["status"] != 504, "{path} {body}: {actual}");
     }
 }
@@ -223,6 +226,7 @@ fn only_the_leader_transfers_leadership() {
         assert_eq!(transfer_leadership(&cluster, follower, target_id).error(), errors::NOT_LEADER);
     }
     assert_eq!(transfer_leadership(&cluster, leader, unknown_id).error(), errors::BAD_TRANSFEREE);
+    // A transfer to the current leader succeeds and changes nothing.
     assert_eq!(transfer_leadership(&cluster, leader, leader_id).ok(), json!({}));
 
     // The old leader responds only once it knows the new leader.

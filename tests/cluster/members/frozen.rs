@@ -19,7 +19,7 @@ use crate::cluster::helpers::requests::elements;
 fn offline_members(cluster: &Cluster, status: &Value) -> Option<Vec<usize>> {
     let mut offline = Vec::new();
     for member in cluster.all() {
-        // A member that has not published its name yet is listed by its ID.
+        // A member that has not published its name yet is listed by its ID, so this search fails.
         let name = format!("m{member}");
         let board = elements(&status["boards"]).iter().find(|board| board["name"] == name)?;
         if board["state"] == "away" {

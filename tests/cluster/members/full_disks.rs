@@ -109,6 +109,7 @@ fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
     assert_redacted("put during the alarm", &explanation);
     assert_contains(&explanation, &format!("{:x}", cluster.id(FULL)));
     let status = cluster.call(LEADER, "/v3/maintenance/status", &json!({}));
+    // This is etcd's format, including the trailing space.
     assert_eq!(status["errors"][0], format!("memberID:{} alarm:NOSPACE ", cluster.id(FULL)));
     assert_eq!(delete(&cluster, FULL, "key").ok()["deleted"], "1");
 
@@ -192,7 +193,7 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
         cluster.put(0, &format!("k{number}"), &value);
     }
 
-    // The store has 40 MB.
+    // The store has 40 MB, so the learner's copy does not fit into the space that this leaves.
     disk.fill(28 * MIB);
     let (learner, _) = cluster.spawn_learner_on(Some(disk.path()));
     let is_blocked = || {
@@ -282,6 +283,7 @@ fn cluster_that_needs_the_full_member(disk: &SmallDisk, missed_mb: usize) -> Clu
 #[test]
 fn deletes_succeed_if_the_needed_member_can_catch_up() {
     let Some(disk) = mount_disk(64) else { return };
+    // The full member can still store this little, so it catches up and acknowledges the delete.
     let missed_mb = 2;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
 
@@ -294,6 +296,7 @@ fn deletes_succeed_if_the_needed_member_can_catch_up() {
 #[test]
 fn deletes_fail_if_the_needed_member_has_no_space_to_catch_up() {
     let Some(disk) = mount_disk(64) else { return };
+    // The full member cannot store this much, so no quorum can commit even a delete.
     let missed_mb = 30;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
 

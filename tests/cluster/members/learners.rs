@@ -113,6 +113,7 @@ fn promotion_makes_a_learner_a_voter() {
     let reason = errors::NOT_A_LEARNER.message;
     let failures = format!(r#"etcd_server_learner_promote_failures{{Reason="{reason}"}}"#);
     assert_eq!(metrics.value("etcd_server_learner_promote_successes"), Some(1.0));
+    // This counts the repeated promotion. Attempts that came too early have another reason.
     assert_eq!(metrics.value(&failures), Some(1.0));
 }
 

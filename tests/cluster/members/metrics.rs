@@ -62,6 +62,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
         let metrics = wait_for_metric(&cluster, voter, offline, 1.0);
         assert_eq!(metrics.value(&state), Some(1.0), "{metrics:?}");
     }
+    // A learner does not count for the quorum, so one of the three voters may still fail.
     wait_for_metric(&cluster, 0, "solder_cluster_spare_voters", 1.0);
     wait_for_send_failures(&cluster, cluster.leader_among(&[0, 1, 2]), id);
 
@@ -100,7 +101,9 @@ fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
     let no_quorum =
         r#"solder_cluster_condition{code="no-quorum",severity="error",subject="cluster"}"#;
     wait_for_metric(&cluster, 0, no_quorum, 1.0);
+    // A negative value means that the quorum is lost. Here it lacks one voter.
     wait_for_metric(&cluster, 0, "solder_cluster_spare_voters", -1.0);
+    // Even without a quorum, the endpoint for Prometheus's service discovery lists all boards.
     let targets = get(cluster.address(0), "/prometheus/boards").ok();
     assert_eq!(elements(&targets).len(), 3, "{targets}");
 
@@ -189,6 +192,7 @@ fn client_sees_only_the_metrics_of_keys_that_it_may_read() {
     let access = cluster.call(0, "/v3/cluster/access", &request);
     cluster.call(0, "/v3/auth/enable", &json!({}));
 
+    // A client that has not logged in learns only that the cluster's status is unavailable.
     let anonymous = Metrics::scrape(&cluster, 0);
     assert_eq!(
         anonymous.lines_starting_with("solder_cluster_"),

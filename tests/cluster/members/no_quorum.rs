@@ -40,8 +40,8 @@ fn cluster_without_quorum() -> Cluster {
     cluster
 }
 
-/// Asserts that `text` includes the details of the condition `no-quorum`, which name the reachable
-/// and the missing members.
+/// Asserts that `text` includes the details and the fix of the condition `no-quorum`. The details
+/// name the reachable and the missing members.
 #[track_caller]
 fn assert_explains(cluster: &Cluster, text: &str) {
     let condition = cluster.server(0).wait_for_condition("no-quorum");
@@ -107,6 +107,7 @@ fn serves_local_data_and_rejects_other_requests() {
         assert!([errors::TIMED_OUT, NO_LEADER].contains(&response.error()), "{response:?}");
     }
 
+    // The errors from here on differ by call, because each must match etcd's error for that call.
     let put = post(address, "/v3/kv/put", &key);
     assert_eq!(put.error(), errors::DEADLINE_EXCEEDED);
     if !is_etcd() {

@@ -39,7 +39,8 @@ fn wait_until_all_members_have(cluster: &Cluster, key_count: i64) {
     }
 }
 
-/// Asserts that the first successful read includes all keys.
+/// Asserts that the first successful read includes all keys. So the member must not serve reads
+/// before it has replayed its WAL.
 #[track_caller]
 fn assert_serves_all_keys(cluster: &Cluster, member: usize) {
     let keys = local_keys(cluster, member);
@@ -97,6 +98,7 @@ fn reports_progress_while_it_replays_the_wal() {
     let readiness = get(cluster.address(0), "/readyz").text;
     let progress = log_message(&readiness, "starting");
     golden::assert_message("readiness", &redact_numbers(progress));
+    // The replay is paused at its start, so the reported progress is zero.
     assert_contains(progress, " 0 of ");
 
     replay.release();

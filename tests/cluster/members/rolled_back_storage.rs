@@ -128,6 +128,7 @@ fn member_with_the_newest_data_wins_after_a_power_cut() {
     cluster.put(0, "other", "1");
 
     roll_back(&mut cluster, &[1, 2]);
+    // This leaves no member running, as after a power cut.
     cluster.kill(0);
     cluster.start_all();
 

@@ -67,12 +67,14 @@ fn slow_board_raises_the_timeouts_once_it_votes() {
 
     let pi_zero = join_with_profile(&mut cluster, "rpi-zero-w");
     wait::until("the learner serves reads", || cluster.can_read(pi_zero));
+    // The Pi Zero is only a learner, so its profile does not count yet.
     wait_until_all_use(&cluster, &PI_5);
 
     join_with_profile(&mut cluster, "rpi-4b");
     wait_until_all_use(&cluster, &PI_ZERO);
     assert!(cluster.server(pi_zero).conditions("timeouts-below-profile").is_empty());
 
+    // An operator may set shorter timeouts than a voter needs. That voter then reports a condition.
     cluster.cli(0).ok(PI_5.set_command());
     assert_suggests(&cluster, pi_zero, &PI_ZERO);
 
@@ -91,6 +93,7 @@ fn keeps_timeouts_that_the_founder_set_with_flags() {
     if skip_on_etcd() {
         return;
     }
+    // The flag equals the timeout of `PI_5`, and counts as an operator's choice.
     let mut cluster = Cluster::single_member(&["--election-timeout=1000", "--voters=3"]);
 
     let pi_zero = join_with_profile(&mut cluster, "rpi-zero-w");

@@ -123,6 +123,7 @@ fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
     restart_as(&mut cluster, 0, FUTURE_VERSION);
     restart_as(&mut cluster, 1, FUTURE_VERSION);
     thread::sleep(Duration::from_secs(1));
+    // Member 2 is not upgraded, so the new command is unused and the others can still downgrade.
     assert!(!wal_has_new_command(&cluster, 2));
 
     restart_as(&mut cluster, 1, CURRENT_VERSION);
@@ -164,6 +165,7 @@ fn member_that_is_downgraded_after_a_crash_exits_at_the_new_command() {
     }
     cluster.kill(2);
 
+    // The member must exit either way: at its store's record, or when it meets the `probe` entry.
     spawn_as(&mut cluster, 2, CURRENT_VERSION);
 
     cluster.server_mut(2).wait_for_exit();

@@ -4,6 +4,7 @@
 //! Each instance is a real listener with its own port. A *view* is one of the ways to list
 //! instances, such as DNS or Consul's API. After each round of changes, every view on every online
 //! board must report an instance as healthy exactly if it accepts connections and is not drained.
+//! An instance on an offline board stays listed, as unhealthy.
 //!
 //! A *service* is a named program, and an *instance* is one port at which it runs on a board. Each
 //! of the three boards is a real server in its own network namespace, and health-checks its own
@@ -66,6 +67,7 @@ fn every_view_agrees_with_the_instances_that_respond() {
 /// An instance of a service.
 struct TestInstance {
     service: &'static str,
+    /// Tells the instances on one board apart.
     id: String,
     board: usize,
     port: u16,
@@ -80,7 +82,9 @@ struct Scenario {
     rng: fastrand::Rng,
     instances: Vec<TestInstance>,
     is_board_drained: [bool; BOARDS],
+    /// The board that is crashed, stopped or partitioned. At most one is at a time.
     offline: Option<usize>,
+    /// The newest instance's port. Ports are never reused, so a port identifies an instance.
     last_port: u16,
 }
 
@@ -140,6 +144,8 @@ impl Scenario {
         let id = if has_default { format!("Copy:{port}") } else { service.to_owned() };
 
         let listener = Some(self.listen(board, port));
+        // One failed check, run every second, makes the instance unhealthy. The Prometheus view
+        // filters by this tag.
         let body = json!({"port": port, "tags": ["v1.2"], "interval": "1s", "failures": 1});
         self.change(board, "PUT", &format!("/services/{service}?id={id}"), &body.to_string());
         self.instances.push(TestInstance { service, id, board, port, listener, is_drained: false });
@@ -220,6 +226,7 @@ impl Scenario {
                 until_ok(TIMEOUT, || self.check_board(board, &expected));
             }
         }
+        // Wait until the remaining boards have a leader.
         self.cluster.leader_among(&self.online());
     }
 
@@ -280,6 +287,7 @@ impl Scenario {
             while listener.accept().is_ok() {}
         }
 
+        // DNS lists only healthy instances, and `/self` lists only the board's own instances.
         let mut healthy = expected.clone();
         healthy.retain(|_, is_healthy| *is_healthy);
         let mut local = View::new();

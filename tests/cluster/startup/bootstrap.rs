@@ -44,9 +44,11 @@ fn rejects_an_initial_cluster_that_differs_from_the_running_cluster() {
     cluster.respawn_with_members("a", &["a"], &[]);
     cluster.put("a", "key", "value");
 
+    // `b` wants to create a cluster with `a`, but `a` has already created a cluster alone.
     cluster.respawn_with_members("b", &["a", "b"], &[]);
     assert_redacted("different members", &cluster.exit_message("b"));
 
+    // `b` wants to join a cluster, but its list names no other member to contact.
     cluster.respawn_with_members("b", &["b"], &[JOIN_EXISTING]);
     assert_redacted("no member to join", &cluster.exit_message("b"));
 }

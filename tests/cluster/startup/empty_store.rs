@@ -1,5 +1,6 @@
 //! A single board whose flags may not match its data. An unused store can be replaced, but a store
-//! with data is kept, and the board reports a condition.
+//! with data is kept, and the board reports a condition. The last two tests cover other mistakes in
+//! the flags, which also lead to a condition.
 //!
 //! A board that starts without flags creates a single-member cluster. `--discovery` with an invite
 //! URL makes it join another cluster instead, which discards its own store. A store is *unused* if
@@ -24,7 +25,8 @@ fn discovery_flag() -> String {
     format!("--discovery=https://{}/{path}", closed_address())
 }
 
-/// Waits for a condition, and checks its wording and that the board has logged it too.
+/// Waits for a condition, compares its wording with this file's `.golden` file, and checks that the
+/// board has logged it too.
 #[track_caller]
 fn assert_reports(server: &Server, code: &str) {
     let condition = server.wait_for_condition(code);
@@ -45,6 +47,7 @@ fn deletes_an_unused_store_to_join_a_cluster() {
     server.kill();
 
     server.set_args(&[&discovery_flag()]);
+    // Unlike `start`, this does not wait until the board serves. It never will, as it cannot join.
     server.spawn();
     server.wait_for_log(STORE_DELETED_LOG);
     wait::until("the store is deleted", || !identity_file.exists() && !database.exists());
@@ -60,6 +63,7 @@ fn deletes_an_unused_store_to_join_a_cluster() {
 fn store_with_history_ignores_an_invitation() {
     let mut server = Server::new().started();
     let put_revision = server.client().put(b"key", b"value").unwrap();
+    // The store is empty again, but its history still counts as data.
     server.client().delete(b"key").unwrap();
     server.kill();
 
@@ -90,7 +94,8 @@ fn new_store_reports_a_neighbouring_data_dir_until_it_is_used() {
     server.client().put(b"old", b"value").unwrap();
     server.kill();
     // Move the data to a sibling directory. The board then starts with an empty store, as it would
-    // after a mistaken change of `--data-dir`.
+    // after a mistaken change of `--data-dir`. The board looks for directories named `NAME.solder`,
+    // which is the default for that flag.
     fs::rename(server.data_dir(), server.path("default.solder")).unwrap();
 
     server.set_args(&["--name=hall"]);

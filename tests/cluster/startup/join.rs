@@ -35,11 +35,13 @@ fn rejects_a_join_that_does_not_match_the_member_list() {
 
     cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     let message = cluster.exit_message("d");
+    // Nobody has run `member add` for `d` yet.
     assert_redacted("not added", &message);
     assert_contains(&message, cluster.peer("d"));
 
     add_learner(&cluster, "a", "d");
 
+    // `--initial-cluster` must name the new member and all existing members.
     cluster.respawn_with_members("d", &["b", "c"], &[JOIN_EXISTING]);
     assert_redacted("own name is missing", &cluster.exit_message("d"));
 
@@ -91,7 +93,8 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     cluster.put("a", "key", "value");
     add_voter(&cluster, "b", "d");
 
-    // Each call creates a new CA. So `d` cannot fetch its ID, which it needs to create its data.
+    // Each call of `use_tls` creates a new CA, which the running members do not trust. So `d`
+    // cannot fetch its ID, which it needs to create its data.
     cluster.use_tls();
     cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     cluster.wait_for_log("d", UNTRUSTED_PEER_LOG);
@@ -102,7 +105,8 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     assert_eq!(cluster.value("d", "key").as_deref(), Some("value"));
     wait_for_members(&cluster, "d", &ALL);
 
-    // A member that creates a cluster also checks its peers over TLS first.
+    // A member that creates a cluster also checks its peers over TLS first. So the wiped `d` finds
+    // the running cluster, and exits.
     cluster.kill("d");
     cluster.wipe("d");
     cluster.respawn_with_members("d", &ALL, &["--initial-cluster-state=new"]);

@@ -46,7 +46,8 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
     let log = cluster.log("b");
     golden::assert_message("warning", &redact_numbers(log_message(&log, &format!("{FORCE}:"))));
 
-    // The flag stays set for a restart. An old member returns, and cannot form a quorum with `b`.
+    // `spawn` reuses the last flags, so `b` restarts with `--force-new-cluster` still set. An old
+    // member returns, and cannot form a quorum with `b`.
     cluster.stop("b");
     cluster.spawn("b");
     cluster.spawn("a");

@@ -41,6 +41,7 @@ fn grow_to_three(cluster: &mut Cluster) {
     grow_to_two(cluster);
 
     add_voter(cluster, "a", "c");
+    // `c` is a voter but has not started. The other two voters still form a quorum.
     cluster.put("a", "two of three", "1");
     cluster.respawn_with_members("c", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("c", "key").as_deref(), Some("original"));
@@ -77,6 +78,7 @@ fn running_members_reject_a_wiped_member_until_it_is_added_again() {
         let message = cluster.exit_message("c");
         assert_redacted(state, &message);
         assert_contains(&message, &format!("{id:x}"));
+        // The member checks with its peers before it creates any data.
         assert!(!cluster.data_dir("c").exists());
     }
 

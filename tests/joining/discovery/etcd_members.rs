@@ -90,6 +90,7 @@ fn member_count(mut client: Client) -> Option<usize> {
 /// Starts `size` members with one token, `interval` apart. Then starts one member too many.
 fn check_bootstrap(etcd: &Path, service: SocketAddr, size: usize, interval: Duration) {
     let token = new_token(service, size);
+    // `new_token` returns the token as a path, with a leading slash.
     let url = format!("http://{service}{token}");
 
     let mut members = Vec::new();
@@ -122,6 +123,7 @@ fn bootstraps_through_a_server() {
     check_bootstrap(&etcd, server.address(), 3, Duration::ZERO);
 }
 
+/// The members start far apart, so the early members have to wait for later registrations.
 #[test]
 fn bootstraps_slowly_through_a_standalone_service() {
     let Some(etcd) = find_etcd() else { return };
@@ -131,7 +133,8 @@ fn bootstraps_slowly_through_a_standalone_service() {
     check_bootstrap(&etcd, service.address, 3, Duration::from_millis(1500));
 }
 
-/// All members must use the same follower, because etcd derives their IDs from the URL.
+/// The service runs on a follower of a Solder cluster, which must forward the registrations to its
+/// leader.
 #[test]
 fn bootstraps_through_a_follower() {
     let Some(etcd) = find_etcd() else { return };
@@ -183,6 +186,7 @@ fn etcd_and_solder_use_one_service_at_the_same_time() {
     }
 
     lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    // These helpers use etcd's API, so they also work on the machines that run etcd.
     for machine in 3..6 {
         lan.put(machine, "a", "1");
         assert_eq!(lan.members(machine).len(), 3);

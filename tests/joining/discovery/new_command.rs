@@ -43,6 +43,7 @@ fn prints_a_url_that_other_machines_can_reach() {
     // The rest needs the server's non-loopback address, which this machine may not have.
     let Some(address) = lan_address(&server) else { return };
     let token = token_url.strip_prefix(&format!("http://{address}")).unwrap();
+    // The protocol stores a token's size in the key `_config/size`.
     assert_contains(get(address, &format!("{token}/_config/size")).text(), r#""value":"5""#);
     assert_wording("stderr", &output.stderr.replace(&address.to_string(), "<address>"));
 }
@@ -90,6 +91,7 @@ fn never_sends_the_secret() {
     let (token_url, secret) = split_secret(&url);
     assert_eq!(token_url, TOKEN_URL);
     let received = fake_service.join().unwrap();
+    // Without `--size`, the command requests a token for three boards.
     assert!(received.starts_with("POST /new?size=3 HTTP/1.1\r\n"), "{received}");
     assert!(!received.contains(secret), "{received}");
 }

@@ -30,6 +30,7 @@ pub(super) fn new_token(address: SocketAddr, size: usize) -> String {
 /// Registers a member as etcd does, and returns the HTTP status.
 pub(super) fn register(address: SocketAddr, token: &str, id: u16) -> u16 {
     // The value is `m{id}=http://10.0.0.1:{id}`, URL-encoded.
+    // The request below has `prevExist=false`, so it fails if the ID is already registered.
     let form = format!("value=m{id}%3Dhttp%3A%2F%2F10.0.0.1%3A{id}");
     let request = Request {
         method: "PUT",

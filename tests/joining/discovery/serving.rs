@@ -5,8 +5,9 @@
 //! runs `solder discovery serve`, which offers nothing else.
 //!
 //! `new_token` takes the cluster's size and returns the token's path. `register` takes a member ID
-//! and returns the HTTP status. A token's index starts at 1, so its first registration has index 2.
-//! A request to `lan_address` counts as remote, because it does not use loopback.
+//! and returns the HTTP status, which is 201 on success. A token's index starts at 1, so its first
+//! registration has index 2. A request to `lan_address` counts as remote, because it does not use
+//! loopback.
 
 use solder_base::types::limits::DISCOVERY_BURST_MAX;
 use test_support::http::{Connection, Request};
@@ -62,13 +63,14 @@ fn registrations_survive_a_restart() {
     server.start();
 
     assert_eq!(registrations(address, &token), before);
+    // A wait for an index from before the restart returns that registration immediately.
     let first_event = get(address, &wait_path(&token, 2));
     assert_contains(first_event.text(), &format!(r#""key":"{token}/2""#));
     assert_eq!(register(address, &token, 3), 201);
     assert_eq!(registrations(address, &token).index, 4);
 }
 
-/// Two of them can run on one machine, because they need no peer port.
+/// Two standalone services can run on one machine, because they need no peer port.
 #[test]
 fn a_standalone_service_serves_only_discovery() {
     let service = StandaloneService::start();
@@ -81,6 +83,7 @@ fn a_standalone_service_serves_only_discovery() {
     assert_eq!(get(service.address, "/kv/a").status, 404);
     assert_eq!(get(service.address, "/metrics").status, 200);
 
+    // The default data directory is `solder-discovery`, and `member.toml` is its identity file.
     assert!(service.working_dir.path().join("solder-discovery/member.toml").is_file());
     let startup_line = format!("serving discovery at http://{}", service.address);
     service.process.wait_for_stderr(|log| log.contains(&startup_line));
@@ -106,6 +109,7 @@ fn a_public_service_limits_the_rate_of_remote_clients_only() {
     let server = start_on_all_addresses(&["--discovery-public"]);
     let Some(remote) = lan_address(&server) else { return };
 
+    // `--discovery-public` lets a remote client create tokens, but only this many in a burst.
     for _ in 0..DISCOVERY_BURST_MAX {
         new_token(remote, 3);
     }

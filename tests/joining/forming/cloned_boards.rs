@@ -39,7 +39,7 @@ fn boot_once_without_service(lan: &mut LanFixture, url: &str) {
     lan.start_discovery_service();
 }
 
-/// None of them may be mistaken for another board that has lost its data.
+/// None of these boards may be mistaken for another board that has lost its data.
 #[test]
 fn boards_with_equal_host_names_and_mac_addresses_form_a_cluster() {
     let Some(mut lan) = LanFixture::with_host_names(&["same"; 3]) else { return };
@@ -65,6 +65,7 @@ fn a_board_replaces_a_copied_key_unless_it_belongs_to_a_member() {
     lan.spawn_joining(0..3, &url);
 
     lan.assert_one_cluster(Voters(3));
+    // Boards 1 and 2 notice that the key was created on other hardware, and create their own keys.
     let has_new_key = [0, 1, 2].map(|board| lan.log(board).contains(LOG_KEY_REPLACED));
     assert_eq!(has_new_key, [false, true, true]);
 
@@ -83,7 +84,8 @@ fn rejects_a_copied_key_that_the_board_cannot_detect_itself() {
     let Some(mut lan) = LanFixture::new(2) else { return };
     let url = lan.new_discovery_url(2);
     boot_once_without_service(&mut lan, &url);
-    // This file records the hardware on which the key was created.
+    // This file records the hardware on which the key was created. Without it, board 1 cannot tell
+    // that its key is a copy, and finds out only because that key has already registered.
     fs::remove_file(lan.tls_dir(0).join("origin.toml")).unwrap();
     copy_data_dir(&lan, 0, 1);
     lan.spawn(0);

@@ -65,6 +65,7 @@ fn the_founder_crashes_while_creating_the_cluster() {
 #[test]
 fn the_founder_crashes_while_waiting_for_the_others() {
     check_founder_crash(|lan, _| {
+        // The founder has elected itself. A leader ID of 0 means that there is no leader.
         lan.status(0).is_some_and(|status| status.leader != 0 && status.leader == status.id)
     });
 }
@@ -134,6 +135,7 @@ fn boards_need_a_new_url_if_the_founder_loses_its_disk() {
     for board in &mut lan.boards {
         assert_eq!(board.exit_status(), None);
     }
+    // Board 0's one cluster is the cluster that it founded before the wipe.
     assert_eq!([0, 1, 2].map(|board| clusters_founded_by(&lan, board)), [1, 0, 0]);
 
     let new_url = lan.new_discovery_url(3);

@@ -4,7 +4,8 @@
 //! During the run, no board may exit, and an incomplete cluster may accept no write. Once all
 //! faults are repaired, the boards must be one cluster that has every acknowledged write.
 //!
-//! A seed repeats the random choices, but not their timing.
+//! A seed repeats the random choices, but not their timing. `rounds(a, b)` is `a`, or `b` with
+//! `THOROUGH=1`.
 //!
 //! With a discovery URL, boards find each other through the discovery service, and the cluster is
 //! *incomplete* until it has the number of members that the URL was created for. With an invite
@@ -85,10 +86,12 @@ fn form_with_discovery_url(boards: usize, mut rng: Rng) {
 
 fn join_with_invite_url(boards: usize, mut rng: Rng) {
     let Some(mut lan) = random_network(boards, &mut rng) else { return };
+    // The boards do not use the service here. It runs because some of the faults affect it.
     lan.start_discovery_service();
     let url = lan.start_and_invite(&[]);
     let schedule = random_schedule(lan.all_but(0), &mut rng);
 
+    // Board 0 is already a complete cluster, so `size` is 1 and writes may succeed at any time.
     let started = vec![0];
     FaultRun { lan, rng, url, size: 1, schedule, injects_faults: true, started, writes: 0 }.run();
 }
@@ -149,6 +152,7 @@ const FAULTS: [Fault; 8] = [
 struct FaultRun {
     lan: LanFixture,
     rng: Rng,
+    /// The discovery URL or invite URL with which the boards start.
     url: String,
     /// How many members the cluster needs before it may accept writes.
     size: usize,

@@ -23,8 +23,8 @@ use test_support::{assert_contains, wait};
 
 use crate::joining::fixture::{LanFixture, Voters, assert_wording};
 
-/// The tests pause the cluster for this long, so that join requests pile up. If a board is slower,
-/// the test still passes, but causes less contention.
+/// Two of the tests pause the cluster for this long, so that join requests pile up. If a board is
+/// slower, the test still passes, but causes less contention.
 const PILE_UP_TIME: Duration = Duration::from_millis(700);
 
 #[derive(Debug, Default)]

@@ -64,6 +64,7 @@ fn changes_nothing_if_the_peer_port_is_in_use() {
     let address = lan.peer_address(0);
     let other_program = lan.net().run_inside(0, || TcpListener::bind(address).unwrap());
 
+    // The second attempt must fail in the same way, so the first has left nothing behind.
     for _ in 0..2 {
         // The wildcard address depends on whether the kernel has IPv6.
         let error = lan.cli(0).fails("invite");
@@ -73,6 +74,7 @@ fn changes_nothing_if_the_peer_port_is_in_use() {
         assert!(!lan.tls_dir(0).exists());
         assert_eq!(lan.cli(0).ok("invite --list").trim(), "");
         lan.net().run_inside(0, || TcpStream::connect("127.0.0.1:2380")).unwrap();
+        // A successful invitation would have changed the peer URL to HTTPS.
         let members = lan.members(0);
         assert!(members[0].peer_url.starts_with("http://"), "{members:?}");
     }
@@ -105,8 +107,8 @@ fn limits_the_number_of_invitations() {
     lan.invite(0, &[]);
 }
 
-/// A remote board reaches only the ports that the router forwards. It needs one for each member, in
-/// case the inviting board is offline.
+/// A remote board reaches only the ports that the router forwards. It needs a forwarded port for
+/// each member, in case the inviting board is offline.
 #[test]
 fn the_url_includes_the_second_address_of_every_member() {
     let Some(mut lan) = LanFixture::new(2) else { return };

@@ -123,10 +123,12 @@ fn rejects_invalid_requests_before_storing_anything() {
     let url = lan.start_and_invite(&[]);
     let valid = || join_request(&lan, 2380);
 
+    // A name may have at most 64 bytes.
     for name in ["", "a,b=http://c", "a\nb", &"n".repeat(65)] {
         let request = JoinRequest { name: name.to_owned(), ..valid() };
         assert_wording(&format!("name {name:?}"), &expect_rejection(send(&lan, &url, &request)));
     }
+    // A peer URL must use HTTPS, and must not have a path.
     for peer_url in ["http://10.77.0.2:2380", "https://10.77.0.2:2380/x", ""] {
         let request = JoinRequest { peer_urls: vec![peer_url.to_owned()], ..valid() };
         assert_wording(&format!("URL {peer_url:?}"), &expect_rejection(send(&lan, &url, &request)));
@@ -159,9 +161,11 @@ fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
 
     let other_hardware = join_as_n3(&lan, 2380, &Bytes::from("another board"));
     assert_eq!(other_hardware.name, "n3-0002");
+    // Take the hardware ID of the real n3 from the member list.
     let (_, n3) = other_hardware.members.iter().find(|(_, row)| row.name == "n3").unwrap();
     assert_eq!(n3.board.len(), 16);
 
+    // n3 is still online, so even a request with its hardware ID gets a suffix.
     let same_hardware = join_as_n3(&lan, 2390, &n3.board);
     assert!(same_hardware.name.starts_with("n3-"), "{}", same_hardware.name);
 

@@ -51,6 +51,7 @@ fn a_used_up_invitation_works_only_for_the_board_that_used_it() {
 
     assert_wording("used up", &lan.start_rejected(2, &["--discovery", &url]));
 
+    // Board 1 restarts with the same URL. It is already a member, so it needs no further use.
     lan.restart(1);
     lan.assert_one_cluster_of(&[0, 1], Voters(1));
 }
@@ -99,6 +100,7 @@ fn a_rejected_board_does_not_use_the_invitation() {
     lan.join(1, &url);
     assert_contains(&list_entry(&lan, &url).unwrap(), "1 of 2");
 
+    // Board 1 takes the only place for a learner, and board 0 has the name `door`.
     for board in [2, 3] {
         let error = lan.start_rejected(board, &["--discovery", &url]);
         assert_wording("too many learners", &error);

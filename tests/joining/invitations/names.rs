@@ -25,7 +25,8 @@ fn equal_host_names_get_suffixes_but_equal_explicit_names_are_rejected() {
         lan.join(board, &url);
     }
     lan.assert_one_cluster(Voters(3));
-    // A suffix is the end of the board's MAC address.
+    // Board 1 joined first, so it keeps the plain host name. A suffix is the end of the board's MAC
+    // address.
     let expected = ["door", "raspberrypi", "raspberrypi-0003", "raspberrypi-0004"];
     assert_eq!(lan.member_names(0), expected);
 

@@ -86,6 +86,7 @@ fn one_reachable_host_is_enough() {
     lan.join(3, &url.with_hosts(&[UNUSED_BEHIND_ROUTER, &learner]));
     let elapsed = start.elapsed();
 
+    // The silent host may cost at most 3 s. The baseline allows for a busy machine.
     assert!(elapsed < Duration::from_secs(3) + 2 * baseline, "joining took {elapsed:?}");
     lan.assert_one_cluster(Voters(3));
 }
@@ -139,6 +140,7 @@ fn a_member_ignores_the_url_of_another_cluster() {
     lan.join(2, &url);
 
     lan.kill(2);
+    // Board 2 is already a member of the first cluster. It stays there, and reports the unused URL.
     lan.join(2, &other_url);
 
     lan.server(2).wait_for_condition("discovery-ignored");

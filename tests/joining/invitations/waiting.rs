@@ -43,6 +43,7 @@ fn a_waiting_board_reports_its_state_to_systemd_and_clients() {
     // The board reports READY, so that the boot does not wait for the cluster. Its first message
     // extends systemd's start timeout to ten minutes.
     assert_eq!(receive(&systemd), "EXTEND_TIMEOUT_USEC=600000000\n");
+    // The board repeats its status while it retries, and names the host that it cannot reach.
     for _ in 0..2 {
         let message = receive(&systemd);
         assert!(message.starts_with(&format!("READY=1\nSTATUS={WAITING_TO_JOIN}: ")), "{message}");

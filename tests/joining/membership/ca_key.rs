@@ -81,7 +81,8 @@ fn assert_voters_have_ca_key(lan: &LanFixture) {
     }
 }
 
-/// Any board could claim the ID of a member that was added without a key.
+/// Such a cluster identifies members by their keys, but `member add` takes no key. Any board could
+/// then claim the new member's ID.
 #[test]
 fn a_cluster_with_a_ca_rejects_member_add() {
     let Some(mut lan) = LanFixture::new(2) else { return };
@@ -114,10 +115,12 @@ fn force_new_cluster_invalidates_invitations_and_creates_a_ca_if_needed() {
     // Only invitations of the new CA work, also after a restart.
     let second_url = lan.invite(1, &[]);
     lan.join(2, &second_url);
+    // Point the old URL at the surviving board, because its original host is offline.
     let old_url = InviteUrl::parse(&first_url).with_hosts(&[lan.peer_address(1)]);
     assert_wording("old CA", &lan.start_rejected(3, &["--discovery", &old_url]));
     lan.assert_one_cluster_of(&[1, 2], Voters(1));
     lan.kill(1);
+    // Restart without `--force-new-cluster`.
     lan.spawn_with(1, &[]);
     lan.join(3, &second_url);
     lan.assert_one_cluster_of(&[1, 2, 3], Voters(3));
@@ -164,6 +167,7 @@ fn a_snapshot_includes_only_the_ca_key_of_its_own_cluster() {
     lan.join(1, &url);
     assert_wording("learner", &lan.cli(1).fails(save_with_key_of(&lan, 1, &snapshot)));
 
+    // Board 2 is a separate cluster with its own CA, whose key does not match board 0's snapshot.
     lan.start_with(2, &[]);
     lan.invite(2, &[]);
     let output = lan.cli(0).run(save_with_key_of(&lan, 2, &snapshot));
@@ -210,6 +214,7 @@ fn a_snapshot_includes_the_ca_key_only_on_request() {
 fn old_invite_urls_work_only_if_the_ca_key_is_restored() {
     let Some(mut lan) = LanFixture::new(4) else { return };
     lan.start_first_board(&[]);
+    // This invitation never expires. The snapshot includes it.
     let url = lan.invite(0, &["--ttl", "0"]);
     lan.join(1, &url);
     lan.assert_one_cluster_of(&[0, 1], Voters(1));

@@ -86,6 +86,7 @@ fn renewal_does_not_interrupt_writes_and_revokes_the_old_key() {
         assert_eq!(fingerprint.len(), 64, "{output}");
         lan.wait_for_log(board, &format!("{LOG_RENEWED}: new SHA-256 {fingerprint}"));
     }
+    // No renewal has cost the leader its leadership.
     assert_eq!(lan.newest_leader(), leader);
     lan.stop_writer(writer).assert_shorter_than(Duration::from_secs(3));
     lan.assert_one_cluster(Voters(3));
@@ -118,7 +119,7 @@ enum Recovery {
 
 #[test]
 fn a_renewal_survives_a_crash_at_each_step() {
-    /// These three are offsets from the current leader's index.
+    /// These three constants are offsets from the current leader's index.
     const LEADER: usize = 0;
     const FIRST_FOLLOWER: usize = 1;
     const SECOND_FOLLOWER: usize = 2;

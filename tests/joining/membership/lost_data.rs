@@ -93,7 +93,8 @@ fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
 
     lan.stop_writer(writer);
     lan.assert_one_cluster(Voters(3));
-    // Peers have tried to reach the old members at these addresses. That is no reason to warn.
+    // Peers have tried to reach the old members at these addresses. The new members must not log
+    // those failed handshakes.
     for board in [2, 3] {
         assert!(!lan.log(board).contains(LOG_HANDSHAKE_FAILED));
     }
@@ -133,6 +134,7 @@ fn a_wiped_founder_rejoins_with_the_same_discovery_url() {
     replace_disk(&mut lan, 0);
 
     lan.assert_one_cluster(Voters(3));
+    // The log survives the wipe, so this one match is from the original start.
     assert_eq!(lan.log(0).matches(log::CREATING_CLUSTER).count(), 1, "founded a second cluster");
 }
 
@@ -159,7 +161,8 @@ fn rejects_a_member_that_has_only_its_keys() {
     let Some(mut lan) = LanFixture::new(2) else { return };
     let url = lan.start_and_invite(&[]);
     lan.join(1, &url);
-    // The leader does not notice a board that comes and goes between two of its checks.
+    // The leader does not notice a board that comes and goes between two of its checks. Once
+    // `solder member list` explains the learner's role, the leader has seen the board online.
     lan.wait_for_role(0, "learner: with 2 voters");
     let old_id = lan.id(1);
 
@@ -171,7 +174,7 @@ fn rejects_a_member_that_has_only_its_keys() {
     }
     assert!(lan.members(0).len() == 2 && lan.lists_member(0, old_id));
 
-    // Follow the error's advice.
+    // The error advises deleting the keys too. The board then joins as a new member.
     lan.wipe(1);
     lan.join(1, &url);
     assert_ne!(lan.id(1), old_id);
@@ -200,7 +203,7 @@ fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
     }
     assert_eq!(lan.members(0).len(), 1);
 
-    // With a new key it counts as a second board.
+    // With a new key it counts as a second board, but the invitation had only one use.
     lan.wipe(1);
     for error in fail_to_start_twice(&mut lan, 1) {
         assert_wording("old invitation", &error);
@@ -223,7 +226,7 @@ fn a_founder_that_has_only_its_keys_does_not_found_a_second_cluster() {
         assert_wording("error", &error);
     }
 
-    // Follow the error's advice.
+    // The error advises deleting the keys too. The board then joins as a new member.
     lan.wipe(0);
     let url = lan.invite(1, &[]);
     lan.join(0, &url);

@@ -23,7 +23,8 @@ use crate::joining::fixture::{LanFixture, Voters, log};
 const LOG_STARTED: &str = "serving clients at";
 const LOG_NOT_CONTACTED: &str = "no member has connected to it";
 
-/// Admits board 1 with a peer URL that no machine has, and then kills it.
+/// Admits board 1 with a peer URL that no machine has, and then kills it. The leader cannot connect
+/// to that URL, so the board never receives any data.
 fn admit_with_wrong_address(lan: &mut LanFixture, url: &str) {
     let wrong_address = "--initial-advertise-peer-urls=https://10.77.0.200:2380";
     lan.spawn_with(1, &["--discovery", url, wrong_address]);
@@ -53,6 +54,7 @@ fn learns_that_it_was_removed() {
     let learner = members.iter().find(|member| !member.is_voter).unwrap();
     lan.cli(0).ok(format!("member remove {:x}", learner.id));
 
+    // The board contacts the host in its invite URL again, and learns of its removal there.
     let error = lan.start_rejected(1, &["--discovery", &url]);
     assert_contains(&error, log::REMOVED);
     assert_contains(&error, "solder invite");

@@ -54,6 +54,7 @@ fn kill_and_wait_for_replacement(lan: &mut LanFixture, board: usize, observer: u
 
 #[test]
 fn an_offline_voter_is_replaced_and_returns_as_a_learner() {
+    // This runs once unless `ROUNDS` is set.
     for _ in 0..random::rounds(1, 1) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
         let Some(mut lan) = LanFixture::new(5) else { return };
@@ -101,7 +102,9 @@ fn an_offline_board_returns_after_all_other_members_have_changed() {
 }
 
 /// If a new member has the hardware ID of an offline member, the leader assumes that the board has
-/// lost its data, and removes the old member. But some vendors sell boards with equal IDs.
+/// lost its data, and removes the old member. But some vendors sell boards with equal IDs. A leader
+/// that sees two such boards online clears their hardware IDs, so that no later leader mistakes one
+/// for the other.
 #[test]
 fn an_offline_board_is_not_removed_because_another_has_its_hardware_id() {
     let Some(mut lan) = LanFixture::new(4) else { return };

@@ -36,7 +36,7 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
     lan.cli(0).ok("gpio set n1/GPIO5 input");
     lan.cli(0).ok("gpio wire n1/GPIO5 n2/GPIO17 --toggle");
 
-    // Board 3 replaces n2, and crashes halfway through.
+    // Board 3 replaces n2, and crashes halfway through: `restart` kills it.
     lan.kill(1);
     lan.spawn_with(3, &["--discovery", &url, SIMULATED_GPIO, "--replace=n2"]);
     lan.wait_for_log(3, LOG_REPLACING);
@@ -44,6 +44,7 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
 
     lan.assert_one_cluster_of(&[0, 2, 3], Voters(3));
     assert_eq!(lan.member_names(0), ["n1", "n2", "n3"]);
+    // The new n2 obeys the command and the wire that were stored for the old n2.
     lan.wait_for_device("n2/GPIO17", "on");
     lan.cli(0).ok("gpio press n1/GPIO5");
     lan.wait_for_device("n2/GPIO17", "off");
@@ -84,6 +85,7 @@ fn does_not_replace_a_running_or_unknown_member() {
     // taken.
     let names = lan.member_names(0);
     assert!(names[0] == "attic" && names[3].starts_with("n2-"), "{names:?}");
+    // Board 2 warns that it did not get the name that it asked for.
     let status = lan.cli(2).run("endpoint status");
     assert_contains(&(status.stdout + &status.stderr), "--name=n2");
 

@@ -141,6 +141,7 @@ fn learners_that_cannot_reach_each_other_are_not_both_promoted() {
     // Another learner can form a pair with either of them.
     lan.join(5, &url);
     lan.assert_one_cluster(Voters(5));
+    // Exactly one of the two boards that cannot reach each other has been promoted.
     assert_ne!(is_learner(&lan, 3), is_learner(&lan, 4));
 }
 
@@ -158,6 +159,7 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
 
     wait::until("the new board votes", || !is_learner(&lan, 3));
     lan.assert_one_cluster(Voters(3));
+    // The leader has demoted exactly one of the two voters that cannot reach each other.
     assert_ne!(is_learner(&lan, 1), is_learner(&lan, 2));
 }
 

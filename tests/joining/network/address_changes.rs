@@ -133,6 +133,7 @@ fn members_without_host_names_find_each_other_with_mdns() {
 
 #[test]
 fn random_members_move() {
+    // This runs once unless `ROUNDS` is set.
     for _ in 0..random::rounds(1, 1) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
         let Some(mut lan) = start_with_host_names(4) else { return };
@@ -154,6 +155,7 @@ fn random_members_move() {
                 }
             }
             for &board in &moving {
+                // Each step has its own range of addresses, so no address is used twice.
                 lan.move_board(board, address(subnet, 20 + 10 * step + board));
             }
             lan.update_hosts_files();

@@ -86,6 +86,7 @@ fn a_new_single_board_reports_a_nearby_cluster() {
     let condition = lan.server(1).wait_for_condition("other-cluster-nearby");
     let details = condition["details"].as_str().unwrap();
     assert_contains(details, "10.77.0.1:2380");
+    // A board searches for other clusters only when it starts, and board 0 started first.
     assert!(lan.server(0).conditions("other-cluster-nearby").is_empty());
 
     // The board logs this only at its first start, when joining would not yet cost any data.

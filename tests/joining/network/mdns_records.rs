@@ -55,8 +55,10 @@ fn the_built_in_responder_publishes_the_member_but_no_host_name() {
     let pointer = "_solder._tcp.local PTR n2._solder._tcp.local";
     let response = mdns::wait_for_record(&lan, 0, &[BROWSE_MEMBERS], pointer);
 
+    // A response to a one-shot query must repeat the query's ID and question (RFC 6762, 6.7).
     assert_eq!(response.id, mdns::QUERY_ID);
     assert_eq!(response.questions, ["_solder._tcp.local"]);
+    // The host name belongs to the system, so the member uses a name that it derives from its ID.
     let host = format!("solder-{:016x}.local", lan.id(0));
     let srv = format!("n2._solder._tcp.local SRV {host} 2380");
     assert!(response.records.contains(&srv), "{response:?}");
@@ -117,6 +119,7 @@ fn avahi_publishes_service_names_that_are_not_taken() {
     add_service(&lan, 0, "shop");
     lan.wait_for_log(0, LOG_NAME_USED_BY_NEIGHBOUR);
 
+    // A service cannot take the board's own host name either.
     add_service(&lan, 0, "n1");
     lan.wait_for_log(0, LOG_NAME_USED_BY_HOST);
 }
@@ -204,7 +207,8 @@ fn check_two_networks(responder: Responder) {
 
     for number in 0..40 {
         add_service(&lan, 0, &format!("web{number}"));
-        // One update for each name is enough to trigger avahi's rate limit.
+        // Waiting makes the board publish each name in a separate update. That many updates are
+        // enough to trigger avahi's rate limit, which the board must cope with.
         if responder == Responder::Avahi {
             lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web{number}.local"));
         }

@@ -30,6 +30,7 @@ const RESOLVER: usize = 2;
 
 /// Accepts connections on port 8080 of a board until it is dropped.
 struct WebServer {
+    /// Dropping this ends the thread, which closes the port.
     _keep_running: Sender<()>,
 }
 
@@ -100,7 +101,8 @@ fn dns_follows_the_health_of_instances_and_boards() {
     lan.kill(1);
     wait_for_instances(&lan, &[0]);
 
-    // Without a quorum, leases cannot expire, so the resolver checks the instances itself.
+    // With board 1 dead and board 0 unplugged, there is no quorum. Leases cannot expire then, so
+    // the resolver checks the instances itself.
     lan.net().unplug(0);
     wait_for_instances(&lan, &[]);
     lan.net().plug(0);

@@ -16,10 +16,12 @@ const CPU_TICK: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy)]
 pub(super) struct Cost {
     pub(super) cpu: Duration,
+    /// How often the member's threads have slept and woken up again.
     pub(super) wakeups: u64,
     pub(super) disk_bytes: u64,
     /// Sent to peers and received from them.
     pub(super) packets: u64,
+    /// Sent to peers. Like `packets`, this omits connections that closed before the second reading.
     pub(super) sent_bytes: u64,
 }
 

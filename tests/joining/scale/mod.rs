@@ -148,6 +148,7 @@ fn measure_propagation(cluster: &Cluster, leader: usize) -> Duration {
     }
 
     let mut times = Vec::new();
+    // An odd number of samples has an exact median.
     for _ in 0..21 {
         // Let the cluster become idle, so that the previous put does not affect this one.
         thread::sleep(Duration::from_millis(250));

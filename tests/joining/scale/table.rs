@@ -23,6 +23,7 @@ pub(super) struct Row {
     /// From a put until every member has received it.
     pub(super) propagation_time: Duration,
     pub(super) load: LoadCost,
+    /// Measured after the puts of the load phase.
     pub(super) loaded_memory: Memory,
 }
 
@@ -38,6 +39,7 @@ pub(super) struct LoadCost {
     pub(super) puts: u64,
     pub(super) duration: Duration,
     pub(super) leader: Cost,
+    /// The sum over all members, including the leader.
     pub(super) total_cpu: Duration,
 }
 

@@ -30,7 +30,7 @@ pub(super) const WRITE_PREFIX: &str = "written/";
 /// The endings of etcd's error messages for a lock request whose lease has expired.
 const LEASE_EXPIRED_ERRORS: [&str; 2] = ["session is expired", "lease not found"];
 
-/// The results of all contenders.
+/// The results of all contenders. The lock test checks the grants, and only prints the counters.
 #[derive(Default)]
 pub(super) struct Observations {
     pub(super) grants: Mutex<Vec<Grant>>,
@@ -43,7 +43,8 @@ pub(super) struct Observations {
 /// A successful response to a lock request.
 pub(super) struct Grant {
     pub(super) key: String,
-    /// The revision in the response header.
+    /// The revision in the response header. The lock test checks that `key` was the oldest key in
+    /// the lock's queue at this revision.
     pub(super) revision: i64,
 }
 
@@ -142,7 +143,8 @@ impl<'a> Contender<'a> {
         let Ok(range) = self.send(|client| client.get(key.as_bytes())) else { return };
         let Some(token) = range.kvs.first().map(|kv| kv.create_revision) else { return };
 
-        // About one holder in four stalls before a write, often for longer than its lease lasts.
+        // About one holder in four stalls before a write, often for longer than its lease lasts. In
+        // the other cases, `stall_before` is beyond the holder's last write.
         let stall_before = self.rng.u32(..40);
         for sequence in 0..self.rng.u32(1..20) {
             let pause_ms_max = if sequence == stall_before { 4000 } else { 50 };

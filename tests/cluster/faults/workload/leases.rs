@@ -31,6 +31,7 @@ pub(super) struct LeaseClient {
     id: u64,
     members: FailoverClient,
     rng: fastrand::Rng,
+    /// Makes each lease's keys unique, even if an attempt took effect although it seemed to fail.
     grant_attempts: u64,
 }
 
@@ -93,6 +94,7 @@ impl LeaseClient {
         let sent_at = Instant::now();
         let request = json!({"ID": lease.id.to_string()});
         let Some(response) = self.call("/v3/lease/keepalive", &request) else { return };
+        // A renewal is a streaming call, whose response has either `result` or `error`.
         let Some(result) = response.get("result") else { return };
 
         // A TTL of 0 means that the lease no longer exists.

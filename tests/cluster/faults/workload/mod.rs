@@ -47,9 +47,12 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Workload {
     seed: u64,
+    /// The client address of each member, by its index.
     addresses: Vec<SocketAddr>,
     recorder: Recorder,
+    /// One for each member. A watch moves to the next member if its connection fails.
     watches: Vec<ResumingWatch>,
+    /// Only for the summary that `verify` prints.
     expired_leases: AtomicU64,
 }
 
@@ -94,6 +97,7 @@ impl Workload {
             HistoryClient::new(id, &[address], self.seed, &self.recorder).read_all_keys();
         }
 
+        // Any linearizable read returns the current revision, so the key does not matter.
         let last_revision = cluster.client(0).retry(TIMEOUT, |client| client.get(KEYS[0])).revision;
         cluster.assert_equal_at(last_revision);
         let log = self.merge_watches(last_revision);

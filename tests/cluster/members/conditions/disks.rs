@@ -56,6 +56,7 @@ fn reports_a_full_disk() {
     wait::until("the full board does not count as a spare voter", || {
         fixture.cluster.cli(0).run("status").stdout.contains(NO_FAILOVER_SUMMARY)
     });
+    // The full board also exports the condition itself, in a metric without `cluster` in its name.
     let own_series = r#"solder_condition{code="disk-full",severity="error",subject="m2"}"#;
     wait_for_metric(&fixture.cluster, 2, own_series, 1.0);
 
@@ -69,6 +70,7 @@ fn reports_a_slow_disk() {
         return;
     }
     let Some(mut fixture) = ConditionFixture::start("disk-slow", "m2") else { return };
+    // A sync is slow from 250 ms. The condition needs four more slow syncs than fast syncs.
     let delay_ms = 300;
     let slow_syncs = delay_syncs(fixture.cluster.server(2), delay_ms);
 
@@ -98,7 +100,8 @@ fn reports_a_hanging_disk() {
     let delay_ms = 100_000;
     let hanging_syncs = delay_syncs(fixture.cluster.server(2), delay_ms);
 
-    // The other two members commit these 7 MB, and member 2 falls behind.
+    // The other two members commit these 7 MB, and member 2 falls behind. A board counts as stalled
+    // once it has applied no change for 15 s.
     for _ in 0..14 {
         fixture.cluster.put(0, "key", &"v".repeat(500_000));
     }

@@ -37,6 +37,7 @@ impl ConditionFixture {
         }
         let fixture = ConditionFixture { cluster: Cluster::with_voters(3), code, subject };
         fixture.cluster.move_leader_to(1);
+        // The condition must be absent before the test injects its fault.
         fixture.expect_cleared();
         Some(fixture)
     }
@@ -51,6 +52,7 @@ impl ConditionFixture {
         let heading = format!("[{}] {}: ", self.code, self.subject);
         wait::until_ok(wait::TIMEOUT, || {
             let output = self.cluster.cli(0).run("status");
+            // `solder status` exits with 1 when it reports a problem.
             let is_shown = output.code == Some(1) && output.stdout.contains(&heading);
             if is_shown { Ok(()) } else { Err(output) }
         });

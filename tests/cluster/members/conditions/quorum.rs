@@ -22,6 +22,7 @@ use crate::cluster::helpers::JOIN_EXISTING;
 const FORCE_FLAG: &str = "--force-new-cluster";
 const FORCE_VARIABLE: &str = "SOLDER_FORCE_NEW_CLUSTER";
 
+/// Restarts member 0 with the environment variable that is equivalent to `FORCE_FLAG`.
 fn restart_with_force_variable(fixture: &mut ConditionFixture, value: &str) {
     fixture.cluster.set_env(0, FORCE_VARIABLE, value);
     fixture.restart(0, &[]);
@@ -84,6 +85,7 @@ fn old_cluster_reports_a_split() {
     fixture.expect_cleared();
 }
 
+/// The split ends when the old cluster, members 1 and 2, stops running.
 #[test]
 fn forced_cluster_reports_a_split() {
     let Some(mut fixture) = ConditionFixture::start("cluster-split", "cluster") else { return };
@@ -104,10 +106,12 @@ fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
     fixture.restart(2, &[FORCE_FLAG]);
     fixture.expect_reported();
 
+    // The old member 0 joins the forced cluster of member 2.
     rejoin(&mut fixture.cluster, 0, 2);
     fixture.expect_cleared();
 }
 
+/// Member 2 alone has no quorum in the old cluster, so this is not a split.
 #[test]
 fn forced_cluster_reports_an_old_member_that_is_still_online() {
     let Some(mut fixture) = ConditionFixture::start("old-board-online", "cluster") else { return };

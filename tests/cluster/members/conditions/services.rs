@@ -51,6 +51,7 @@ fn reports_a_damaged_services_file() {
     fixture.restart(2, &[]);
     fixture.expect_reported();
 
+    // Adding a service saves a valid file again.
     add_service(&fixture);
     fixture.expect_cleared();
 }
