@@ -172,7 +172,7 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
     assert_eq!(cli.json("gpio automations remove combine hall/lamp"), mode("latest"));
 
     for input in ["hall/temp", "schedule"] {
-        let removed = cli.json(&format!("gpio automations remove {input} hall/lamp"));
+        let removed = cli.json(format!("gpio automations remove {input} hall/lamp"));
         assert_fields(&removed, &json!({"input": input, "does": null, "removed": true}));
     }
     assert_eq!(cli.json("gpio automations"), json!([]));

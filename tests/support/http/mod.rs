@@ -265,7 +265,8 @@ impl Response {
     /// Parses the body, whatever the status.
     #[track_caller]
     pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).expect(self.text())
+        serde_json::from_slice(&self.body)
+            .unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }
 
     /// Parses the body of a response that must have status 200.
