@@ -59,6 +59,8 @@ impl World {
             return None;
         }
 
+        // `take` clears the field, so each early return below ends a mismatch. Only a mismatch that
+        // continues stores its start again.
         let mismatch_since = self.observers[board_id].mismatch_since.take().unwrap_or(self.now);
         let verdict = self.observers[board_id].verdict();
         let is_on = self.comparable_level(board_id, verdict.is_on)?;

@@ -15,6 +15,11 @@
 //! input. A *failsafe* forces a level while the board has no quorum. An *interlock* allows only one
 //! output of a group to be on. The *combine mode* says whether `any` rule, `all` rules or the
 //! `latest` rule to change decides. A `Candidate` is a command that may be the last one.
+//!
+//! Facts are ordered `No < Maybe < Yes`. `and` is the minimum, and `or` the maximum.
+//! `at_most_maybe` turns `Yes` into `Maybe`, and `at_least_maybe` turns `No` into `Maybe`.
+//! `a.either(b)` is `Maybe` unless both are equal. `Maybe` never fails a test, so the model falls
+//! back to it wherever it does not reproduce the controller's exact timing.
 
 use std::time::Duration;
 
@@ -160,6 +165,8 @@ impl Model {
     fn verdict_for(&self, view: &View, command: &Candidate) -> Verdict {
         let mut verdict = Verdict { is_on: No, row: Row::NoRules };
         // Go from the lowest priority to the highest, so that each row can overrule those below it.
+        // `select` is a three-valued `if`: a row that only `Maybe` applies keeps the level if it
+        // agrees with the rows below, and makes it `Maybe` otherwise.
         for entry in self.table(view, command).into_iter().rev() {
             verdict.is_on = entry.applies.select(entry.is_on, verdict.is_on);
             if entry.applies == Yes {
@@ -245,6 +252,8 @@ impl Model {
     /// has had a quorum for the same time.
     fn update_failsafe(&mut self, view: &View) {
         let Some(delay) = self.failsafe_delay() else { return };
+        // A local command or a wire can lift the failsafe, and restart its delay. The model does
+        // not track which of them do, so it assumes that any of them may.
         if view.has_edge || self.overrides.has_pending_command() {
             self.failsafe_postponed_at = view.now;
             self.is_in_failsafe = self.is_in_failsafe.at_most_maybe();
@@ -267,6 +276,9 @@ impl Model {
 
     /// Returns whether the expiry of `longest-on` cancels a manual "on".
     fn update_longest_on(&mut self, view: &View) -> Fact {
+        // `has_expired` stays `Yes` until the driver has finished an "off". It also sets
+        // `is_resting`, with or without a rest time, so only the first update finds `is_resting ==
+        // No`.
         let has_expired = view.has_exceeded_longest_on(&self.safety);
         let has_just_expired = has_expired == Yes && self.is_resting == No;
         self.is_resting = has_expired.or(view.is_resting());

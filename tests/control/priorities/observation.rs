@@ -31,7 +31,8 @@ use crate::time::secs;
 
 /// After this time without a quorum, the devices of other boards are unknown.
 const REMOTES_UNKNOWN_AFTER: Duration = secs(10);
-/// A healthy sensor delivers its next value within this time.
+/// A healthy sensor delivers its next value within this time: an interval of 4 s, plus a simulated
+/// read of up to 0.8 s.
 const READING_GAP_MAX: Duration = secs(5);
 
 /// Something that happens to a board.
@@ -214,10 +215,14 @@ impl World {
         if !is_rival_off || (!is_boiler_idle && now < observer.interlocked_until) {
             observer.interlocked_until = now + ON_DELAY_MAX;
         }
+        // Never `Yes`: the model does not predict which of the two outputs wins. The simulator
+        // checks separately that they are never on together.
         observer.view.is_interlocked = if now < observer.interlocked_until { Maybe } else { No };
     }
 
-    /// A command without a definite outcome cannot start once the cluster has long been healthy.
+    /// A command without a definite outcome cannot start once the cluster has long been healthy. To
+    /// *settle* a command is to record that it has started by now, or never will. Only then can a
+    /// later command rule it out as the last one. `any_until` is the end of the latest fault.
     fn settle_old_commands(&mut self, board_id: BoardId) {
         for candidate in &mut self.observers[board_id].model.overrides.candidates {
             let Some(id) = candidate.id else { continue };

@@ -161,15 +161,20 @@ impl Observer {
         self.model.restart(&self.view);
     }
 
-    /// Replaces the settings with those in the replica, which may have lost the last edits. Only
-    /// the limit is also saved in a file. Returns whether it is certain which limit the board has.
+    /// Replaces the settings with those in the replica, which may have lost the last edits. Returns
+    /// whether it is certain which limit the board has.
+    ///
+    /// A board also saves its limit in the *guard file*, so that a restart cannot bring back an
+    /// older limit. The model therefore keeps the last limit that the board has seen. That limit is
+    /// certain if the replica has it or a newer one, or if it reached the file before the exit.
     fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
         // All limits have the same key, so any variant can supply it.
         let limit_key = Bytes::from(Setting::InvalidLimit.key(self.board_id).as_str());
         let last_seen_limit = self.setting_rows.remove(&limit_key);
         self.replace_setting_rows(rows);
 
-        // The replica or the file may still have a limit that was removed.
+        // The board had no limit. If one was ever written (`known_settings`), the replica or the
+        // file may still have it.
         let Some(seen) = last_seen_limit else {
             return !self.known_settings.contains_key(&limit_key);
         };
@@ -202,6 +207,8 @@ impl Observer {
         self.syncing_since = None;
 
         for (key, remote) in &self.remotes {
+            // The view has a reading for exactly those remote devices that the settings mention. If
+            // the snapshot lacks the report of such a device, the board has no value for it.
             let is_needed = self.view.readings.contains_key(&remote.source);
             if is_needed && !rows.iter().any(|row| row.key == *key) {
                 self.view.set_reading(remote.source, Reading::Unknown);

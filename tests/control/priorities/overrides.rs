@@ -115,6 +115,8 @@ impl Candidate {
         match self.action {
             // A plain command lasts until the rules change.
             Action::Level(_) => {
+                // A pending command may start now, under other rules than when it was sent.
+                // `either` gives `Maybe` if the possible start times disagree.
                 if self.settled_at.is_none() {
                     self.is_active =
                         self.is_active.either(becomes_active(self.action, rules_level));
@@ -159,7 +161,9 @@ impl Candidate {
     }
 }
 
-/// A plain command for the level that the rules already want is not an override.
+/// A plain command for the level that the rules already want is not an override. So a plain `off`
+/// is active if the rules want "on", and a plain `on` if they want "off". Without rules, and for
+/// `for` and `keep`, a command is always active.
 fn becomes_active(action: Action, rules_level: Option<Fact>) -> Fact {
     match (action, rules_level) {
         (Action::Auto, _) => No,

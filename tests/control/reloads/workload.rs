@@ -138,7 +138,8 @@ impl World {
     fn random_edit(&mut self, board_id: BoardId) -> ConfigEdit {
         let old_names = self.reload_state(board_id).names;
         let outputs = &self.boards[board_id].outputs;
-        // Three inputs, a sensor that only some boards have (`cellar`), and the counter.
+        // Three inputs, a sensor that only some boards have (`cellar`), and the counter. The
+        // controller ignores the name of a device that it does not have.
         let other_devices = ["float", "motion", "button", "cellar", old_names.counter()];
 
         let mut retired = BTreeSet::new();
@@ -210,6 +211,8 @@ impl World {
 
     fn apply_reload(&mut self, board_id: BoardId, edit: ConfigEdit) {
         self.check_retired_outputs(board_id, &edit.retired);
+        // The new config is on disk before the controller learns of it. A process that dies between
+        // the two starts with the new definitions, but with the old state files.
         let renamed = self.commit_config(board_id, &edit);
         if one_in(&mut self.rng, 12) {
             return self.kill_during_reload(board_id);

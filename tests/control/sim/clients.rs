@@ -95,7 +95,8 @@ impl Command {
 }
 
 impl World {
-    /// Returns a level that identifies the next command.
+    /// Returns a level that identifies the next command: 0.01% for command 0, 0.02% for command 1,
+    /// and so on. The `+ 1` avoids level 0, which is "off".
     pub(crate) fn unique_level(&self) -> Level {
         Level::from_millionths((LEVEL_STEP * (self.commands.len() + 1)) as u32)
     }
@@ -271,13 +272,19 @@ impl World {
     }
 
     /// Reverts the `set` key, unless it has changed since the command was written at `revision`.
+    ///
+    /// Before the output's board executes a command, it *claims* it: it rewrites `set` without the
+    /// lease and writes `reason`, under that same condition. So a claim and a withdrawal cannot
+    /// both succeed.
     fn withdraw(&mut self, id: CommandId, revision: Revision) -> Result<Withdrawal, Error> {
         self.count("withdrawals");
         let set_key = self.commands[id].key(&KeyPart::Set);
         let request = if_unchanged(set_key, revision, self.revert_ops(id, revision));
         let is_reverted = self.commit(&request, Some(ReservePurpose::SafeCommand))?;
 
-        // The output's board acknowledges a command by writing the `reason` key.
+        // If `set` has changed, either the board has claimed the command, or another write has
+        // replaced it. A newer `reason` means that a claim is possible. Without one, the command
+        // can never run.
         let reason = self.store.rows.get(&self.commands[id].key(&KeyPart::Reason));
         let is_acknowledged = reason.is_some_and(|row| row.rev.main > revision);
         if !is_reverted && is_acknowledged {
@@ -292,6 +299,8 @@ impl World {
         let set_key = self.commands[id].key(&KeyPart::Set);
         let reason_key = self.commands[id].key(&KeyPart::Reason);
         loop {
+            // Step back one version of `set`, by reading the store just before the write at
+            // `revision`.
             let rows = self.store.rows_at(revision.0 as usize - 1);
             let Some(earlier) = rows.get(&set_key) else {
                 return vec![delete(KeyRange::single(set_key))];
@@ -302,8 +311,9 @@ impl World {
             }
 
             let mut ops = Vec::new();
-            // If the earlier command was acknowledged, restore that too, so that the output's board
-            // does not take the rewritten key for a new command.
+            // A board treats `set` as a new command if its revision is higher than that of
+            // `reason`. So if the earlier command was acknowledged, rewrite `reason` in the same
+            // revision. Otherwise the board would execute that command again.
             if let Some(reason) = rows.get(&reason_key)
                 && reason.rev.main >= revision
             {
@@ -331,6 +341,8 @@ impl World {
         let client = command.remote.as_ref().filter(|client| client.epoch == board.epoch)?;
         let report_key = command.key(&KeyPart::Info);
 
+        // Revision `n` is at index `n - 1`, so this range starts just after `revision`. `get`
+        // returns `None` if the replica has not reached `revision` yet.
         for row in self.store.history.get(revision..board.applied_revision)?.iter().flatten() {
             if row.key == report_key
                 && let Ok(report) = serde_json::from_slice::<Report>(&row.value)

@@ -6,6 +6,10 @@
 //! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A board's *epoch*
 //! changes at each start and exit of its process. `observe` and `observers` feed the model of the
 //! `priorities` tests, and have no effect in other runs.
+//!
+//! A revision is an index into `store.history`: revision `n` is at index `n - 1`. So
+//! `history.len()` is the newest revision, and `history[n..]` is everything after revision `n`. A
+//! replica has no data of its own. It is just a number, the board's `applied_revision`.
 
 use std::mem;
 use std::time::Duration;
@@ -62,6 +66,8 @@ impl World {
             let response = if arrives { Some(handle(world)) } else { None };
             world.replicate();
 
+            // A lost request and a lost response look the same to the board: a timeout, counted
+            // from the time of sending. So a write that times out may still have been applied.
             let (delay, result) = match response {
                 Some(result) if is_connected => (world.random_duration(millis(10)), result),
                 _ => (REQUEST_TIMEOUT - latency, Err(Error::Timeout)),
@@ -150,10 +156,14 @@ impl World {
     }
 
     fn deliver_watch_events(&mut self, board_id: BoardId) {
+        // There is no watch while the controller waits for a snapshot. The snapshot covers the
+        // changes that are skipped here.
         let Some(watched) = self.process_mut(board_id).watched_revision else { return };
         self.process_mut(board_id).watched_revision = Some(self.store.history.len());
 
         let rows = self.store.history[watched..].concat();
+        // Without a model, every batch is delivered. Runs with a model save time by skipping
+        // batches that do not concern this board.
         if self.observers.get(board_id).is_none_or(|observer| observer.needs_any(&rows)) {
             self.observe(board_id, Observation::KeysChanged(&rows));
             self.with_controller(board_id, |controller, now| controller.keys_changed(now, &rows));
@@ -185,6 +195,8 @@ impl World {
     fn notify_quorum(&mut self, board_id: BoardId) {
         let has_quorum = self.is_connected(board_id);
         let Some(process) = &mut self.boards[board_id].process else { return };
+        // `no_quorum_since` is `None` if the controller believes that it has a quorum. So this
+        // returns if the controller is already right.
         if process.no_quorum_since.is_none() == has_quorum {
             return;
         }

@@ -75,6 +75,7 @@ impl SimProcess {
     /// `offset_s` is how far past noon the clock was at time zero, or `None` if it is not trusted.
     fn wall_clock(&self, offset_s: Option<i64>) -> WallClock {
         let Some(offset_s) = offset_s else { return WallClock::Untrusted };
+        // The controller is given the wall time at which its process started, and adds its uptime.
         let start_ms = (NOON_S + offset_s) * 1000 + self.started_at.as_millis() as i64;
         WallClock::Trusted(start_ms, Calendar { zone: TimeZone::UTC, location: None })
     }
@@ -123,6 +124,7 @@ impl World {
         // The volatile file is newer, so its entries replace those of the durable file.
         let mut saved = board.durable_file.clone();
         saved.extend(board.volatile_file.clone());
+        // The last argument tells the controller which part of that state is already on the disk.
         Controller::new(config, rows, saved, &board.durable_file)
     }
 
@@ -167,8 +169,9 @@ impl World {
         board.last_exit = Some(exit);
         board.epoch += 1;
 
-        // The WAL records that an entry is committed only together with a later entry, so the
-        // replica can go back by a few revisions.
+        // The WAL records that an entry is committed only together with a later entry. After an
+        // unclean exit, a board therefore cannot apply its last entries until it hears from the
+        // cluster. To model that, the replica goes back by up to two revisions.
         if exit != Exit::Stop {
             board.applied_revision = board.applied_revision.saturating_sub(self.rng.usize(..3));
         }
@@ -221,6 +224,8 @@ impl World {
         self.with_controller(board_id, |_, _| ());
     }
 
+    /// Polls until the controller has nothing left to do. One poll is not enough, because some
+    /// effects, such as driving a GPIO line, return their result immediately and cause more.
     fn execute_all_effects(&mut self, board_id: BoardId, uptime: Duration) {
         for poll_count in 0.. {
             let effects = self.controller(board_id).poll(uptime);
@@ -240,6 +245,9 @@ impl World {
         }
     }
 
+    /// Schedules a poll for the uptime at which the controller's next timer expires. The queue
+    /// cannot cancel events, so a poll that the controller no longer wants stays queued, and does
+    /// nothing.
     fn schedule_wakeup(&mut self, board_id: BoardId, uptime: Duration) {
         let process = self.process_mut(board_id);
         let Some(wakeup) = process.controller.next_wakeup() else { return };

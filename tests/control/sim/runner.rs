@@ -3,6 +3,9 @@
 //! A simulation runs device controllers under random faults that a seed determines, and returns the
 //! first violated invariant. A *deliberate bug* is a switch in the controller that makes it
 //! misbehave. Finding the bug proves that the check of an invariant works.
+//!
+//! A run also counts *events*, such as "power cuts", by name. Tests use the counts to check that
+//! their seeds have reached the situations that they are meant to cover.
 
 use std::env;
 use std::ops::Range;
@@ -44,8 +47,8 @@ pub(crate) fn assert_coverage(counts: &Counts, events: &[&str], min: u64) {
     }
 }
 
-/// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug.
-/// If the variable `BUG` names another bug, this does nothing.
+/// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug. If
+/// the environment variable `BUG` names another bug, this does nothing.
 pub(crate) fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
     if env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
         return;

@@ -7,6 +7,9 @@
 //! and a failsafe. A `hold` wire switches off `HOLD_TIME` after its input's release. A failsafe
 //! switches off once the board has had no quorum for a delay. Each `_deadline` function returns
 //! `None` if it does not apply.
+//!
+//! A deadline is met once the controller has *called* the driver with "off". The checks look at the
+//! last call and not at the hardware, because a simulated driver may be slow or may fail.
 
 use std::time::Duration;
 
@@ -90,14 +93,20 @@ impl World {
         let board = &self.boards[board_id];
         let process = board.running_process();
         for (&name, &read_at) in &board.sensors {
+            // `read_at` survives a restart, but the time without a process is not the controller's
+            // fault.
             let age = self.now - read_at.max(process.started_at);
 
-            // Only the sensor `cellar` ever hangs.
+            // Only the sensor `cellar` ever hangs. The controller reads one sensor at a time, but
+            // stops waiting for a read after 1 s. With an interval of 4 s and reads of up to 0.8 s,
+            // `freezer` thus has a new value well within two intervals. A stopping process starts
+            // no reads.
             if name == "freezer" && age > 2 * SENSOR_INTERVAL && !process.is_stopping() {
                 return Some((Invariant::SensorsAreIndependent, name));
             }
             // A controller must report a sensor as unknown after three intervals without a value.
             if age > 3 * SENSOR_INTERVAL {
+                // A controller's clock is the uptime of its process.
                 let reports = process.controller.reports(self.now - process.started_at);
                 if reports[name].state != UNKNOWN {
                     return Some((Invariant::StaleSensorIsUnknown, name));

@@ -38,6 +38,9 @@ impl World {
 
         // A pulse counts when it starts. A toggle counts in both directions.
         let output = self.boards[board_id].output_mut(name);
+        // `switch_count` is compared with the number of commands or presses below. A pulse counts
+        // when it starts. A toggle counts in both directions. A retry with the same level does not
+        // count, nor does the first call of a process, which has no `last_call`.
         let is_change = output.last_call.is_some_and(|call| call.level != level);
         if is_change && (level.is_on() || name == "bulb") {
             output.switch_count += 1;
@@ -79,6 +82,7 @@ impl World {
             "bulb" if output.switch_count > self.bulb_toggles_max(board_id) => {
                 Some(Invariant::OneSwitchPerPress)
             }
+            // `output.level` is still the level at which the previous process left the hardware.
             "lamp" if is_startup && level != output.level && self.must_restore_lamp(board_id) => {
                 Some(Invariant::LevelSurvivesRestart)
             }
@@ -86,7 +90,9 @@ impl World {
         }
     }
 
-    /// After a start, only a quorum or a local command ends the failsafe.
+    /// A process starts in its failsafe, without waiting for the delay. Otherwise a restart during
+    /// an outage would switch the heater on again. Only a quorum or a local command ends that
+    /// state.
     fn is_heater_in_failsafe_since_start(&self, board_id: BoardId) -> bool {
         let process = self.boards[board_id].running_process();
         let has_local_command = self.commands_for(board_id, "heater").iter().any(|command| {
@@ -102,11 +108,13 @@ impl World {
         commands.len() as u64
     }
 
-    /// After a restart or a reload, a board may start with an old level and then correct it.
+    /// Allows one toggle per press, and one more per restart or reload: a board may start with an
+    /// old level and then correct it, and a reload that redefines the bulb switches it off.
     fn bulb_toggles_max(&self, board_id: BoardId) -> u64 {
         let board = &self.boards[board_id];
         let bulb = &board.outputs["bulb"];
-        // The epoch increases at each start and at each exit.
+        // The epoch increases at each start and at each exit, so it is 1 in the first process, 3 in
+        // the second, and so on.
         let restart_count = board.epoch / 2;
         self.press_count(bulb) + restart_count + bulb.retired_at.len() as u64
     }
@@ -137,7 +145,8 @@ impl World {
         }
     }
 
-    /// Checks the outcome that a client receives.
+    /// Checks that a client is told "done" only after a driver call with its command's level has
+    /// succeeded (`confirmed_at`). An "off" or a pulse has no unique level, so it is not checked.
     pub(crate) fn check_outcome(&mut self, id: CommandId, outcome: &Outcome) {
         let command = &self.commands[id];
         let is_traceable = self.command_with_level(command.action.level()).is_some();
@@ -176,8 +185,11 @@ impl World {
             || (is_timed_command && is_surely_applied)
     }
 
-    /// Checks a transaction before it is applied. A controller writes each device in a nested
-    /// transaction with one condition.
+    /// Checks, before a transaction is applied, that it does not rewrite an unchanged state.
+    ///
+    /// A controller writes each device in a nested transaction. Its one condition is that the
+    /// device's key `info` has not changed, so that a delayed write cannot replace a newer one. If
+    /// that condition is false, nothing is written, and there is nothing to check.
     pub(crate) fn check_write(&mut self, request: &TxnRequest) {
         for op in &request.success {
             if let TxnOp::Txn(nested) = op
@@ -195,6 +207,8 @@ impl World {
         let Some((device, KeyPart::State)) = DeviceName::from_key(&put.key) else { return };
         let Some(row) = self.store.rows.get(&put.key) else { return };
 
+        // A state is attached to its board's lease. With a new lease, even the same value must be
+        // written again, or the key would expire with the old lease.
         if row.value == put.value && row.lease == put.lease {
             let details = format!("the unchanged state of {device} is written again");
             self.report_violation(Invariant::OneWritePerChange, details);

@@ -15,9 +15,12 @@ use super::Invariant;
 use crate::sim::process::REPORT_BYTES_PER_DAY;
 use crate::sim::{BoardId, World};
 
-/// How many reports one device may write in one process. A process may spend a quarter of its daily
-/// budget in a burst, and one device gets half of that. A report costs a 4 KiB block, or less if it
-/// shares the block. The rest of the formula is slack for that sharing.
+/// How many reports one device may write in one process.
+///
+/// A process may spend a quarter of its daily budget in a burst, and one device gets at most half
+/// of that: 600,000 / 8 = 75,000 bytes. The budget refills by only 7 bytes a second, which is
+/// negligible in a run. A write costs a 4 KiB block, so this pays for 18 reports. `* 2 + 10` is
+/// slack, because devices that are reported in the same write share its cost.
 const REPORTS_PER_PROCESS_MAX: u64 = REPORT_BYTES_PER_DAY / 8 / 4096 * 2 + 10;
 
 impl World {
@@ -52,13 +55,15 @@ impl World {
         let wire_wants_on = output.wire.is_some_and(|wire| self.wire_wants_on(wire));
 
         match name {
-            // These have a time limit, which has expired long ago.
+            // These have a time limit, which has expired long ago. The valve stays off even if its
+            // wire still wants it on, because it has no rest time after which it would run again.
             "valve" | "door" | "gate" | "light" => output.level == Level::OFF,
             // These follow their wire, unless a command has overridden it.
             "pump" | "chime" if self.commands_for(board_id, name).is_empty() => {
                 output.level.is_on() == wire_wants_on
             }
-            // Commands use dimmed levels, so only the wire can have switched this fully on.
+            // The interlock may keep `up` off against its wire, so only "on" can be checked.
+            // Commands use dimmed levels, so only the wire can have switched it fully on.
             "up" => output.level != Level::ON || wire_wants_on,
             // A program that has failed may have left any level.
             "lamp" | "heater" if output.is_program && board.faults.has_had_broken_drivers() => true,
@@ -69,6 +74,10 @@ impl World {
     }
 
     /// Returns whether the output has the level of a command that may have been the last one.
+    ///
+    /// Commands from different boards overlap, and some never get a definite outcome, so the order
+    /// in which they took effect is unknown. The times below are `Option`s, and `None` compares as
+    /// earlier than any time.
     fn matches_last_command(&self, board_id: BoardId, name: &str) -> bool {
         let output = &self.boards[board_id].outputs[name];
         let commands = self.commands_for(board_id, name);
@@ -112,10 +121,11 @@ impl World {
             self.count("throttled devices");
         }
 
-        // An input that another board needs has a separate, larger budget.
-        // The epoch increases at each start and at each exit.
+        // Each process starts with a full budget. The epoch increases at each start and at each
+        // exit, so half of it, rounded up, is the number of starts.
         let process_count = self.boards[board_id].epoch.div_ceil(2);
         let allowed = process_count * REPORTS_PER_PROCESS_MAX;
+        // An input that another board needs has a separate, larger budget, so it is exempt.
         if report_count > allowed && !self.is_meter_read_remotely(board_id) {
             let details =
                 format!("b{board_id}/meter has {report_count} reports, {allowed} allowed");
