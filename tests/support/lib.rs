@@ -1,4 +1,5 @@
-//! The harness that all of Solder's tests share.
+//! The harness that all of Solder's tests share. In a test, a *board* is one server process with
+//! its own data directory.
 //!
 //! ```text
 //! let mut server = Server::new().args("--name kitchen").started();
@@ -21,14 +22,20 @@
 //! | List, copy or inspect files | [`files`] |
 //! | Inject a fault | [`fault`] |
 //! | Check the wording of a message | [`golden`] |
-//! | Choose seeds and rounds | [`random`] |
+//! | Choose the seeds and the length of a random test | [`random`] |
 //! | Check a recorded run | [`checkers`] |
 //! | Skip a test that cannot run here | [`skip`] |
+//! | Create TLS certificates | `certificates` |
+//! | Find the path of a program to run | `program` |
+//! | Validate a response, or parse metrics | `openapi`, `prometheus` |
+//! | Measure a process's resource usage | `usage` |
+//! | Test the write-ahead log on an in-memory disk | `wal`, `sim_disk` |
+//! | List the deliberate bugs that the simulator must find | `bugs` |
 //!
-//! A failed test prints the logs of its servers, and the command that repeats it.
+//! A failed test prints the logs of its servers, and the command that repeats it (`failure`).
 //!
-//! `SOLDER_UNDER_TEST=/usr/bin/etcd` starts etcd instead of Solder. If a test of etcd's API fails
-//! then, the test is wrong.
+//! `SOLDER_UNDER_TEST=/usr/bin/etcd` starts etcd instead of Solder. That checks the tests
+//! themselves: a test of etcd's API that fails against etcd expects the wrong behaviour.
 
 pub mod bugs;
 pub mod certificates;

@@ -12,6 +12,10 @@
 //!
 //! Reads use the cache. In a crash, each unsynced block is lost, written, torn (some sectors are
 //! old and some are new), or filled with garbage.
+//!
+//! A failed sync leaves the cache as it is, so a read can return data that never reached the disk.
+//! Only a crash or `sync_and_drop_cache` reveals the difference. Files never grow: `allocate`
+//! creates a durable file of zeros at its final size, so `capacity_bytes` limits only `allocate`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -176,6 +180,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         let power = state.begin_operation()?;
         state.counts.syncs += 1;
+        // If the power fails during a sync, the blocks stay dirty, and `crash` decides their fate.
         power.result()?;
 
         if state.faults.sync_fails {
@@ -327,7 +332,8 @@ impl File {
         }
     }
 
-    /// Makes reads return the durable content. No block may be dirty.
+    /// Makes reads return the durable content. No block may be dirty, so the two copies can differ
+    /// only in the stale blocks.
     fn drop_cache(&mut self) {
         for block in mem::take(&mut self.stale_blocks) {
             let range = self.byte_range(block);
@@ -366,6 +372,8 @@ impl BlockOutcome {
     fn random(interruption: Interruption, rng: &mut Rng) -> BlockOutcome {
         use BlockOutcome::{Garbage, Lost, Torn, Written};
 
+        // Repeats are weights. In a power cut, 3 of 8 blocks are written, 2 are lost, 2 are torn,
+        // and 1 becomes garbage.
         let outcomes: &[BlockOutcome] = match interruption {
             Interruption::FailedSync => &[Lost, Lost, Written, Written],
             Interruption::PowerCut => &[Lost, Lost, Written, Written, Torn, Torn, Garbage, Written],

@@ -83,6 +83,7 @@ impl Simulation {
         let settings = AutopilotSettings {
             voters_max: config.voters_max,
             replace_after: Duration::from_micros(config.replace_after),
+            // How long a learner must be reachable and caught up before it may be promoted.
             stabilization: Duration::from_secs(2),
             // How long a member that has died may still appear reachable.
             detection_delay: Duration::from_secs(4),
@@ -183,13 +184,17 @@ impl Simulation {
         config: AutopilotConfig,
     ) -> SimResult {
         let membership = self.process(leader).raft().membership();
+        // The topology has only the followers that the leader believes to be reachable. So the
+        // demotion of an unreachable voter, which is not in `topology.voters`, passes unchecked
+        // here.
         let followers = view.iter().filter(|member| member.is_reachable && member.id != leader);
         let (voters, learners) =
             followers.map(|member| member.id).partition(|id| membership.voters.contains(id));
         let are_connected = |a, b| self.network.are_connected(a, b);
         let topology = Topology { voters, learners, are_connected: &are_connected };
 
-        // If the number of voters is even or too high, autopilot may demote a healthy voter.
+        // Autopilot keeps the number of voters odd and at most `voters_max`. If the number is even
+        // or too high, it may demote a healthy voter, so the rules for a demotion do not apply.
         let voter_count = membership.voters.len();
         let has_valid_count = voter_count % 2 == 1 && voter_count <= config.voters_max;
         let time_as_leader = self.now - self.process(leader).autopilot.leader_since;
@@ -212,7 +217,9 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks that the step keeps a quorum of voters that were really available recently.
+    /// Checks that the step keeps a quorum of voters that were really available recently. The
+    /// leader cannot know of a failure immediately, so a member counts as available if it was
+    /// connected to the leader at any time within the age that the leader's view can have.
     fn check_step_keeps_quorum(&self, leader: NodeId, step: MembershipStep) -> SimResult {
         let before = self.process(leader).raft().membership();
         let Some(after) = before.with_change(step.change()) else {

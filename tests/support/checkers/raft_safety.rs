@@ -141,6 +141,8 @@ impl RaftSafetyChecker {
             bail!(EntryFromFutureTerm, "{node} committed {id} in term {term}");
         }
 
+        // The first member to commit an index defines its entry. The index cannot be higher than
+        // this, because `delivered` never passes the end of the global log.
         if id.index == self.commit_index().next() {
             return self.append(node, term, entry);
         }
@@ -243,8 +245,10 @@ impl RaftSafetyChecker {
         for index in (first.0..=self.commit_index().0).map(Index) {
             let entry = &self.committed[self.offset(index)];
             let id = EntryId { term: entry.term, index };
-            // Delayed votes can elect a leader of an old term. It need not have the entries that
-            // were committed in its own term or later.
+            // Raft only promises that a leader has the entries that were committed in earlier
+            // terms. For example, delayed votes can elect a leader of term 4 after the leader of
+            // term 5 has committed an entry. The entry's own term would be the wrong test, because
+            // an entry from term 3 may be committed only in term 5.
             if entry.committed_by_term < term && !has_entry(id) {
                 bail!(LeaderLacksCommittedEntry, "{node} leads term {term} without {id}");
             }

@@ -2,6 +2,7 @@
 //! `fuzz/corpus/` that mutations start from.
 //!
 //! To write the files, run `UPDATE_GOLDENFILES=1 cargo test --test integration fuzz::seeds`.
+//! The variable is the one that updates the expected output of other tests. Here, it only writes.
 
 mod peer;
 mod protobuf;

@@ -51,6 +51,9 @@ impl Execution {
         let duration = 3 * call_count as u64;
         let mut timings: Vec<Timing> =
             (0..call_count).map(|_| Timing::random(rng, duration, latency_max)).collect();
+        // The order in which the store executes the calls. Each operation is chosen only at its
+        // turn, so that it can refer to the store's revisions at that moment. A call that never
+        // takes effect has no linearization point, and its position does not affect the store.
         timings.sort_by_key(|timing| timing.linearized_at.unwrap_or(timing.invoked_at));
 
         let mut store = ModelStore::new();

@@ -20,7 +20,10 @@ pub(super) struct Mutation {
     pub(super) name: &'static str,
     /// Returns `None` if the history has no suitable call.
     pub(super) apply: fn(&mut Execution, &mut Rng) -> Option<()>,
-    /// The share of mutated histories that the checker must reject without the event log.
+    /// The share of mutated histories that the checker must reject without the event log. It is 100
+    /// where the responses alone always contradict each other. The lower values are calibrated for
+    /// the fixed seeds in `random.rs`. There, the damage may go unread, or an indeterminate call
+    /// may explain it. For example, an indeterminate delete can explain a missed key.
     pub(super) detection_percent_min: usize,
 }
 
@@ -46,6 +49,7 @@ fn stale_read(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     })?;
 
     let current = highest_revision_before(calls, &calls[index]);
+    // The range excludes `current`, so the read is older than a revision that a client already had.
     let revision = Revision(rng.i64(INITIAL_REVISION.0..current.0));
     let kv = store.get_at(calls[index].op.key().unwrap(), revision);
     *response_mut(&mut calls[index]) = Response::Get { revision, kv };
@@ -100,7 +104,8 @@ fn false_rejection(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Op
 
 /// A put is acknowledged, but never takes effect.
 fn lost_write(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Option<()> {
-    // A rejected put has had no effect, so it is enough to replace its response.
+    // A rejected put has had no effect, so it is enough to replace its response. The claimed
+    // revision either belongs to another write, or is one past the store's last revision.
     let index = choose(calls, rng, |call| call.is_rejected() && matches!(call.op, Op::Put { .. }))?;
     let revision = Revision(rng.i64(INITIAL_REVISION.next().0..=store.revision.next().0));
     *response_mut(&mut calls[index]) = Response::Put { revision };
@@ -110,6 +115,7 @@ fn lost_write(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Opti
 /// The store applies a put a second time, after all other calls.
 fn duplicate_write(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     let event = rng.choice(&execution.store.events)?.clone();
+    // The event of a delete has no value, so `?` skips this history.
     execution.store.write(&event.key, Some(&event.value?));
     append_final_read(execution, event.key);
     Some(())

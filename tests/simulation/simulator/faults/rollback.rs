@@ -5,11 +5,16 @@
 //! nodes are running and connected. So a backup is only restored into a healthy cluster, and most
 //! other faults are suppressed until the node has caught up again.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
-//! node detects its rollback from what its peers remember about it. After a restart, it follows a
-//! leader only once it has confirmed that leader (`is_leader_confirmed`). `self.faults.membership`
-//! is the newest committed membership. A relay is a member that forwards entries to learners
-//! (members without a vote) in place of the leader.
+//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
+//! `self.faults.membership` is the newest committed membership. A relay is a member that forwards
+//! entries to learners (members without a vote) in place of the leader.
+//!
+//! A restarted node first waits for its peers to report the votes and acknowledgements that they
+//! remember from it. If its disk lacks any, it is rolled back (`is_rolled_back`), and stops voting
+//! until it has the entries again. It may have forgotten a newer leader, so it follows a leader
+//! only after a quorum has confirmed that leader. `is_leader_confirmed` is false during these two
+//! waits, and true otherwise. Peers keep their memory only in RAM, which is why they must not
+//! crash.
 
 use solder_base::types::{Index, NodeId};
 
@@ -68,7 +73,9 @@ impl Simulation {
     fn back_up_and_restore_soon(&mut self, victim: NodeId) {
         self.back_up(victim);
 
-        // An attempt does nothing if the cluster is unhealthy at that moment, so try three times.
+        // `round_trip` is the longest normal time to send an entry, sync it and acknowledge it. An
+        // attempt does nothing if the cluster is unhealthy at that moment, so try three times. The
+        // first success uses up the backup, so there is at most one rollback.
         let round_trip = 2 * self.config.network.delay_max + self.config.disk.sync_max;
         for _ in 0..3 {
             let delay = self.rng.u64(round_trip..6 * round_trip);
@@ -121,6 +128,9 @@ impl Simulation {
         self.schedule_restart(backup.node, SECOND);
     }
 
+    /// Returns whether the cluster is healthy enough for Solder's guarantee. The victim takes no
+    /// part in confirming the leader, so the other voters must form a quorum. That needs three
+    /// voters.
     fn tolerates_rollback_of(&self, victim: NodeId) -> bool {
         let candidates = self.rollback_candidates();
         let follows_leader = |id| self.raft(id).is_some_and(|raft| raft.is_leader_confirmed());

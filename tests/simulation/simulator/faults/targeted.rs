@@ -57,8 +57,10 @@ impl Simulation {
         }
     }
 
-    /// Tries to make a backup between the node's next two syncs. It then contains the new term
-    /// together with the conflicting entries.
+    /// Tries to make a backup between the node's next two syncs. The first sync stores the new
+    /// leader's term, and the second overwrites the conflicting entries. A backup in between has
+    /// the new term together with the conflicting entries. Restoring it brings those entries back
+    /// after the leader has learned that the node's log matches its own.
     fn target_divergent_log(&mut self, id: NodeId) {
         let sync_time = self.config.disk.sync_max.min(200 * MILLI);
         let delay = self.rng.u64(..=2 * sync_time);
@@ -108,7 +110,9 @@ fn has_divergent_log(follower: &raft::Node, leader: &raft::Node) -> bool {
     }
     match leader.term_at(last.index) {
         Some(term) => term != last.term,
-        // Either the leader's log is shorter, or the leader has dropped that index from memory.
+        // Either the leader's log is shorter, or the leader has dropped that index from memory. It
+        // drops only applied entries, so from its applied index on, the log must be shorter. Below
+        // that index, the terms cannot be compared, and the log counts as not divergent.
         None => last.index >= leader.applied_index(),
     }
 }

@@ -114,6 +114,9 @@ impl Simulation {
 
     /// Delivers a handshake between two running nodes, unless it has nothing new. It is new if the
     /// receiver has restarted, or if one of the sender's two flags has changed.
+    ///
+    /// The simulator has no connections. Instead, the network calls `exchange_handshakes` before it
+    /// delivers each message, and the early return here makes all but the first call do nothing.
     fn deliver_handshake(&mut self, from: NodeId, to: NodeId) -> SimResult {
         let receiver_start = self.process(to).start;
         // The legacy node imitates an older version, in which only the leader sends entries.
@@ -122,7 +125,8 @@ impl Simulation {
         let sender = self.process_mut(from);
         let raft = sender.replica.node();
         // The two flags: whether the sender sees the receiver as one of only two voters, and
-        // whether the sender's own storage is rolled back.
+        // whether the sender's own storage is rolled back. A rolled-back member normally stops
+        // voting, but Solder makes an exception for one of two voters.
         let is_one_of_two = raft.two_voters().is_some_and(|voters| voters.contains(&to));
         let is_rolled_back = raft.is_rolled_back();
         let remembered = sender.peer_memories.entry(to).or_default();
@@ -137,7 +141,10 @@ impl Simulation {
             last: raft.last(),
             is_one_of_two,
             is_rolled_back,
-            // The legacy version neither sends nor reads these three fields.
+            // The legacy version neither sends nor reads these three fields. `is_entry_of_term`
+            // says that the receiver's last acknowledged entry was created in the term of the
+            // acknowledgement. `last_candidacy` is the highest term in which the sender may have
+            // campaigned. A restarted receiver may have lost its vote in that term, so it abstains.
             relays: supports_relays,
             is_entry_of_term: supports_relays && remembered.is_entry_of_term,
             last_candidacy: if supports_relays { raft.last_candidacy() } else { Term(0) },

@@ -43,11 +43,18 @@ impl FlushThread {
         self.flush.is_some()
     }
 
-    /// Simulates a crash in the middle of a flush: only its first few transactions are committed.
+    /// Simulates a crash in the middle of a flush: only its first 0 to 7 transactions are
+    /// committed.
+    ///
+    /// A flush is a series of transactions, and only the last one makes the new rows visible. So an
+    /// interrupted flush leaves rows in the database that the restarted store must ignore.
     pub fn write_partially(&self, database: &Database, rng: &mut Rng) {
         let Some(FlushState::Started(job)) = &self.flush else { return };
 
-        // A full database aborts the transaction, as a crash would.
+        // A job cannot be stopped from outside, but it calls a hook between two transactions. The
+        // hook counts down and then marks the database as full. That aborts the next transaction,
+        // as a crash would, and ends the job with an error that is ignored. The job does not call
+        // the hook before its first transaction, so that call is made here.
         let mut transactions_left = rng.u32(..8);
         let mut before_transaction = || {
             database.set_full(transactions_left == 0);
@@ -69,7 +76,8 @@ impl Simulation {
         if process.flush_thread.is_flushing() || process.is_receiving_snapshot() {
             return Ok(());
         }
-        // The last index that the WAL has synced.
+        // The last index that the WAL has synced. The store flushes no changes beyond it, so the
+        // database never gets ahead of the WAL through a flush.
         let durable = process.raft().durable();
         if let Some(job) = process.store.start_flush(durable) {
             process.flush_thread.flush = Some(FlushState::Started(job));

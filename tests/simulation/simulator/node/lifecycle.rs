@@ -111,8 +111,11 @@ impl Simulation {
     fn boot(&mut self, id: NodeId) -> Result<NodeProcess, BootError> {
         let node = self.node_mut(id);
         node.incarnation += 1;
-        // The incarnation marks this start. A rollback does not reset it, so a start after a
-        // rollback differs from the lost start with the same number.
+        // A rollback replaces the storage with an older backup. To detect that, a node lists its
+        // starts on disk, each with a sequence number and a mark, and its peers remember the latest
+        // start. A real server uses a random mark. The incarnation serves here, because a rollback
+        // does not reset it: a start after a rollback differs from the lost start with the same
+        // number.
         node.storage.starts.record_start(node.incarnation);
         let starts = node.storage.starts.clone();
         let start = starts.last();
@@ -166,6 +169,8 @@ impl Simulation {
         };
         let checkpoint = wal::StoreCheckpoint {
             applied: store.applied().index,
+            // The store has a receive mark while a snapshot is partly received. Such a store may
+            // end before the WAL starts, which recovery must then accept.
             catching_up: store.receive_mark().is_some(),
             members: store.membership(),
         };
@@ -190,6 +195,8 @@ impl Simulation {
         stats.crashes_during_partial_apply += u64::from(process.store.partly_applied().is_some());
         stats.crashes_during_snapshot += u64::from(process.is_receiving_snapshot());
 
+        // If a flush has started, half of the crashes strike while it is being written, and the
+        // others before it has written anything.
         if self.rng.bool() {
             process.flush_thread.write_partially(&node.storage.database, &mut self.rng);
         }
@@ -259,7 +266,9 @@ impl Simulation {
                 reads_max: 64,
                 // With a fanout of 1 or 2, even a few learners form chains of relays.
                 relay_fanout: 1 + id.0 as usize % 2,
+                // How often the leader asks a learner that has a relay for its position.
                 relay_check_ticks: 40,
+                // At this many commits per tick, a large cluster relays only once per tick.
                 relay_busy_entries: 2,
                 bugs: self.bugs,
             },
@@ -268,6 +277,8 @@ impl Simulation {
             mark_idle_ticks: 20,
             request_timeout_ticks: timeouts.request_ticks,
             requests_max: 256,
+            // A transfer sends a snapshot to a member, in chunks. The sender repeats a message that
+            // gets no response, and gives up after a time without progress.
             transfers_max: 2,
             transfer_chunk_bytes: limits.snapshot_chunk_bytes,
             transfer_resend_ticks: 3,

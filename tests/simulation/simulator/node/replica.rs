@@ -70,8 +70,10 @@ impl Simulation {
             trace.finish(now, process.raft(), &effects);
         }
 
-        // A real server sleeps through the ticks that the replica declares idle, and delivers them
-        // late. That is only safe if such a tick does nothing, and the following ticks stay idle.
+        // `idle_ticks` is the replica's promise that its next n ticks will do nothing, unless
+        // another event arrives. A real server sleeps through those ticks, and delivers them late.
+        // The simulator delivers each tick on time and checks the promise: this tick had no effect,
+        // and at least n - 1 idle ticks remain.
         if idle_ticks > 0 {
             let remaining = process.replica.idle_ticks();
             let leader = process.raft().leader();
@@ -205,7 +207,9 @@ impl NodeProcess {
             Message::VoteResponse { pre: false, granted: true } => {
                 durability.check_vote(HardState { term: envelope.term, vote: Some(envelope.to) })
             }
-            // A newer leader may have overwritten the entry in memory, so its term is unknown.
+            // The message has only the index `matched`, so the entry's term must come from the log
+            // in memory. If the node has since moved to a newer term, that term's leader may have
+            // overwritten the entry, and the acknowledgement cannot be checked.
             Message::AppendAccepted { .. } if envelope.term < self.raft().term() => Ok(()),
             Message::AppendAccepted { matched } => match self.raft().term_at(matched) {
                 Some(term) => durability.check_ack(EntryId { term, index: matched }, envelope.term),

@@ -28,7 +28,8 @@ pub struct StoreThread {
     pub queue: VecDeque<StoreJob>,
     /// Whether a `Task::RunStoreJob` is in the event queue.
     is_scheduled: bool,
-    /// Whether the store accepts more entries. This is the last value reported to the replica.
+    /// Whether the store accepts more entries. This is about its memory for unflushed changes, not
+    /// about the disk. It is the last value reported to the replica.
     pub has_space: bool,
 }
 
@@ -130,6 +131,7 @@ impl Simulation {
         }
 
         let mut events = Vec::new();
+        // `main` is the revision, and `sub` is the position of a change within that revision.
         let mut from = KeyRev { main: last_logged.next(), sub: 0 };
         loop {
             let slice = store
@@ -158,6 +160,8 @@ impl Simulation {
     fn run_snapshot_job(&mut self, id: NodeId, job: TransferJob) -> SimResult {
         let chunk_bytes = self.config.limits.snapshot_chunk_bytes;
         let process = self.process_mut(id);
+        // Opening a snapshot and receiving one change data that a flush works on, so Solder
+        // requires that no flush is in progress during those steps.
         if jobs::conflicts_with_flush(&job) && process.flush_thread.is_flushing() {
             self.retry_store_job_later(id, StoreJob::Snapshot(job));
             return Ok(());

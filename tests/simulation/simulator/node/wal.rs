@@ -40,7 +40,8 @@ pub struct WalThread {
 
 struct Batch {
     records: Vec<Record>,
-    /// The ticket of the last append. Completing it completes all earlier appends.
+    /// The ticket of the last append. A ticket identifies an append to the replica, which gets it
+    /// back in `Event::Persisted`. Completing it completes all earlier appends.
     ticket: WriteTicket,
 }
 
@@ -123,6 +124,9 @@ impl Simulation {
                 Record::LogStart(start) => durability.on_log_start_synced(start),
                 Record::Entry(entry) => durability.on_entry_synced(entry.id),
                 Record::Committed(marker) => {
+                    // A commit marker names a committed entry. The next start must restore a commit
+                    // index from it, so this checker is kept with the storage, which survives
+                    // crashes.
                     markers.on_marker_synced(marker, |entry| durability.is_durable(entry))?;
                 }
             }
@@ -130,7 +134,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Runs periodically while the disk is full.
+    /// Runs periodically while the disk is full. The write may end in an I/O error, which crashes
+    /// the node, so the process can be gone afterwards.
     pub(super) fn retry_wal_write(&mut self, id: NodeId) -> SimResult {
         self.wake_wal_thread(id)?;
         let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };

@@ -15,6 +15,11 @@
 //! the current stage, and restarts the scenario if a stage takes too long. The scenario only
 //! creates the situation: the simulator's checkers detect any violation. `DRAIN_TIME` is long
 //! enough for all messages in flight to arrive.
+//!
+//! The scenario's config limits each Append message, and the entries in flight, to one entry.
+//! Otherwise, C would get A's old entry together with the first entry of A's new term, and step 3
+//! could not separate them. A leader that wrongly commits the old entry in step 3 is caught in step
+//! 4, when B becomes the leader without that entry.
 
 use solder_base::types::{Index, NodeId};
 use solder_core::raft::Role;

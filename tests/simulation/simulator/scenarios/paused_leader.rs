@@ -11,6 +11,10 @@
 //! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
 //! the current stage, and restarts the scenario if a stage takes too long. The scenario only
 //! creates the situation: the simulator's checkers detect any violation.
+//!
+//! A paused node keeps its memory, and handles the events that were due when it resumes. The
+//! scenario's config uses a single key, so any stale read concerns a key that the new leader
+//! writes.
 
 use solder_base::types::NodeId;
 use solder_core::replica::Event;
@@ -32,7 +36,8 @@ pub enum Stage {
     Paused,
 }
 
-/// Makes the slow node's ticks four times as long as the other nodes' ticks.
+/// Makes the slow node's ticks four times as long as the other nodes' ticks (300% longer). A pause
+/// between two of its ticks then gives the followers almost four ticks to replace it.
 pub fn set_up(sim: &mut Simulation) {
     for node in sim.nodes.values_mut() {
         node.clock_slowdown_percent = if node.id == SLOW_NODE { 300 } else { 0 };
@@ -78,7 +83,9 @@ fn pause_leader(sim: &mut Simulation) {
     let duration = sim.nodes[&SLOW_NODE].tick_interval() - 3 * MILLI;
     sim.pause_node(SLOW_NODE, duration);
 
-    // A closed connection makes the followers start an election without waiting for a timeout.
+    // `PeerLost` falsely tells the followers that the leader's process has ended. The first of them
+    // then campaigns at its next tick, instead of after an election timeout. The report must arrive
+    // after the heartbeats, which would otherwise make them follow the old leader again.
     let after_heartbeats = sim.config.network.delay_max + MILLI;
     for node in sim.nodes_with_disk() {
         if node != SLOW_NODE {

@@ -38,6 +38,9 @@ pub(super) fn check(calls: &[Call]) -> CheckResult {
 
 fn check_call(call: &Call, requested: &HighWaterMark, acknowledged: &HighWaterMark) -> CheckResult {
     let Some(completion) = &call.completion else { return Ok(()) };
+    // While this call ran, the store's compacted revision was between these two bounds. Compacting
+    // R keeps R itself readable, so a read at `at` fails only if `at` is below the compacted
+    // revision.
     let compacted_at_least = acknowledged.before(call.invoked_at);
     let compacted_at_most = requested.at(completion.time);
 

@@ -81,6 +81,7 @@ impl<'a> Gaps<'a> {
     ) -> CheckResult {
         let known = assign_generations(versions)?;
 
+        // The gap before the first known version follows no put, so its misses need no delete.
         let first_generation = known.first().and_then(|first| first.generation);
         self.gap(key, Revision(0)).check_misses_precede(first_generation)?;
 
@@ -124,6 +125,7 @@ impl Gap {
             (Some(miss), _) => miss,
             // The key was created again, so it must have been deleted before that revision.
             (None, Some(created)) if created > put => previous(created),
+            // Otherwise, nothing shows that the put's generation has ended.
             _ => return Ok(None),
         };
 
@@ -155,11 +157,15 @@ fn assign_generations(versions: &KeyVersions<'_>) -> CheckResult<Vec<ObservedVer
         let own_generation = metadata.map(|metadata| metadata.create_revision);
 
         match generation {
+            // This version lies within the generation of a newer version. So it cannot be a delete,
+            // and cannot have a different create revision.
             Some(created) if created <= revision => {
                 if !is_put || own_generation.is_some_and(|own| own != created) {
                     bail!(BrokenGeneration, "created at {created}, but {version:?} at {revision}");
                 }
             }
+            // This version is not in a known generation yet. Only its own metadata can reveal its
+            // generation, so a tombstone or a put that nobody read gets `None`.
             _ => generation = own_generation,
         }
         known.push(ObservedVersion { revision, is_put, metadata, generation });
@@ -170,6 +176,10 @@ fn assign_generations(versions: &KeyVersions<'_>) -> CheckResult<Vec<ObservedVer
 }
 
 /// A key with version N has had N puts in its generation. Those that are not known are hidden.
+///
+/// For example, clients saw version 1 at revision 5, and version 4 at revision 20. The second known
+/// put is really the fourth, so two hidden puts happened by revision 19. Below, `earlier_count` is
+/// 2 for that put, and the loop over `2..4` requires the two puts.
 fn infer_puts_from_version_numbers<'a>(
     key: &'a Bytes,
     known: &[ObservedVersion],

@@ -11,6 +11,10 @@
 //! deadlines, so by Hall's theorem, counting is enough: the n-th earliest deadline needs at least n
 //! candidates that can meet it.
 //!
+//! For example, two hidden deletes have the deadlines 5 and 9. Candidates with the lower bounds 4
+//! and 8 are enough. Candidates with 5 and 8 are not: a call that began when revision 5 existed can
+//! only create revision 6 or later.
+//!
 //! The check reads the recorded calls and responses of all clients. Step 1 has matched revisions
 //! with calls (`WriteIndex`), and step 3 has found the hidden writes. An indeterminate call is a
 //! call that got no response.
@@ -33,8 +37,9 @@ enum WriteKind {
 #[derive(Debug, Default)]
 pub(super) struct HiddenWrites<'a> {
     deadlines: BTreeMap<(&'a Bytes, WriteKind), Vec<Revision>>,
-    /// Puts whose exact revision is known. The same puts may also be in `deadlines`, so the two
-    /// sets are matched with the candidates separately.
+    /// Puts whose exact revision is known, because a compare-and-swap that expected this revision
+    /// took effect. The same puts may also be in `deadlines`, so the two sets are matched with the
+    /// candidates separately. The exact revision then serves as the deadline.
     exact_puts: BTreeMap<&'a Bytes, BTreeSet<Revision>>,
 }
 

@@ -143,13 +143,18 @@ impl<'a> ReadChecker<'a, '_> {
                 self.gaps.record_hit(key, seen, at);
             }
             KeyState::ModifiedAt(seen) => {
-                // Only a hidden put, after the latest known version, can explain this read.
+                // Only a hidden put at `seen` can explain this read. It must lie after the latest
+                // known version, which would otherwise have replaced it, and not after the read.
+                // Step 1 has entered every returned version into the table, so only the expected
+                // revision of a successful compare-and-swap can reveal such a put.
                 let is_superseded = latest_revision.is_some_and(|latest| latest >= seen);
                 if is_complete || is_superseded || seen > at {
                     bail!(WrongVersionRead, "saw mod revision {seen} at {at}, not {latest:?}");
                 }
                 self.hidden.require_put_at(key, seen);
             }
+            // A delete found the key. If the latest known version is a tombstone, or there is none,
+            // a hidden put must have created the key.
             KeyState::Present if latest_is_put => {}
             KeyState::Present => {
                 if is_complete {
@@ -161,6 +166,8 @@ impl<'a> ReadChecker<'a, '_> {
                 if is_complete && latest_is_put {
                     bail!(KeyNotFound, "did not find the key at {at}, but it was {latest:?}");
                 }
+                // Without an event log, a miss after a put may be due to a hidden delete. `Gaps`
+                // decides that once it has all reads. Revision 0 means no known version.
                 self.gaps.record_miss(key, latest_revision.unwrap_or(Revision(0)), at);
             }
         }

@@ -88,6 +88,8 @@ impl<'a> WriteIndex<'a> {
 
     fn add_read(&mut self, key: &'a Bytes, kv: &'a KeyValue) -> CheckResult {
         // The put that creates a key has version 1, and each later put needs a separate revision.
+        // So a key that was created at revision 5 and last modified at 8 has had at least 2 puts
+        // (at 5 and 8), and at most 4 (at 5, 6, 7 and 8).
         let age = kv.mod_revision.0 - kv.create_revision.0;
         let possible_versions = if age == 0 { 1..=1 } else { 2..=age + 1 };
         if !possible_versions.contains(&kv.version) {
@@ -114,6 +116,8 @@ impl<'a> WriteIndex<'a> {
     /// Records that the call at `index` created `revision`.
     fn assign(&mut self, index: usize, revision: Revision) -> CheckResult {
         let call = &self.calls[index];
+        // A call that got a response must have reported exactly this revision. That also catches a
+        // write that took effect although its client was told that it had failed.
         if let Some(response) = call.response()
             && response.write_revision() != Some(revision)
         {
