@@ -181,7 +181,9 @@ fn defrag_on_a_full_disk_fails_and_changes_nothing() {
     assert_eq!(server.client().prefix(b"k").unwrap().count, 40);
 }
 
-/// On btrfs, even overwriting part of a file needs free space.
+/// On btrfs, even overwriting part of a file needs free space, because the file system writes a
+/// copy. Solder disables copy-on-write for its WAL and database directories, so it can still record
+/// a delete in space that its files already have.
 #[test]
 fn reads_deletes_and_restarts_work_on_a_full_copy_on_write_disk() {
     let Some(disk) = SmallDisk::mount_btrfs() else { return };
@@ -189,6 +191,7 @@ fn reads_deletes_and_restarts_work_on_a_full_copy_on_write_disk() {
     let cli = server.cli();
     write_keys(&server, 20, 50_000);
 
+    // The second round repeats the checks on a server that has started with a full disk.
     for key in ["k00", "k01"] {
         disk.fill(0);
         let probe = fs::write(disk.path().join(format!("probe-{key}")), vec![1; 4 * MIB as usize]);

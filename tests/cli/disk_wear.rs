@@ -20,7 +20,9 @@ fn written_bytes(server: &Server) -> Option<u64> {
     server.metric("solder_disk_written_bytes_total").map(|bytes| bytes as u64)
 }
 
-/// Some kernels count whole folios of the page cache, which would give a much larger number.
+/// The metric counts the bytes that the WAL and database threads pass to the kernel. It must not
+/// use the kernel's own counter, `write_bytes`. That counter adds whole folios (groups of pages in
+/// the page cache), and can report 2 MB for one 4 KiB block. The upper bound would detect that.
 #[test]
 fn the_metric_counts_about_one_block_for_each_put() {
     const PUTS: u64 = 200;
@@ -32,7 +34,8 @@ fn the_metric_counts_about_one_block_for_each_put() {
         return;
     };
 
-    // The puts are sequential, so each one syncs a block of the WAL.
+    // The WAL is written in whole blocks, however small the entry is. Each put waits for its
+    // response, so no two puts can share a write. That gives the lower bound of one block for each.
     let mut client = server.client();
     for _ in 0..PUTS {
         client.put(b"k", b"v").unwrap();

@@ -138,6 +138,10 @@ fn stream_line(result: Value) -> String {
 }
 
 /// The first message of a watch.
+///
+/// No header in these streams has a cluster ID. A watch that knows the ID sends extra reads after
+/// it reconnects, to detect a restore. Without the ID it sends none, so one reply is enough for
+/// each mock server.
 fn watch_created() -> String {
     stream_line(json!({ "header": { "revision": "4" }, "created": true }))
 }
@@ -193,6 +197,10 @@ fn a_watch_resumes_after_its_last_event() {
 
 /// Two connections break in the middle of revision 6. Each new server sends that revision from its
 /// beginning, in different fragments. The watch must still print every event once.
+///
+/// A stream can start only at the beginning of a revision. So the watch counts the events of
+/// revision 6 that it has printed, and skips that many in the next stream: three at the second
+/// server (`a` to `c`), and four at the third (`a` to `d`).
 #[test]
 fn a_watch_resumes_in_the_middle_of_a_revision() {
     let first = Scripted::new(vec![Reply::BrokenStream(vec![
@@ -225,6 +233,8 @@ fn a_watch_resumes_in_the_middle_of_a_revision() {
 #[test]
 fn keep_alive_continues_at_another_endpoint_until_the_lease_expires() {
     // Each renewal is one request. A response without a TTL means that the lease has expired.
+    // The command reads one message for each renewal, so it never notices that the stream breaks.
+    // Only `Reply::Nothing` is a failure, and moves the command to `second`.
     let renewed = Reply::BrokenStream(vec![stream_line(json!({ "ID": "7", "TTL": "3" }))]);
     let expired = Reply::BrokenStream(vec![stream_line(json!({ "ID": "7" }))]);
     let first = Scripted::new(vec![renewed.clone(), Reply::Nothing]);

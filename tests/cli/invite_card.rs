@@ -303,8 +303,9 @@ fn a_failed_revocation_is_reported_with_the_failed_write() {
     // A directory with the name of the temporary file makes the write fail.
     fs::create_dir(boot.path().join("solder.toml.new")).unwrap();
 
-    // The mock server sends these replies in order. After the failed write, the command tries to
-    // revoke its new invitation.
+    // The mock server sends these replies in order. The command lists the members to check that the
+    // name is free, and the invitations to find one that is already on the card. `{}` is an empty
+    // list. It then creates an invitation, and tries to revoke it after the failed write.
     let reply = |status, body: &str| Reply::Whole(status, body.to_owned());
     let member_list = reply(200, "{}");
     let invitation_list = reply(200, "{}");

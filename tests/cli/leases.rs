@@ -1,8 +1,11 @@
-//! A server keeps the remaining time of leases in memory. So renewals do not wear the SD card, and
-//! a restart resets each lease to its full TTL.
+//! Tests that renewing a lease writes nothing to the SD card, and that a restart resets a lease to
+//! its full TTL.
 //!
-//! A write goes to the WAL immediately. It is *pending* in memory until the next *flush* moves it
-//! to the database file.
+//! Both follow from the server keeping the remaining time in memory. It saves that time only for a
+//! lease that has gone five minutes or more without a renewal, which never happens here.
+//!
+//! A write goes to the write-ahead log (WAL) immediately. It is *pending* in memory until the next
+//! *flush* moves it to the database file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -100,9 +103,11 @@ fn a_lease_has_its_full_ttl_after_a_crash() {
     let cli = server.cli();
     let long = Lease::grant(&mut server.client(), 1, 400);
     let short = Lease::grant(&mut server.client(), 2, 8);
+    // Attach the key to `short`, whose ID is 2 and whose TTL is 8 s.
     cli.ok("put k v --lease 2");
 
-    // Neither the time before the crash nor the downtime may count.
+    // Neither the time before the crash nor the downtime may count. Each is longer than the one
+    // second that the check below allows for rounding.
     thread::sleep(Duration::from_millis(1500));
     server.kill();
     thread::sleep(Duration::from_secs(2));
@@ -117,7 +122,8 @@ fn a_lease_has_its_full_ttl_after_a_crash() {
         assert!(expected.contains(&remaining_s), "{remaining_s} is not in {expected:?}");
     }
 
-    // The short lease keeps its key for another 8 seconds.
+    // The short lease keeps its key for another 8 seconds. Its timer starts after `restart`, so a
+    // slow machine can only lengthen `lifetime`. The bound is the TTL less a margin of 100 ms.
     assert_eq!(cli.ok("get k"), "k\nv\n");
     cli.wait_for("get k", str::is_empty);
     let lifetime = restart.elapsed();

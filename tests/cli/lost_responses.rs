@@ -15,10 +15,17 @@ use test_support::{Cli, Server};
 use super::helpers::first_lines;
 use super::locks::{HeldLock, wait_for_contenders};
 
-/// Drops all responses from the first request for `trigger_path` on.
+/// Forwards everything until it sees a request for `trigger_path`. It drops the response to that
+/// request, and all later responses.
 ///
-/// The connection with the first lease renewal is exempt. This keeps a `lock` command's lease
-/// alive, so that the command has to notice the fault in the request under test.
+/// Only the first lease renewal is exempt. A `lock` command with a TTL of 6 s renews its lease
+/// every 2 s, and never reuses the connection of a renewal. If a renewal gets no response within
+/// half of the remaining TTL, the command fails over to its next endpoint.
+///
+/// - Without the exemption, the first renewal would cause a failover at 4 s. That is before an
+///   ordinary request times out at 5 s, so that request would not be the one to detect the fault.
+/// - A watch has no timeout, so only a lost renewal can move it to the next endpoint. The second
+///   renewal does that: it is sent at 4 s, and times out at 6 s.
 struct DroppingProxy {
     server: SocketAddr,
     /// The URL path of the first request whose response is dropped.
@@ -100,8 +107,10 @@ fn forward(
 fn lock_fails_over_whichever_response_is_lost() {
     let server = Server::new().started();
 
-    // To wait for a lock, the command sends these three requests. The cases run concurrently,
-    // because each takes seconds. Each case has its own lock, which is named after the request.
+    // To wait for the lock NAME, the command creates its key `NAME/LEASE_ID` (txn), reads the key
+    // ahead of it in the queue (range), and waits until that key is deleted (watch). The cases run
+    // concurrently, because each takes seconds. Each needs its own lock, so the URL path also
+    // serves as NAME.
     let mut cases = Vec::new();
     for path in ["/v3/kv/txn", "/v3/kv/range", "/v3/watch"] {
         // The test holds the lock, so the command must wait. Its first endpoint is the proxy, and
@@ -114,10 +123,13 @@ fn lock_fails_over_whichever_response_is_lost() {
     }
 
     for (path, held_lock, waiter) in &mut cases {
+        // The two contenders are the test and the command. The server creates the command's key
+        // even if the response to the txn is lost.
         wait_for_contenders(server.client(), path, 2);
         held_lock.release();
         let released_at = Instant::now();
 
+        // The command prints its key when it has acquired the lock.
         let [key] = first_lines(waiter);
         assert!(key.starts_with(&format!("{path}/")), "{path}: {key}");
         let delay = released_at.elapsed();

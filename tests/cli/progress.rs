@@ -28,6 +28,8 @@ fn assert_shows_progress(cli: &Cli, command: &str, progress: &str, result: &str)
 
 /// Creates a service that stays in the state "activating" after a restart. Its data directory has
 /// only the file `marker`. `server` responds at its address.
+///
+/// A restore replaces the data directory, so `marker` exists only while the old data is in place.
 fn stuck_service(server: &Server) -> Service {
     let service = Service::stopped(server.address(), "");
     service.fake_state("ActiveState=activating\nStatusText=still starting\n");
@@ -78,7 +80,9 @@ fn storage_commands_print_only_their_result_to_a_pipe() {
 fn mirror_counts_the_keys_of_its_first_copy_only_on_a_terminal() {
     let source = Server::new().started();
     let target = Server::new().started();
-    // The mirror's first page has at most 8 keys, so it needs several pages for these keys.
+    // The mirror's first page has at most 8 keys, so "of 20" is the total, not the page's size.
+    // The first count is drawn immediately, and later counts only every 100 ms. So "1 of 20" is the
+    // only count that is sure to appear.
     for index in 0..20 {
         source.client().put(format!("k/{index}").as_bytes(), b"v").unwrap();
     }
@@ -89,6 +93,9 @@ fn mirror_counts_the_keys_of_its_first_copy_only_on_a_terminal() {
 }
 
 /// Returns whether a progress line after the service's status shows at least one second.
+///
+/// `screen` is everything written to the terminal, so it still has the overwritten lines. The
+/// command prints the service's `StatusText`, "still starting", as an ordinary message.
 fn counts_seconds_after_status(screen: &str) -> bool {
     let Some((_, after_status)) = screen.split_once("still starting\n") else {
         return false;
@@ -133,7 +140,8 @@ fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
     let restore = service.cli().spawn(["restore", &save_backup(&server)]);
     wait::until("the restore has started the service", || service.start_count() == 1);
 
-    // A dropped SSH connection sends SIGHUP.
+    // A dropped SSH connection sends SIGHUP, after which the restore must keep waiting. One poll
+    // may already be under way, so only several more show that the command has survived the signal.
     restore.signal(Signal::HUP);
     let polls = service.poll_count();
     wait::until("the restore keeps polling systemd", || service.poll_count() >= polls + 3);

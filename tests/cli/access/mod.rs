@@ -31,6 +31,7 @@ pub(super) fn create_token(server: &Server, flags: &str) -> String {
     url
 }
 
+/// Like `create_token`, but returns as soon as the command exits. HTTPS may not work yet.
 fn create_token_without_waiting(server: &Server, flags: &str) -> String {
     let token = server.cli().json(format!("access new guest {flags}"));
 

@@ -37,6 +37,7 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
         }
 
         // Two of three seeds also compact the history at a random revision.
+        // `oldest` is the first revision that can still be read. An empty store is at revision 1.
         let newest = write_history(&mut client, &mut rng);
         let oldest = if seed % 3 == 0 { 1 } else { rng.i64(2..=newest) };
         if oldest > 1 {
@@ -106,6 +107,7 @@ fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
     cluster.assert_equal_at(revision);
 
     let (learner, _) = cluster.join_learner();
+    // A serializable read uses the member's own copy of the data, without asking the leader.
     let local_read = json!({"key": b64(b"large"), "serializable": true});
     wait::until("the new member has the value", || {
         match cluster.client(learner).range(&local_read) {
@@ -141,6 +143,8 @@ fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
                 call(client, "kv/deleterange", range);
             }
             4..8 => {
+                // All three changes get the same revision. The puts are not in key order, so the
+                // watch shows whether the import has kept the order within a revision.
                 let operations = json!([
                     {"request_put": random_put(rng, &[&key[..], b"b"].concat())},
                     {"request_delete_range": {"key": b64(&key)}},
@@ -153,10 +157,11 @@ fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
             }
         }
     }
+    // Any read reports the current revision, even if its key does not exist.
     client.get(LAST_KEY).unwrap().revision
 }
 
-/// Returns one of only 20 keys, so that writes often hit the same key.
+/// Returns one of only 20 keys (4 of one byte, 16 of two), so that writes often hit the same key.
 fn random_key(rng: &mut Rng) -> Vec<u8> {
     const BYTES: [u8; 4] = [0, b'a', b'b', 0xff];
     (0..rng.usize(1..3)).map(|_| BYTES[rng.usize(..BYTES.len())]).collect()
@@ -178,12 +183,16 @@ fn assert_same_history(etcd: &Server, solder: &Server, oldest: i64) {
     let mut solder_client = solder.client();
     let newest = etcd_client.get(LAST_KEY).unwrap().revision;
 
-    // The first and last reads are outside the history, and must fail in the same way.
+    // The first and last reads are outside the history, and must fail in the same way. The
+    // exception is an `oldest` of 1: a read at revision 0 returns the current state.
     for at in oldest - 1..=newest + 1 {
         let expected = read_all(&mut etcd_client, at);
         let actual = read_all(&mut solder_client, at);
         assert_eq!(actual, expected, "at revision {at}");
     }
+
+    // The watch asks for previous values. An event at revision N has its previous value from
+    // revision N - 1, so the first event whose previous value is readable is at `oldest + 1`.
     assert_eq!(events_from(solder, oldest + 1), events_from(etcd, oldest + 1));
 }
 

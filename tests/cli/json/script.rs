@@ -1,7 +1,7 @@
 //! Runs a list of commands with `SOLDER_WRITE_OUT=json`, as a user's script would.
 //!
-//! Each command must succeed and print only JSON. The command of a `Run` or `Retry` step then runs
-//! a second time without a server, and must report that as a JSON error.
+//! Each command must succeed, and print only JSON on standard output. The command of a `Run` or
+//! `Retry` step then runs a second time without a server, and must report that as a JSON error.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -123,9 +123,11 @@ impl Script {
     fn check_error_without_server(&self, line: &str) -> Result<(), String> {
         let mut output = self.cli.clone().endpoint(free_address()).run(line);
 
-        // A command that queries every endpoint reports each failure in text, before its error.
+        // The JSON error is the last line. A command that queries every endpoint first prints a
+        // line of plain text for each endpoint that has failed.
         output.stderr = output.stderr.lines().last().unwrap_or_default().to_owned();
 
+        // The helper requires a known code, a message, and a `status` equal to the exit status.
         match validated_error_code(&output)?.as_str() {
             "unreachable" => Ok(()),
             "unhealthy" if line == "endpoint health" => Ok(()),

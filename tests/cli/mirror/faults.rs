@@ -26,6 +26,8 @@ const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
 /// A key that a client writes directly to the target. The mirror must never delete it.
+/// The mirror records which revisions of the target it has not written itself. That is how a
+/// comparison tells this key from a copy whose original was deleted.
 const OWN_KEY: &str = "s/own";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -108,8 +110,10 @@ impl MirrorFixture {
 
     /// Checks that the target has exactly the source's keys and values, and still its own key.
     ///
-    /// For the keys below `replayed_prefix`, the versions must be equal too. That shows that no
-    /// write was skipped or repeated.
+    /// For the keys below `replayed_prefix`, the versions must be equal too. A key's version counts
+    /// the puts since its creation, and each cluster counts for itself. So equal versions show that
+    /// no put was skipped or repeated. Keys of earlier rounds are exempt, because a comparison may
+    /// have copied them with a single put.
     fn check_target(&self, replayed_prefix: Option<&str>) -> Result<(), String> {
         let source = read_keys(&self.servers[SOURCE]).map_err(|error| format!("{error:?}"))?;
         let mut target = read_keys(&self.servers[TARGET]).map_err(|error| format!("{error:?}"))?;
@@ -154,7 +158,9 @@ fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
                 let range = json!({"key": b64(b"s/"), "range_end": b64(dir.as_bytes())});
                 client.call("/v3/kv/deleterange", &range)
             }
-            // A batch is one transaction. The server allows at most 128 puts in it.
+            // A batch is one transaction, and the server allows at most 128 operations in it. The
+            // mirror needs one operation of each transaction to save its position. So it must split
+            // this batch into 127 puts and 1, and a fault can strike between the two parts.
             1..4 => put_batch(&mut client, &dir, 128, &value, NO_LEASE),
             _ => put_batch(&mut client, &dir, 2, &value, NO_LEASE),
         };
@@ -195,7 +201,8 @@ fn large_values_cross_a_slow_link_in_both_directions() {
     for index in 0..4 {
         source.client().put(format!("s/{index}").as_bytes(), &vec![b'x'; 400_000]).unwrap();
     }
-    // At this rate, the four values together take twice as long as the command's timeout.
+    // The values are 1.6 MB, or 17 Mbit in base64. At this rate they take over 4 s together, which
+    // is twice the command's timeout of 2 s. One value alone fits within the timeout.
     if !net.limit_bandwidth(SOURCE, "4mbit") {
         return skip::unsupported("the kernel cannot limit a link's rate");
     }

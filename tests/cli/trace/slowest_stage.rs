@@ -36,6 +36,8 @@ const SLOW_READ_MARKER: &str = "to return its first results. ";
 fn trace_put_with_slow_disk(cluster: &Cluster, member: &str, hold: &Hold) -> String {
     hold.begin();
     let put = cluster.cli(member).spawn("put k v --trace --command-timeout=60s");
+    // Start the delay only when the put has reached the server and a sync is stuck. The put then
+    // takes at least 2 s, which is above the 1.9 s at which the server logs a warning.
     wait_for_pending_proposals(cluster, member, 1);
     hold.wait();
     thread::sleep(SLOW_SYNC);
@@ -108,6 +110,8 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
 
     let trace = trace_put_with_slow_disk(&cluster, "attic", &hold);
 
+    // A follower cannot see whether the leader is waiting for it. So it blames its own disk for the
+    // time from receiving an uncommitted entry until it has synced that entry.
     // Only the leader sees the acknowledgements, so the trace refers the user to it.
     let steps = [
         "received by attic, a follower",
@@ -141,6 +145,8 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
     });
 }
 
+/// The sync that is stuck belongs to an earlier put, which `hall` and `shed` have committed. The
+/// traced put has to wait behind it, and that time must also count as the fault of the disk.
 #[test]
 fn a_follower_names_its_disk_while_it_syncs_an_earlier_entry() {
     let (mut cluster, hold) = cluster_with_disk_hold("attic");

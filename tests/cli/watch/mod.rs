@@ -1,4 +1,5 @@
-//! `solder watch`. The tests in `failover.rs` cover how it moves between endpoints.
+//! Tests `solder watch` against a real server. `recovery` covers restarts, compactions and
+//! restores. `tests/cli/failover.rs` uses mock servers to test how a watch moves between endpoints.
 
 mod commands;
 mod recovery;

@@ -107,6 +107,10 @@ fn restore_backup(server: &mut Server) {
     server.start();
 }
 
+/// A watch remembers the cluster ID, the highest revision, and the newest put that it has seen. It
+/// checks all three when it reconnects. A lower revision reveals a restore directly. If the
+/// revision has caught up, the watch reads the key of that put at the put's revision. Here that is
+/// `lamp/b` at revision 4, which the restored cluster does not have.
 #[test]
 fn detects_a_restore_at_any_revision() {
     let mut server = Server::new().started();
@@ -123,7 +127,8 @@ fn detects_a_restore_at_any_revision() {
         wait_for_stderr(&now_watch, "PUT lamp/a off");
         wait_for_stderr(&plain_watch, "PUT lamp/a off");
 
-        // The watches see two writes that the restore will undo. Then they are paused.
+        // The watches see two writes that the restore will undo. Then they are paused, so that they
+        // cannot reconnect before the extra writes have raised the revision.
         cli.ok("put lamp/a on");
         cli.ok("put lamp/b on");
         for watch in [&now_watch, &plain_watch] {
@@ -144,6 +149,7 @@ fn detects_a_restore_at_any_revision() {
         }
         wait_for_stderr(&now_watch, "PUT lamp/a blink\nDELETE lamp/b");
 
+        // Return to revision 2 for the next case.
         drop(now_watch);
         drop(plain_watch);
         restore_backup(&mut server);
