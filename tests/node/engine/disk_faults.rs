@@ -24,6 +24,9 @@ async fn wait_until_writable(member: &Member) {
     eventually("a put succeeds", async || put(member, "probe", "1").await.is_ok()).await;
 }
 
+/// One iteration of the member's main loop (the engine) takes all requests that have arrived, and
+/// sends them to the WAL as one batch. The writers share the engine's thread, so their puts queue
+/// up until the executor polls the engine again.
 #[test]
 fn concurrent_writes_share_a_sync() {
     const WRITERS: i64 = 64;

@@ -47,6 +47,7 @@ pub(crate) fn with_opened_member<T>(
 ) -> T {
     // `None` means no network. `engine` is the member's main loop, which must be polled first.
     let (member, engine) = opened.start(None);
+    // `future::or` polls its first argument first, and drops the other future when one ends.
     let engine = async { panic!("the member exited: {:?}", engine.await) };
     let test = async {
         member.ready().await;

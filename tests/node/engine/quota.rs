@@ -28,6 +28,7 @@ fn defragment_frees_the_space_of_an_unfinished_compaction() {
         assert!(member.maintenance().status().db_size_bytes > 3_000_000);
 
         // This compaction returns before the database has deleted anything.
+        // A defragmentation copies the database, so it must first wait for the pending deletion.
         member.propose(delete_all()).await.unwrap();
         compact(&member, member.header().revision).await.unwrap();
         member.maintenance().defragment().await.unwrap();
@@ -74,6 +75,9 @@ fn exceeded_quota_rejects_puts_until_the_alarm_is_cleared() {
 async fn free_all_space(member: &Member) {
     member.propose(delete_all()).await.unwrap();
     compact_physically(member).await;
+    // The store thread sends the reply and the new size separately. The reply must stay invisible
+    // until the member has processed the size, or the status below would be stale. An ordinary
+    // `.await` sleeps until it is woken, and would not notice a reply that is visible too early.
     busy_poll(member.maintenance().defragment()).await.unwrap();
 
     let size = member.maintenance().status().db_size_bytes;
@@ -85,6 +89,8 @@ async fn free_all_space(member: &Member) {
 async fn busy_poll<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     loop {
+        // The member's main loop shares this thread, so it cannot run during these polls, while the
+        // store thread can. The yield then lets it run.
         for _ in 0..10_000 {
             if let Some(output) = future::poll_once(&mut work).await {
                 return output;

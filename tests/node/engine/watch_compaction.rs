@@ -3,6 +3,10 @@
 //! A compaction deletes the history before a revision. The tests compact events that an existing
 //! watch has not read yet. Each test runs a new single-member cluster, whose first put creates
 //! revision 2. `events_until(stream, R)` collects events up to revision R.
+//!
+//! The store *pins* history to make this work. Before it applies a compaction, it marks all
+//! readable history as still needed. It releases that history when the watches report that they are
+//! past it. Only watches that were up to date may read pinned history.
 
 use futures_lite::future::zip;
 use solder_base::types::{KeyRange, Revision};
@@ -15,8 +19,8 @@ use super::watch_fixture::{
 };
 use crate::runtime::spawn;
 
-/// A burst of this many large puts is more than the store passes to watches directly, so a watch
-/// has to read the events from history.
+/// The store passes at most about 1 MiB of events to the watches at a time, and they buffer about
+/// as much. A burst has 4 MB, so a watch that reads only afterwards has to use history.
 const BURST_PUTS: i64 = 20;
 const BURST_VALUE_BYTES: usize = 200 << 10;
 
@@ -47,7 +51,9 @@ fn delivers_events_that_are_compacted_immediately() {
         let mut stream = start_up_to_date_watch(&member, from_now(KeyRange::all())).await;
 
         for _ in 0..20 {
-            // Propose two puts and their compaction together.
+            // Propose two puts and their compaction together. `zip` polls its futures in order, so
+            // the compaction follows the puts, and can name a revision that does not exist yet. It
+            // removes the first put's event from history.
             let second_revision = member.header().revision.0 + 2;
             let puts = zip(put(&member, "a", "1"), put(&member, "a", "2"));
             let compaction = compact(&member, Revision(second_revision));
@@ -72,6 +78,8 @@ fn delivers_a_burst_with_a_compaction_in_the_middle() {
             let member = member.clone();
             writers.push(spawn(async move {
                 if number == BURST_PUTS / 2 {
+                    // This removes none of the burst. But every compaction makes the store collect
+                    // the events so far, so it splits the collection of the burst.
                     compact(&member, Revision(2)).await.unwrap();
                 }
                 put(&member, "a", &"v".repeat(BURST_VALUE_BYTES)).await.unwrap();

@@ -8,6 +8,10 @@
 //! only when the test says so. `append(from, to, number, bytes)` builds a Raft append, which the
 //! receiver records as `append NUMBER`. Received messages wait in the node's bounded inbox until
 //! the test calls `messages`. `node.metrics(2)` is what the node has counted for peer 2.
+//!
+//! With the default limits, a message above 300 KiB uses the bulk lane. Each send queue holds 2
+//! MiB, and so does the inbox. A full queue drops the newest append, and counts it in `dropped`.
+//! Heartbeats have a separate queue in the lane, which is sent first.
 
 use solder_node::peer::{Frame, Purpose};
 use test_support::wait::until_async;
@@ -58,6 +62,8 @@ fn heartbeats_overtake_a_full_bulk_lane_but_appends_do_not() {
         }
 
         // A small append waits behind the large ones, because Raft needs appends in order.
+        // It is not dropped: two large appends with their headers exceed 2 MiB, so the queue holds
+        // only one, and still has space for a small append.
         node.peers.send(append(1, 2, 1000, SMALL_BYTES));
         for number in 0..first_dropped {
             assert_eq!(read_message(&mut bulk).await, format!("append {number}"));
@@ -151,7 +157,8 @@ fn slow_peer_does_not_delay_other_peers() {
         while read_message(&mut slow_connection).await != "heartbeat 7" {
             ahead += 1;
         }
-        // The heartbeat must have overtaken several appends, not only the one that was dropped.
+        // The full queue held about ten appends of 200 KiB, which the heartbeat should overtake.
+        // The dropped append accounts for a difference of only one, so 5 separates the two cases.
         assert!(ahead < sent - 5, "{ahead} of {sent} appends arrived before the heartbeat");
     });
 }
@@ -189,8 +196,9 @@ fn unreachable_peer_gets_only_the_latest_heartbeat_when_it_starts() {
         let url2 = unused_url("http");
         node1.set_members([member_at(2, url2.clone())]);
         node1.wait_for_failed_dials(2, 2).await;
-        // Each heartbeat replaces the queued one. Most appends are dropped while the peer is
-        // offline.
+        // Each heartbeat replaces the queued one. Appends are dropped from a failed attempt to
+        // connect until the next attempt begins. The last few can therefore still be queued when
+        // node 2 starts, so the test requires only 400 drops. The heartbeat is sent before them.
         for round in 1..=500 {
             node1.send_heartbeat(2, round);
             node1.peers.send(append(1, 2, round, SMALL_BYTES));

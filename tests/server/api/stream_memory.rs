@@ -25,10 +25,11 @@ fn watch_with_large_request(server: &ApiFixture) -> Option<Connection> {
     let (status, _headers) = client.head();
     assert_eq!(status, 101);
 
-    // One text frame with a 16-bit length, masked with zeros.
     // The request watches the key `a`, and is padded with spaces.
     let mut request = br#"{"create_request":{"key":"YQ=="}}"#.to_vec();
     request.resize(REQUEST_BYTES.into(), b' ');
+    // 0x81 marks a final text frame. 0xfe means that the frame is masked, and that a 16-bit length
+    // follows. Clients must mask their payload by XOR, and a mask of zeros leaves it unchanged.
     let frame = [&[0x81, 0xfe][..], &REQUEST_BYTES.to_be_bytes(), &[0; 4], &request].concat();
     client.socket().write_all(&frame).ok()?;
 

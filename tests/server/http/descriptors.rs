@@ -33,11 +33,15 @@ fn waits_for_free_descriptors_without_a_busy_loop() {
         net::connect(client, &server.address).unwrap();
     }
 
+    // The kernel completes the connections and queues them, so the listener stays readable while
+    // each `accept` fails. A busy loop would use most of this second. The server should instead
+    // pause for 200 ms after each failure.
     let cpu_time_before = cpu_time();
     thread::sleep(Duration::from_secs(1));
     let used = cpu_time() - cpu_time_before;
     assert!(used < Duration::from_millis(300), "used {used:?} of CPU time in one second");
 
+    // The limit stays, but closing the sockets frees 20 numbers below it.
     drop(clients);
     let response = wait::until_ok(wait::TIMEOUT, || {
         Connection::open(server.address)?.unchecked().call(&Request::get("/ignore"))
@@ -46,6 +50,9 @@ fn waits_for_free_descriptors_without_a_busy_loop() {
 }
 
 /// Opens some sockets, then lowers the limit so that no higher descriptor can be opened.
+///
+/// The limit applies to a descriptor's number, and the kernel always assigns the lowest free
+/// number. So the sockets fill the gaps, and the limit rules out everything above them.
 fn use_up_descriptors() -> Vec<OwnedFd> {
     let mut sockets = Vec::new();
     for _ in 0..20 {

@@ -71,6 +71,7 @@ fn large_bodies_wait_for_memory_and_small_bodies_do_not() {
     first.read_to("100 Continue\r\n\r\n");
     let mut second = server.connect_and_send(&large_head);
 
+    // A body of up to 8 KiB needs no reservation, so it does not queue behind `second`.
     let mut small = server.connect();
     for _ in 0..10 {
         small.write(format!("{POST_ECHO}Content-Length: 5\r\n\r\nhello").as_bytes());
@@ -78,6 +79,7 @@ fn large_bodies_wait_for_memory_and_small_bodies_do_not() {
     }
     assert!(second.is_quiet(), "the second client got `100 Continue` too early");
 
+    // `second` gets the memory when `first` has received its response.
     for mut client in [first, second] {
         client.write(&vec![b'x'; 200_000]);
         client.read_to("HTTP/1.1 200 OK\r\n");

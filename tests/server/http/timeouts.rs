@@ -115,7 +115,9 @@ fn a_steady_upload_may_take_longer_than_the_body_timeout() {
     assert_status(&client.read_raw_response(), "200 OK");
 }
 
-/// Steady progress extends the timeout only while no other upload waits for the memory.
+/// While another upload waits for its memory, a client must send 256 KiB within each
+/// `body_timeout`, instead of 4 KiB. The slow client sends about 50 KB in that time, at the same
+/// pace that passes in the previous test.
 #[test]
 fn a_steady_upload_times_out_if_another_upload_waits_for_its_memory() {
     let limits = Limits { bodies_bytes_max: 100_000, body_timeout: MEDIUM, ..long_timeouts() };

@@ -23,7 +23,9 @@ pub(super) struct BoardDisk {
     pub(super) key: Option<Key>,
     /// The board's ID at the discovery service, derived from its key and the secret.
     pub(super) registration_id: Option<String>,
-    /// The board has decided to found the cluster, and must continue after a crash.
+    /// The board has decided to found the cluster, and must continue after a crash. Without this
+    /// record, a crash after `CreateCa` would leave a certificate but no data, which looks like a
+    /// founder that has lost its data. It stands for the real `formation.toml`.
     pub(super) is_founding: bool,
     /// The real `next_step` reads this. If the first registered board has a certificate but no
     /// data, it has founded the cluster before, and must not found it again.
@@ -92,6 +94,7 @@ impl SimBoard {
     pub(super) fn start(&mut self, new_key: Key) {
         if self.disk.key.is_none() {
             assert_ne!(new_key, 0);
+            // `registration_id` expects a hash of the key, and uses its first 8 bytes.
             let key_bytes = u64::from(new_key).to_be_bytes();
             self.disk.key = Some(new_key);
             self.disk.registration_id = Some(registration_id(&SECRET, TOKEN, &key_bytes));

@@ -19,7 +19,11 @@ pub(super) struct SafetyChecker {
 }
 
 impl SafetyChecker {
-    /// Fails if this is a second cluster. A founder may repeat its last step after it loses data.
+    /// Fails if this is a second cluster.
+    ///
+    /// The same cluster can be recorded twice. A founder keeps a record of its decision until after
+    /// it has created the store. If it loses its data before it deletes that record, it founds
+    /// again at its next start, with the same key.
     pub(super) fn record_founding(&mut self, cluster: Key) -> Result<(), String> {
         if !self.clusters.contains(&cluster) {
             self.clusters.push(cluster);
@@ -34,6 +38,7 @@ impl SafetyChecker {
         self.clusters.len() as u32
     }
 
+    /// Fails if a board has data of a cluster that `record_founding` has not seen.
     pub(super) fn check_data_on_boards(&self, boards: &[SimBoard]) -> Result<(), String> {
         for cluster in boards.iter().filter_map(|board| board.disk.cluster) {
             if !self.clusters.contains(&cluster) {
@@ -54,6 +59,9 @@ pub(super) enum Ending {
     NoFounder,
 }
 
+/// Checks the boards after the phase without faults. `registrations.boards` is in the order of
+/// registration, and excludes foreign registrations. Registrations are never removed, so the role
+/// of founder never passes to another board: that could create a second cluster.
 pub(super) fn check_liveness(
     boards: &[SimBoard],
     registrations: &Registrations,
@@ -65,8 +73,10 @@ pub(super) fn check_liveness(
     };
 
     if !first.is_founder() {
-        // After a foreign registration, the first board only founds the cluster when at least two
-        // boards with its secret have registered. A token of size 1 has no slot for the second.
+        // A foreign registration could be a real board that was given another secret. So that two
+        // such groups do not both found a cluster, the first board then waits for a majority of the
+        // size, and at least two boards, with its own secret. With size 1 it waits forever, because
+        // the other boards see no free slot and do not register.
         let is_ambiguous = registrations.size == 1 && !registrations.foreign.is_empty();
         // A founder that has lost its data exits with an error, rather than found a second cluster.
         if first.state == State::Failed || is_ambiguous {

@@ -19,6 +19,7 @@ use solder_node::join::{RegisteredBoard, Registrations};
 use solder_server::api::discovery::{Registry, Token};
 
 const TOKEN_BYTES: [u8; 16] = [0xab; 16];
+/// `TOKEN_BYTES` in hex, as it appears in the URL.
 pub(super) const TOKEN: &str = "abababababababababababababababab";
 
 /// The part of the discovery URL after the `#`. The boards know it, and the service does not.
@@ -62,6 +63,7 @@ impl DiscoveryService {
         service
     }
 
+    /// Revokes the lease, which deletes the size and all registrations.
     pub(super) fn expire_token(&mut self) {
         self.apply(&Command::LeaseRevoke { id: TOKEN_LEASE, only_in: None });
     }
@@ -77,6 +79,8 @@ impl DiscoveryService {
 
     pub(super) fn prepare_registration(&self, id: &str) -> Prepared {
         let Some(registry) = self.read_registry() else { return Prepared::TokenExpired };
+        // The service accepts 16 registrations beyond the size before it is full. It cannot tell
+        // boards from foreign clients, because it does not know the secret.
         if registry.node(id).is_some() || registry.is_full() {
             return Prepared::NothingToWrite;
         }
@@ -92,9 +96,12 @@ impl DiscoveryService {
         }
     }
 
+    /// Returns `None` if the size key is missing, which means that the token has expired.
     fn read_registry(&self) -> Option<Registry> {
         let request = RangeRequest { range: self.token.keys(), ..RangeRequest::default() };
         let range = self.store.range_at(&request).unwrap();
+        // The transaction of a registration requires that no member was created after this
+        // revision. That is how it detects a concurrent registration.
         let revision = range.at.main;
 
         // One slice holds the whole registry, which has at most 9 members and 16 late

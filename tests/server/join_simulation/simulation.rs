@@ -8,6 +8,10 @@
 //! the others ask the registered boards to admit them. The run fails if two clusters are ever
 //! founded, or if a board has not joined at the end although it could have. A seed determines all
 //! random choices.
+//!
+//! There is no clock. Each step picks one thing that can happen next: a message arrives, the
+//! service writes a registration, or a board advances. A timeout is a random choice of a waiting
+//! board, so a response can arrive at any later step, or never.
 
 use fastrand::Rng;
 use solder_base::types::TxnRequest;
@@ -36,6 +40,7 @@ pub(super) enum Bug {
 #[derive(Clone, Copy, Debug)]
 struct Requester {
     board: usize,
+    /// The board's count of its starts when it sent the request.
     boot: u32,
 }
 
@@ -169,6 +174,8 @@ impl Simulation {
 impl Simulation {
     fn inject_fault(&mut self) {
         let index = self.rng.usize(..self.boards.len());
+        // A board's ID is derived from its key. So a board with a wiped disk returns as a new
+        // board, and its old registration remains. A board that loses only its data keeps its ID.
         // The ranges are weights. In order, the faults are: a crash, a wiped disk, a loss of the
         // data but not the keys, a restart of the service, the token's expiry, and a foreign
         // registration.
@@ -207,6 +214,9 @@ impl Simulation {
 
     /// Registers a client that knows the token but not the secret. Its random ID has the length of
     /// either an etcd member's ID or a board's ID.
+    ///
+    /// A board's ID includes a MAC that is made with the secret. A random ID has no valid MAC, so
+    /// the boards list it under `Registrations::foreign`.
     fn register_foreign_client(&mut self) {
         let digits = if self.rng.bool() { 16 } else { 48 };
         let mut id = String::new();
@@ -230,6 +240,7 @@ impl Simulation {
                 self.in_flight.swap_remove(index);
                 self.stats.messages_lost += 1;
             }
+            // The original stays in the network, so it can be delivered again.
             1 if self.is_network_faulty => {
                 self.deliver(self.in_flight[index].clone());
                 self.stats.messages_duplicated += 1;
@@ -294,7 +305,9 @@ impl Simulation {
         let board = &mut self.boards[index];
         match board.state {
             State::Starting => {
-                // The odd factor makes keys unique, but unrelated to the order of the starts.
+                // Multiplying by an odd number permutes the `u32` values, so keys are unique, but
+                // their order is unrelated to the order of the starts. An ID begins with the key.
+                // `Bug::OrderById` needs a later board with a lower ID.
                 self.starts += 1;
                 board.start(self.starts.wrapping_mul(0x9E37_79B1));
             }
@@ -314,7 +327,8 @@ impl Simulation {
                 board.run_joining_step(cluster, step);
                 self.stats.boards_joined += u32::from(board.state == State::Member);
             }
-            // The store exists, so the founder deletes the record of its decision.
+            // The store exists, so the founder deletes the record of its decision. This is a
+            // separate step, so a crash can leave both on the disk.
             State::Member => board.disk.is_founding = false,
             State::Off | State::Waiting | State::Failed => {}
         }
@@ -351,6 +365,8 @@ impl Simulation {
             }
             Some(Bug::OrderById) => registrations.boards.sort_by(|a, b| a.id.cmp(&b.id)),
             Some(Bug::TrustForeignRegistrations) => {
+                // A foreign client now comes first. No board has its ID, so from now on no board
+                // decides to found the cluster, and the liveness check can fail.
                 registrations.boards.splice(0..0, registrations.foreign.drain(..));
             }
             _ => {}
@@ -359,6 +375,12 @@ impl Simulation {
     }
 
     /// Carries out the decision of the real `next_step`.
+    ///
+    /// An unregistered board registers if fewer boards than the planned size have done so. The
+    /// first registered board founds the cluster, unless it has a certificate, which shows that it
+    /// has been a member before. If there are foreign registrations, it first waits until a
+    /// majority of the planned boards, and at least two, have registered. Every other board asks to
+    /// join.
     fn take_next_step(&mut self, from: Requester, registrations: &Registrations) {
         let board = &mut self.boards[from.board];
         let id = board.disk.registration_id.clone().expect("a started board has an ID");

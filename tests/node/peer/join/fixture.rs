@@ -197,6 +197,9 @@ pub(super) fn member_mac(secret: &[u8], connection: &RawTlsConnection) -> Bytes 
     mac(secret, "member", connection)
 }
 
+/// Computes the proof of version 0.1. A member accepts it if its verifier is the secret itself, as
+/// in `FakeJoinHandler::new`. The role keeps one side from sending the other side's proof back. The
+/// channel binding differs for each TLS session, so a proof is valid on only one connection.
 fn mac(secret: &[u8], role: &str, connection: &RawTlsConnection) -> Bytes {
     let mut message = format!("solder join: {role}\0{TOKEN}").into_bytes();
     message.extend(connection.channel_binding());

@@ -19,10 +19,12 @@ fn server_with_connection_limit(connections_max: usize) -> ApiFixture {
     ApiFixture::with_limits(Limits { connections_max, ..Limits::default() })
 }
 
+/// One connection in 64, rounded up, is reserved for HTTP/1.1. So gRPC may use 7 of these 8.
 #[test]
 fn grpc_may_use_all_connections_except_a_reserve_for_http() {
     let server = server_with_connection_limit(8);
-    // This is larger than the buffers of a connection.
+    // Only a quarter of the connections get large buffers, with a flow-control window of 256 KiB.
+    // This value exceeds even those, and must pass through both kinds of connection.
     let value = vec![b'x'; 300_000];
 
     run(async {
@@ -64,7 +66,8 @@ async fn open_watch_streams(client: &mut GrpcClient, count: usize) -> Vec<Call> 
 
 #[test]
 fn watches_of_all_connections_may_use_three_quarters_of_the_streams() {
-    // With 16 connections, the server allows 2048 streams in total.
+    // The server allows 16 streams for each permitted connection, but at least 2048 in total. The
+    // minimum applies here. One connection can carry only 1024 streams, so the test needs two.
     let server = server_with_connection_limit(16);
     let watch_streams_max = 2048 / 4 * 3;
 
@@ -137,7 +140,8 @@ fn rejects_too_many_operations_while_decoding() {
     assert_eq!(response.status, 400);
     assert_eq!(response.body["message"], TOO_MANY);
 
-    // 0x12 is the tag of an operation in `success`, and the next byte is its length.
+    // 0x12 is the tag of an operation in `success`, and the next byte is its length. So these are
+    // 20,000 empty operations, and then one that announces 9 bytes but has none.
     let mut protobuf = [0x12, 0].repeat(20_000);
     protobuf.extend([0x12, 9]);
     run(async {

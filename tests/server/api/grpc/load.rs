@@ -4,6 +4,10 @@
 //! `bodies_bytes_max` limits the memory for large requests, and `body_timeout` limits how long a
 //! client may stall while it sends or reads. A `GrpcClient` and its clones share one HTTP/2
 //! connection. `send_request` waits for the response headers, but leaves the response unread.
+//!
+//! Large responses have a separate, fixed budget of 16 MiB. A response keeps its part of that
+//! budget until it is sent, and HTTP/2 flow control stops the sending while the client does not
+//! read.
 
 use std::time::Duration;
 
@@ -32,6 +36,7 @@ fn concurrent_calls_all_receive_their_large_responses() {
     run(async {
         let client = GrpcClient::connect(&server).await;
         let mut calls = Vec::new();
+        // 40 MB of responses exceed the budget, so calls have to wait for each other.
         for index in 0..40 {
             let mut client = client.clone();
             let txn = put_and_read_large(&index.to_string());
@@ -66,6 +71,10 @@ fn all_watchers_receive_a_large_event() {
 
 /// Requests that wait for memory must not use up the flow-control window that the admitted requests
 /// need.
+///
+/// The server does not read a request until it has memory for it. Each waiting request can still
+/// send 64 KiB, and all streams share the connection's window of 256 KiB. So four waiting requests
+/// could block the rest of an admitted request forever, unless the server enlarges that window.
 #[test]
 fn large_puts_on_one_connection_do_not_block_each_other() {
     // The timeout is so long that it cannot resolve a deadlock during the test.
@@ -78,7 +87,8 @@ fn large_puts_on_one_connection_do_not_block_each_other() {
 
     run(async {
         let client = GrpcClient::connect(&server).await;
-        // The second round starts after the server has shrunk the windows.
+        // When waiting requests hold 1 MiB, the server shrinks each stream's window to 8 KiB. The
+        // first round causes that, and the second round starts after it.
         for _round in 0..2 {
             let mut calls = Vec::new();
             for index in 0..60 {
@@ -93,8 +103,9 @@ fn large_puts_on_one_connection_do_not_block_each_other() {
     });
 }
 
-/// The write has already been applied, so the reset must not use REFUSED_STREAM, which clients
-/// retry.
+/// The server resets a stream only if it has stalled for `body_timeout` and other calls wait for
+/// its memory. The transaction's put has been applied by then, so the reset must not use
+/// REFUSED_STREAM, which clients retry.
 #[test]
 fn an_unread_response_is_reset_only_when_others_need_its_memory() {
     let body_timeout = Duration::from_millis(500);
@@ -111,6 +122,7 @@ fn an_unread_response_is_reset_only_when_others_need_its_memory() {
         smol::Timer::after(3 * body_timeout).await;
         unread.receive::<rpc::TxnResponse>().await.unwrap();
 
+        // 14 responses of 1.5 MB are 21 MB, and the budget is 16 MiB.
         // These responses exceed the budget, so the last ones only start after others were reset.
         let mut calls = Vec::new();
         for _ in 0..14 {

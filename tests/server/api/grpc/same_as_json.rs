@@ -31,8 +31,11 @@ fn range_ops(requests: &[rpc::RangeRequest]) -> Vec<RequestOp> {
     requests.iter().cloned().map(RequestOp::Range).collect()
 }
 
-/// The server encodes a small response in one step, and reads the keys of a large response again
-/// while it sends them. The sizes here cover both paths.
+/// Protobuf puts a message's length before its content, so the gRPC encoder has two paths. It
+/// encodes a small result immediately. It only measures a large result, and reads it a second time
+/// to send it. A range is large if the store returns it in several slices, each of about 64 KiB or
+/// 1000 keys. In a transaction, a range above 16 KiB is large too. The values here lie on both
+/// sides of both sizes, and the 1500 small keys need several slices.
 #[test]
 fn reads_return_the_same_responses() {
     let server = ApiFixture::start();
@@ -42,6 +45,7 @@ fn reads_return_the_same_responses() {
     }
     server.put_all((0..1500).map(|index| format!("small/{index:04}")), &"0123456789".repeat(8));
     let requests = [
+        // `large/6` sorts before `large00`, so this selects all seven keys, like the next request.
         range("large/0", "large00"),
         range("large/", "large0"),
         range("small/", "small0"),
@@ -49,6 +53,8 @@ fn reads_return_the_same_responses() {
         rpc::RangeRequest { limit: 1200, ..all_keys() },
         rpc::RangeRequest { keys_only: true, sort_order: rpc::SortOrder::Descend, ..all_keys() },
         rpc::RangeRequest { count_only: true, ..all_keys() },
+        // The first put created revision 2, so revision 5 has the first four values. Their 23 KB
+        // fit into one slice, but count as large in a transaction.
         rpc::RangeRequest { revision: 5, ..all_keys() },
         get_request("large/6"),
         get_request("none"),
@@ -62,7 +68,7 @@ fn reads_return_the_same_responses() {
             assert!(actual == expected, "{request:?}");
         }
 
-        // The same reads in a transaction, and most of them again in a nested transaction.
+        // The same reads in a transaction. A nested transaction repeats those from `all_keys()` on.
         let nested = rpc::TxnRequest { success: range_ops(&requests[3..]), ..Default::default() };
         let mut txn = rpc::TxnRequest { success: range_ops(&requests), ..Default::default() };
         txn.success.push(RequestOp::Txn(nested));
@@ -95,6 +101,8 @@ fn clear_ids(headers: [&mut Option<rpc::ResponseHeader>; 2]) {
 fn writes_return_the_same_responses() {
     let grpc_server = ApiFixture::start();
     let json_server = ApiFixture::start();
+    // A previous value above 16 KiB takes the gRPC encoder's path for large results. The third put
+    // returns such a value (100,000 bytes), and so does the final delete (30,000 bytes).
     let puts = [
         put_request("a", "1"),
         put_with_prev_kv("a", vec![b'y'; 100_000]),
