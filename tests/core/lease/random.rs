@@ -54,7 +54,8 @@ struct Coverage {
 /// What the store holds for a lease, and the model's bounds for its end.
 struct LeaseModel {
     ttl_s: i64,
-    /// The remaining time in the last checkpoint, if that is less than the TTL.
+    /// The remaining time in the last checkpoint, if that is less than the TTL. After a restart,
+    /// the lessor counts down from this value, or else from the full TTL.
     checkpoint_s: Option<i64>,
     /// The client may rely on the lease until this time.
     promised_until: Duration,
@@ -169,6 +170,7 @@ impl SimLeader {
                 let renews_until = Some(lease.expires_by);
                 self.propose(Proposal { command, renews_until });
             }
+            // The lease has expired and only awaits its revocation, so the promise must be over.
             Renewal::Expiring => assert!(lease.promised_until <= self.now),
             other => panic!("the leader responded {other:?} for the existing lease {id}"),
         }
@@ -177,6 +179,7 @@ impl SimLeader {
     /// Appends one of the lessor's proposals to the log. One in ten is rejected instead.
     fn propose(&mut self, proposal: Proposal) {
         if self.rng.u8(..10) == 0 {
+            // The lessor may propose the command again after 100 ms.
             self.lessor.on_rejected(&proposal.command, self.now + millis(100));
         } else {
             self.unapplied.push_back(proposal);
@@ -189,6 +192,8 @@ impl SimLeader {
             if let Command::LeaseRevoke { id, only_in } = command {
                 let promised = self.leases[&id].promised_until;
                 assert!(promised <= now, "lease {id} is revoked at {now:?}, before {promised:?}");
+                // `only_in` makes the revocation valid only in this term. The next leader restarts
+                // the timers, and may renew the lease.
                 assert_eq!(only_in, Some(self.term));
 
                 let is_duplicate = self.unapplied.iter().any(|other| other.command == command);
@@ -203,6 +208,8 @@ impl SimLeader {
         }
     }
 
+    /// Checks that the revocation of an overdue lease is in the log. How late it is applied is up
+    /// to the simulation, and not the lessor.
     fn assert_no_lease_is_overdue(&self) {
         for (&id, lease) in &self.leases {
             if self.now > lease.expires_by + REVOCATION_DELAY_MAX {
@@ -287,8 +294,13 @@ impl SimLeader {
         self.lessor.restore(stored);
         self.lessor.promote(self.term, self.now);
 
-        // Downtime does not count against a lease. The lease may also regain the time since its
-        // last checkpoint, but never gets more than its TTL.
+        // Move both bounds. Downtime does not count against a lease, so the time that was left at
+        // the crash starts again now.
+        //
+        // The lease may also gain time, because the lessor counts from the last checkpoint and
+        // forgets what has passed since. A checkpoint is due one interval after the previous one,
+        // or after a renewal. The other two terms are slack for checkpoints that are rounded up,
+        // rejected or applied late. A lease never gets more than its TTL.
         let checkpoint_age_max = self.options.checkpoint_interval + self.options.checkpoint_window;
         let regained_max = checkpoint_age_max + REVOCATION_DELAY_MAX;
         for lease in self.leases.values_mut() {

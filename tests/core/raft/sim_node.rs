@@ -70,6 +70,7 @@ impl SimNode {
             released.extend(write.send_after);
         }
 
+        // Reporting a ticket also reports all earlier tickets.
         if let Some(ticket) = last_ticket {
             self.raft.persisted(ticket);
         }
@@ -90,11 +91,16 @@ impl SimNode {
     }
 
     /// Writes the store to disk, up to the last entry that is synced in the log.
+    ///
+    /// An entry is committed once a majority has synced it, so this node may apply it before its
+    /// own disk has it. Like the real store, the flushed store must not get ahead of the log.
     pub(super) fn flush(&mut self) {
         let synced = self.disk.last().index;
         let mut flushed = self.store.clone();
         flushed.history.retain(|entry| entry.index() <= synced);
 
+        // The store on disk never goes back, and during a catch-up only the leader's copy may
+        // replace it.
         if flushed.applied() > self.disk.store.applied() && !self.disk.catching_up {
             self.disk.store = flushed;
         }
@@ -172,7 +178,9 @@ impl Disk {
 
     /// Returns the state from which a node starts.
     fn recover(&mut self) -> InitialState {
-        // A crash right after a catch-up leaves a store that does not match the log.
+        // A catch-up puts the new store on disk immediately, but the write that restarts the log
+        // after it is queued. A crash in between leaves a log that lacks the last applied entry.
+        // Such a log has no committed entry that the store lacks, so it is discarded.
         let applied = self.store.applied();
         if !self.contains(applied) {
             self.reset_log(applied);
@@ -184,6 +192,8 @@ impl Disk {
             applied,
             membership: self.store.membership(),
             entries: unapplied.cloned().collect(),
+            // This disk does not record the commit index. Only applied entries are known to be
+            // committed.
             committed: applied.index,
             catching_up: self.catching_up,
             starts: self.starts.clone(),

@@ -40,6 +40,7 @@ fn check_snapshot_during_writes(chunk_bytes: usize, after_writes: fn(&mut StoreF
     for n in 0..300 {
         fixture.put(format!("many/{}", n % 100), [n as u8; 40]);
     }
+    // Compact somewhere within the history, so that the snapshot starts from a compacted store.
     fixture.apply_ok(&compact(Revision(60)));
     let expected = snapshot_bytes(&fixture.store);
 
@@ -63,6 +64,7 @@ fn check_snapshot_during_writes(chunk_bytes: usize, after_writes: fn(&mut StoreF
     assert_eq!(cursor.remaining_bytes(), 0);
     fixture.store.unpin(pin);
 
+    // `snapshot_bytes` returns a whole file, which is the stream followed by its SHA-256.
     assert!(with_sha256(stream) == expected, "differs with chunks of {chunk_bytes} bytes");
 }
 
@@ -92,13 +94,17 @@ fn garbage_collection_does_not_change_a_snapshot() {
     let expected = snapshot_bytes(&fixture.store);
 
     let mut flushes = 0;
+    // Each call runs one flush, and returns false once nothing is left to do. The sample store's
+    // flushes are small, so the snapshot is compared at several stages of garbage collection.
     while fixture.try_flush_once().unwrap() {
         flushes += 1;
         assert!(snapshot_bytes(&fixture.store) == expected, "differs after {flushes} flushes");
     }
     assert!(flushes > 3, "only {flushes} flushes");
 
-    // At most 700 keys and the last 100 revisions are left of more than 2000 records.
+    // `total_keys` counts records (changes), and not distinct keys. Of more than 2000, about 800
+    // can be left: one per key at the compacted revision, and one for each of the 100 later
+    // revisions. The bound has some slack.
     let summary = SnapshotFile::with_bytes(&expected).verify().unwrap();
     assert!(summary.total_keys < 900, "{summary:?}");
 }
@@ -132,8 +138,11 @@ fn store_that_is_catching_up_rejects_snapshots_and_reads() {
     fixture.flush();
 
     let store = &mut fixture.store;
+    // The sender describes itself in a `TransferBase`. It is far ahead, at index 1000 of term 3,
+    // and has collected no garbage. So this store keeps its flushed records, and the reads below
+    // fail only because the transfer is unfinished.
     let base = TransferBase { applied: EntryId::new(3, 1000), ..TransferBase::default() };
-    // Start to copy another member's store, which is far ahead at index 1000.
+    // Start to copy the sender's store. This drops unflushed changes, hence the flush above.
     store.receive_begin(base).unwrap();
 
     // New reads fail.
@@ -141,6 +150,7 @@ fn store_that_is_catching_up_rejects_snapshots_and_reads() {
     assert_not_ready(SnapshotCursor::begin(store, SnapshotScope::Full));
     assert_not_ready(store.range_at(&request));
     assert_not_ready(store.get(b"a", now));
+    // This record exists: revision 8 is the last put of "a" in the sample store.
     assert_not_ready(store.record(KeyRev::new(8, 0)));
     assert_not_ready(store.history(now, &KeyRange::all(), LIMITS));
     assert_not_ready(store.hash_at(LATEST));

@@ -173,7 +173,8 @@ impl StoreFixture {
         hash_at(&self.store, LATEST, LIMITS).unwrap()
     }
 
-    /// Returns all rows of the database, including those that no read returns.
+    /// Returns all rows of the database, including those that no read returns. Changes that have
+    /// not been flushed are not among them.
     pub(crate) fn rows(&self) -> Vec<TableRow> {
         let snapshot = self.backend.read().unwrap();
         let mut rows = Vec::new();
@@ -227,7 +228,9 @@ pub(crate) fn run_until_power_loss(
 ) -> Option<Result<FlushReport, StoreError>> {
     struct PowerLoss;
 
-    // A job cannot be cancelled, so unwind out of it. Unlike `panic!`, this prints nothing.
+    // A job cannot be cancelled, so unwind out of it and catch that below. The transactions that it
+    // has committed stay in the database, as after a real power loss. Unlike `panic!`,
+    // `resume_unwind` prints nothing. The `PowerLoss` payload tells it from a real panic.
     let mut between_transactions = || {
         if power_fails() {
             panic::resume_unwind(Box::new(PowerLoss));

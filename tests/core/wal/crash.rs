@@ -48,6 +48,7 @@ fn simulation_covers_all_cases() {
     // These are lower bounds for the test's coverage, and not limits of the WAL.
     assert!(total.torn_batches > starts / 200, "{total:?}");
     assert!(total.repaired_headers > starts / 1000, "{total:?}");
+    // The total is a sum over the seeds, so this requires an average of over 10 writes per file.
     assert!(total.writes_per_file > SEEDS * 10, "{total:?}");
 }
 
@@ -164,6 +165,7 @@ impl CrashSimulation {
             ));
         };
 
+        // What one recovery has returned counts as synced: no later crash may take it away.
         self.synced = state.clone();
         self.unsynced.clear();
         Ok(())
@@ -189,6 +191,9 @@ impl CrashSimulation {
     fn maybe_cut_power_within(&mut self, operations: u64) {
         let mut faults = Faults::default();
         if self.rng.bool() {
+            // The power fails in the middle of the nth operation from now, not counting reads. All
+            // later operations fail too, so the WAL returns an error, which the test treats as a
+            // crash.
             faults.power_for_verbs = Some(self.rng.u64(1..=operations));
         }
         self.disk.set_faults(faults);
@@ -250,6 +255,8 @@ impl CrashSimulation {
             // The store receives a snapshot from a peer, and the log restarts after it.
             3 => {
                 let snapshot_index = last_index + self.rng.u64(1..50);
+                // The store has the snapshot before the WAL has the record. If a crash loses the
+                // record, the store is ahead of the log, and the check above repairs that.
                 self.applied = snapshot_index;
                 return vec![Record::LogStart(EntryId::new(self.term, snapshot_index))];
             }
@@ -258,6 +265,7 @@ impl CrashSimulation {
 
         records.extend(self.random_entries(last_index));
         if self.rng.bool() {
+            // The model ignores commit marks. They must only not disturb the other records.
             records.push(commit_mark(self.term, last_index));
         }
         records
@@ -272,6 +280,8 @@ impl CrashSimulation {
         let mut entries = Vec::new();
         for index in previous + 1..=previous + count {
             let bytes = match self.rng.u8(..10) {
+                // Up to two blocks of 4096 bytes, so that a crash can tear an entry. It still fits
+                // the smallest segment, whose four blocks include two for the headers.
                 0 => self.rng.usize(..7000),
                 1 => 0,
                 _ => self.rng.usize(..400),

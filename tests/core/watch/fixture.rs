@@ -1,13 +1,25 @@
-//! A real watch hub, connected to a fake store.
+//! A real watch hub, connected to a fake store. The *hub* sends the store's changes to all watches
+//! of one server.
 //!
-//! In the server, the hub and the store run on different threads. The hub sends *scans*, which name
-//! the watched keys and may request a slice of history. The store sends *reports*: new events, scan
-//! results and compactions. Here both wait in queues, so a test decides when each arrives.
+//! In the server, the hub and the store run on different threads. The hub sends *scans*, which
+//! request history and say which keys are watched. The store sends *reports*: new events, scan
+//! results and compactions. Here both wait in queues, so a test decides when each arrives. A
+//! *position* (`KeyRev`) identifies one change: its revision (`main`), and its number within that
+//! revision (`sub`).
 //!
-//! The *hub* sends the store's changes to all watches of one server. A *stream* is a client's
-//! connection, and carries any number of watches. A *position* (`KeyRev`) identifies one change:
-//! its revision (`main`), and its number within that revision (`sub`). After a compaction, the
-//! store keeps old history *pinned* while watches that were up to date still need it.
+//! After a compaction at revision C, the changes from C on are still readable. Their previous
+//! values are readable only from C + 1 on, because a change at revision R takes its previous value
+//! from the state at R - 1.
+//!
+//! A compaction must not cancel a watcher that was up to date and has only been slow. So the store
+//! *pins* the compacted history, which keeps it readable. For example:
+//!
+//! - The store compacts at 10. It does not know yet what the watchers need, so it pins everything
+//!   that was readable before.
+//! - The hub learns of the compaction, and has a watcher that has yet to send revision 7. Its next
+//!   scan has `compacted` 10 and `pinned_from` 7. The store sets `pinned_after` to 6: it keeps the
+//!   state at 6 for the previous values, and the changes from 7 on.
+//! - The watcher catches up. The next scan has no `pinned_from`, and the store drops the pin.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -100,9 +112,11 @@ pub(super) enum Report {
 pub(super) struct FakeStore {
     /// All changes, even compacted ones, so that tests can compute the expected events.
     pub(super) history: Vec<(KeyRev, Rc<Change>)>,
+    /// The newest revision. An empty store is at revision 1.
     pub(super) revision: Revision,
+    /// The revision of the last compaction, or -1 if there was none, as in the real store.
     pub(super) compacted: Revision,
-    /// Compacted history after this revision is pinned: watchers that still need it can read it.
+    /// The state at this revision and all changes after it stay readable, even if compacted.
     pub(super) pinned_after: Option<Revision>,
     /// The keys that the hub named in its last scan. `apply` reports only changes to these keys.
     watched: KeyInterest,
@@ -138,7 +152,8 @@ impl FakeStore {
             }
         }
 
-        // A report contains only whole revisions.
+        // A report contains only whole revisions. `next` is the first change that was not read, so
+        // its revision is incomplete or does not exist yet, and the one before it is complete.
         let ScanSlice { mut events, next } = self.read(first, &self.watched, self.publish_limit);
         events.retain(|event| event.rev.main < next.main);
         let complete_through = previous(next.main);
@@ -159,19 +174,28 @@ impl FakeStore {
     /// Executes a scan: updates the watched keys, releases the pinned history that the hub no
     /// longer needs, and queues a report with the requested history.
     pub(super) fn execute(&mut self, scan: &Scan) {
+        // A scan has two key sets. `interest` covers all watches, and selects the future changes to
+        // report. `read` covers only the watchers that are behind, and selects the history to
+        // return now. If none is behind, `read` is empty, and the report only confirms the scan.
         self.watched = scan.interest.clone();
 
         // A scan that the hub sent before it learned of the last compaction must not release
-        // history.
+        // history, because the hub may need more than that scan says.
         let knows_last_compaction = scan.compacted >= self.compacted;
         if knows_last_compaction {
             self.pinned_after = match (self.pinned_after, scan.pinned_from) {
-                // Previous values need one more revision. Released history cannot be pinned again.
+                // `needed` is the first revision to send, and its previous values are in the state
+                // one revision earlier. The pin only moves forward (`max`), because released
+                // history is gone.
                 (Some(pinned), Some(needed)) => Some(pinned.max(previous(needed))),
+                // The hub needs no compacted history, or the pin has already been dropped.
                 _ => None,
             };
         }
 
+        // `reads_pinned` means that the scan starts at or after its own `pinned_from`. A scan that
+        // starts earlier is for a watcher without a pin, such as a new watch of an old revision.
+        // Such a scan may read only from the compacted revision on.
         let from = scan.from.main;
         let is_pinned = scan.reads_pinned() && self.pinned_after.is_some_and(|after| from > after);
         let result = if from >= self.compacted || is_pinned {
@@ -190,6 +214,7 @@ impl FakeStore {
         change.value.clone()
     }
 
+    /// Returns the oldest revision whose state is still readable.
     fn oldest_readable(&self) -> Revision {
         self.pinned_after.map_or(self.compacted, |pinned| pinned.min(self.compacted))
     }
@@ -199,6 +224,7 @@ impl FakeStore {
         let mut events = Vec::new();
         for &(rev, ref change) in &self.history {
             let key = &change.key;
+            // `interest.events` is the key range for which events are wanted.
             if rev < from || !interest.events.as_ref().is_some_and(|range| range.contains(key)) {
                 continue;
             }
@@ -206,6 +232,7 @@ impl FakeStore {
                 return ScanSlice { events, next: rev };
             }
 
+            // The previous value is in the state at `rev.main - 1`, which must be readable.
             let has_prev = interest.wants_prev(key) && rev.main > self.oldest_readable();
             let prev_value = if has_prev { self.value_before(key, rev.main) } else { None };
             events.push(Event { rev, change: change.clone(), prev_value });

@@ -72,7 +72,8 @@ pub(crate) struct HistoryClient<'a> {
     values_written: u64,
     /// The revision in the last response header.
     last_revision: i64,
-    /// The mod revision of the last key that the client saw. The next compare-and-swap expects it.
+    /// The mod revision of the last key that the client saw. The next compare-and-swap expects it,
+    /// even if it picks another key, so both successes and failures are recorded.
     last_mod_revision: i64,
 }
 
@@ -84,6 +85,7 @@ impl<'a> HistoryClient<'a> {
             servers: FailoverClient::new(servers, DEFAULT_TIMEOUT),
             recorder,
             allowed_errors: &[],
+            // Clients share a seed, so mix in the id to give each its own sequence of calls.
             rng: fastrand::Rng::with_seed(seed ^ ((id + 1) << 32)),
             values_written: 0,
             last_revision: 1,
@@ -173,6 +175,7 @@ impl<'a> HistoryClient<'a> {
                 assert!(is_allowed, "{op:?}: {message}");
                 Some(Response::Rejected)
             }
+            // The request never left the client, so it certainly had no effect.
             CallError::NotSent(_) => Some(Response::Rejected),
             CallError::Unknown(_) => None,
         };

@@ -105,6 +105,8 @@ impl RandomCluster {
             self.restart_random_node();
         }
 
+        // Time is divided into periods of `RETRY_TICKS`. If there is a leader at the start of a
+        // period, it gets one proposal, which all members must apply before the period ends.
         let mut proposal = None;
         for tick in 1..=RECOVERY_TICKS_MAX {
             self.tick_without_faults()?;
@@ -160,6 +162,7 @@ impl RandomCluster {
 
         let position = self.rng.usize(..self.in_flight.len().min(REORDER_WINDOW));
         let is_duplicated = self.rng.u32(..100) < self.workload.message_duplication_percent;
+        // A duplicated message stays in flight, so a later call picks it again.
         let envelope = if is_duplicated {
             self.in_flight[position].clone()
         } else {
@@ -226,10 +229,13 @@ impl RandomCluster {
         let member = self.rng.choice(members);
         let learner = self.rng.choice(&membership.learners).copied();
 
+        // 30% of the calls add a learner, 40% promote, 15% demote and 10% remove. The last two arms
+        // overlap: half of the rolls 7 to 9 demote, and the rest remove if they are 8 or 9.
         match self.rng.u32(..10) {
             0..3 if self.nodes.len() < RUNNING_NODES_MAX => {
                 let new_id = NodeId(self.next_node_id);
                 self.next_node_id += 1;
+                // The new node knows no members. It learns them from the leader.
                 self.start_node(new_id, Disk::new(Membership::default()));
                 Some(MembershipChange::AddLearner(new_id))
             }
@@ -275,7 +281,11 @@ impl RandomCluster {
         }
     }
 
-    /// Begins a requested catch-up, or ends one that has begun. One in five fails.
+    /// Begins a requested catch-up, or ends one that has begun. Other actions happen between the
+    /// two calls, as they would during a real transfer. One in five fails.
+    ///
+    /// After a failure, the receiver stays in its catch-up. The leader requests another copy if the
+    /// receiver still needs one.
     fn advance_catch_up(&mut self) {
         let Some(&(from, to)) = self.rng.choice(&self.catch_ups) else { return };
 
@@ -299,6 +309,8 @@ impl RandomCluster {
         }
     }
 
+    /// Checks the preconditions of a catch-up, which may have changed since it was requested. A
+    /// Raft node panics if it begins one as the leader, or installs a store that is not ahead.
     fn can_catch_up(&self, from: NodeId, to: NodeId) -> bool {
         let Some(sender) = self.nodes.get(&from) else { return false };
         let Some(receiver) = self.nodes.get(&to) else { return false };
@@ -335,6 +347,8 @@ impl RandomCluster {
             node.raft.tick();
         }
 
+        // Each round delivers the messages in flight, and then syncs and applies. The counts only
+        // need to be generous: work that is left over continues in the next tick.
         for _ in 0..8 {
             self.poll_all()?;
             for envelope in std::mem::take(&mut self.in_flight) {

@@ -16,10 +16,12 @@ const RECENT_ENTRIES: usize = 40;
 
 #[derive(Default)]
 pub(super) struct SafetyChecker {
+    /// The leader of each term so far. The last key is the newest term that had a leader.
     leaders: BTreeMap<Term, NodeId>,
     /// Every entry that any node has written to its log.
     logged: BTreeMap<EntryId, Payload>,
-    /// The entries that any node has applied, from index 1 on.
+    /// The entries that any node has applied, from index 1 on, so index N is at position N - 1.
+    /// Only committed entries are applied, so the checker uses this list as the committed log.
     applied: Vec<Entry>,
     applied_proposals: BTreeSet<ProposalId>,
     /// Proposals that a node has rejected with the promise that they have no effect.
@@ -45,7 +47,8 @@ impl SafetyChecker {
             return Ok(());
         }
 
-        // The leader has discarded the entries before this index, so their terms are unknown.
+        // `before` is the entry just before the leader's log in memory. The leader still knows that
+        // entry's term, but has discarded all earlier entries, so they cannot be compared.
         let log_base = leader.status().before.index;
         for entry in self.applied.iter().rev().take(RECENT_ENTRIES) {
             let is_compacted = entry.index() < log_base;
@@ -71,6 +74,8 @@ impl SafetyChecker {
         }
         self.applied.push(entry.clone());
 
+        // Only the first node to apply an index gets here. A known proposal is therefore in the log
+        // at two different indexes.
         if let Payload::Command { id, .. } = entry.payload {
             if self.rejected_proposals.contains(&id) {
                 return Err(format!("proposal {id} was rejected and then applied"));
@@ -97,6 +102,8 @@ impl SafetyChecker {
         for read in &ready.reads {
             self.check_read(read.id, read.index)?;
         }
+        // A rejection without `is_certain` means that the outcome is unknown: the proposal may
+        // still be applied, so there is nothing to check.
         for request in ready.refused.iter().filter(|request| request.is_certain) {
             self.check_rejected(request.id)?;
         }
@@ -113,7 +120,8 @@ impl SafetyChecker {
         Ok(())
     }
 
-    /// A linearizable read must see every entry that was applied before it began.
+    /// A linearizable read must see every entry that any node had applied before the read began.
+    /// `index` is the entry that the node must apply before it serves the read.
     fn check_read(&mut self, id: ProposalId, index: Index) -> CheckResult {
         if let Some(applied) = self.pending_reads.remove(&id)
             && index < applied

@@ -88,12 +88,16 @@ impl RelayCluster {
     pub(super) fn stabilize(&mut self) {
         while let Some((&id, node)) = self.nodes.iter_mut().find(|(_, node)| node.has_ready()) {
             let mut ready = node.ready();
+            // A Raft node does no I/O, and returns its work as a `Ready`. Nothing is stored here: a
+            // write is just reported as synced. Votes and acknowledgements must wait for that
+            // (`send_after_persist`), so a node with a blocked disk never sends them.
             if let Some(persist) = ready.persist
                 && self.blocked_disk != Some(id)
             {
                 node.persisted(persist.ticket);
                 ready.send.append(&mut ready.send_after_persist);
             }
+            // Even a node with a blocked disk applies entries, because a majority has synced them.
             if let Some(entry) = ready.apply.last() {
                 node.applied(entry.index());
             }

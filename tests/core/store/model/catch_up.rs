@@ -125,6 +125,8 @@ impl CatchUpSim {
                 self.begin_transfer();
                 continue;
             };
+            // After `SenderBehind`, the same transfer continues with more slices. Any other result
+            // must be a success, which `check_transfer_result` asserts.
             if let Some(tail) = self.send_slice(transfer, has_faults)
                 && self.send_tail(transfer.sender, &tail) != ReceiveResult::SenderBehind
             {
@@ -141,6 +143,10 @@ impl CatchUpSim {
 // The transfer protocol.
 impl CatchUpSim {
     /// Starts or resumes a transfer from a random sender, unless that sender is busy.
+    ///
+    /// The sender's `base` says how far its garbage collection has got. The receiver keeps its
+    /// records only if it cannot miss a tombstone (the record of a delete) for them. Otherwise it
+    /// clears them, and returns a cursor at the start of history.
     fn begin_transfer(&mut self) {
         let sender = self.driver.generator.pick(&[LEADER, self.follower]);
         self.last_transfer_id += 1;
@@ -151,7 +157,8 @@ impl CatchUpSim {
         self.acknowledge(Transfer { sender, id, cursor });
     }
 
-    /// Tells the sender the receiver's cursor, up to which it may now collect garbage.
+    /// Tells the sender the receiver's cursor, up to which it may now collect garbage. It must keep
+    /// later tombstones, because they may delete puts that the receiver already has.
     fn acknowledge(&mut self, transfer: Transfer) {
         self.store_mut(transfer.sender).move_transfer(transfer.id, transfer.cursor);
         self.transfer = Some(transfer);
@@ -175,6 +182,8 @@ impl CatchUpSim {
 
         let is_lost = self.driver.generator.one_in(10);
         if is_lost {
+            // Offer the slice after the lost one. The cursor stays where it was, so the next step
+            // sends the lost records again.
             let next = self.store(transfer.sender).transfer_slice(slice.next, bytes_max).unwrap();
             self.check_gap_is_detected(&slice, &next, tail.as_ref());
             return None;
@@ -268,7 +277,8 @@ impl CatchUpSim {
         }
     }
 
-    /// Crashes a store. It then replays the entries that it lost, unless it is mid-transfer.
+    /// Crashes a store. It then replays the entries that it lost, unless it is receiving a
+    /// transfer. Such a store is incomplete and cannot apply entries, even after a restart.
     fn crash(&mut self, node: NodeIndex) {
         let applied = self.store(node).applied().index;
         self.nodes[node].crash();
@@ -293,7 +303,8 @@ impl CatchUpSim {
             self.driver.apply_command(&clear_alarm(NodeId(1), kind), &mut self.nodes);
         }
 
-        // Compact twice, because a compaction keeps the tombstones at its revision.
+        // A compaction keeps the tombstones at its own revision, and only the next compaction
+        // deletes them. Each put provides a new revision to compact at.
         for key in ["x", "y"] {
             self.driver.apply_command(&put(key, ""), &mut self.nodes);
             self.driver.apply_command(&compact(self.driver.model.revision), &mut self.nodes);
@@ -313,6 +324,7 @@ impl CatchUpSim {
         next: &TransferSlice,
         tail: Option<&TransferTail>,
     ) {
+        // An empty slice does not move the cursor, so its loss leaves no gap.
         if lost.records.is_empty() {
             return;
         }
@@ -360,6 +372,7 @@ impl CatchUpSim {
 
         let receiver = self.nodes[self.receiver].store();
         let model = &self.driver.model;
+        // `compacted` is -1 until the first compaction, and revision 0 would mean "latest".
         for revision in (model.compacted.0.max(1)..=model.revision.0).map(Revision) {
             let expected = hash_at(self.store(LEADER), revision, LIMITS);
             assert_eq!(hash_at(receiver, revision, LIMITS), expected, "at {revision}");
@@ -382,6 +395,7 @@ impl CatchUpSim {
 
 /// Returns all changes since the last compaction.
 fn full_history(store: &Store) -> Vec<RevRecord> {
+    // `compacted` is -1 until the first compaction.
     let start = KeyRev::new(store.compacted().0.max(0), 0);
     let slice = store.history(start, &KeyRange::all(), LIMITS).unwrap();
     assert!(slice.done);

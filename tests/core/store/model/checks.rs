@@ -91,6 +91,7 @@ impl Driver {
             return;
         }
 
+        // A revision of 0 or less means the latest. The compacted revision itself is readable.
         let revision = if request.revision.0 > 0 { request.revision } else { latest };
         let result = store.range_at(&request);
         if revision > latest {
@@ -167,7 +168,9 @@ impl Driver {
             assert_eq!(store.lease(id).unwrap().as_ref(), self.model.leases.get(&id));
 
             let keys = read_lease_keys(store, id, self.generator.rng.usize(1..4));
-            // A partly applied entry has already attached or detached some keys.
+            // Other reads hide a partly applied entry, because they stop at the store's revision.
+            // The keys of a lease have no history, so they already show that entry's changes, which
+            // the model does not have yet.
             if store.partly_applied().is_none() {
                 assert_eq!(keys, self.model.lease_keys(id), "keys of lease {id}");
             }

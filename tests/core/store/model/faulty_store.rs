@@ -76,8 +76,11 @@ pub(super) struct FaultyStore {
 impl FaultyStore {
     pub(super) fn new(generator: &mut Generator, kind: BackendKind, bugs: Bugs) -> FaultyStore {
         let options = Options {
-            // With the smaller limits, even a delete of a few keys is applied in several parts.
+            // The store may hold 256 bytes to 128 KiB of unflushed changes. An entry that exceeds
+            // this is applied in parts, so with the smaller limits even a delete of a few keys is.
             pending_bytes_max: 1 << generator.rng.u32(8..18),
+            // A flush modifies about 1 to 128 pages per transaction. Smaller transactions give the
+            // power more chances to fail in the middle of a flush.
             flush_pages_max: 1 << generator.rng.u32(..8),
             bugs,
         };
@@ -98,6 +101,9 @@ impl FaultyStore {
 
     /// Runs one flush job. The disk may be full, and the power may fail before the job, between any
     /// two of its transactions, or after it.
+    ///
+    /// A power loss is only an early return. It leaves the job unfinished and the disk fault set,
+    /// until `crash` clears the fault and opens a new store on what the disk has.
     pub(super) fn flush(&mut self, generator: &mut Generator) -> Power {
         let synced = self.random_synced_index(generator);
         let StoreFixture { store, backend, .. } = &mut self.fixture;
@@ -135,6 +141,8 @@ impl FaultyStore {
 
     /// Returns the last index that the WAL has synced. It sometimes lags behind the store.
     fn random_synced_index(&self, generator: &mut Generator) -> Index {
+        // `applied` does not include a partly applied entry, but its parts can be flushed only once
+        // the WAL has that entry.
         let newest = match self.store().partly_applied() {
             Some((entry, _)) => entry,
             None => self.store().applied(),

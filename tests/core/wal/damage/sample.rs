@@ -18,7 +18,8 @@ use test_support::wal::{
     BATCH_HEADER_BYTES, Model, entry, hard_state, open, options, write_and_sync,
 };
 
-/// The store has the entries up to this index, so the WAL has reused their files.
+/// The store has the entries up to this index, so the WAL has reused their files. Each of these
+/// entries is a batch of one block, so together they fill about four files.
 pub(super) const APPLIED: u64 = 12;
 
 /// The field of a batch header that holds the size of the payload. See `src/core/wal/batch.rs`.
@@ -67,6 +68,7 @@ impl SampleWal {
 
         let batches = batches.take();
         let mut used_slots: Vec<Slot> = batches.iter().map(|batch| batch.slot).collect();
+        // The WAL fills one file at a time, so the batches of a file are adjacent in the list.
         used_slots.dedup();
         SampleWal { options, files: disk.files(), batches, used_slots, history }
     }
@@ -147,6 +149,8 @@ impl Disk for RecordingDisk<'_> {
             // This is the header of a new segment, so the file is being reused.
             self.forget_batches_in(slot);
         } else {
+            // Any other write is one batch. `bytes` includes the padding, which no checksum covers,
+            // so take the real length from the batch header.
             let payload_bytes = u32::from_le_bytes(bytes[PAYLOAD_SIZE_FIELD].try_into().unwrap());
             let start = offset as usize;
             let end = start + BATCH_HEADER_BYTES + payload_bytes as usize;

@@ -198,7 +198,8 @@ impl WatchSimulation {
         }
     }
 
-    /// The real store does this if a watcher takes too long to read pinned history.
+    /// Makes all compacted history unreadable, even if watchers still need it. The real store does
+    /// this if a watcher takes too long to read pinned history.
     fn drop_pinned(&mut self) {
         if self.may_drop_pinned {
             self.fixture.store.pinned_after = None;
@@ -278,6 +279,8 @@ impl WatchSimulation {
     /// Checks the stream's next message against the model. Returns false if there is no message.
     fn receive(&mut self, stream: StreamId) -> bool {
         let model = &mut self.clients.get_mut(&stream).unwrap().model;
+        // `synced_revision` is `Some` only if every watch of the stream has received all that the
+        // hub knows of. The model cannot tell when a single watch catches up, so it relies on this.
         let is_synced = self.fixture.hub.synced_revision(stream).is_some();
         // These watches are up to date, so from now on a compaction must not cancel them.
         if is_synced {
@@ -293,7 +296,8 @@ impl WatchSimulation {
     }
 }
 
-/// Returns one of only twelve keys, so that watches and changes often overlap.
+/// Returns one or two of the letters a, b and c. With only these twelve keys, watches and changes
+/// often overlap.
 fn random_key(rng: &mut Rng) -> Bytes {
     let length = rng.usize(1..3);
     let key: Vec<u8> = (0..length).map(|_| rng.u8(b'a'..b'd')).collect();

@@ -82,6 +82,8 @@ impl StreamModel {
             // A progress message promises that the watch has no pending events up to its revision.
             HubPayload::Progress => watch.receive_all(&[], message.revision, store),
             HubPayload::Compacted(revision) => {
+                // The changes of the compacted revision itself stay readable. So a compaction may
+                // cancel only a watch whose cursor is before that revision.
                 assert!(watch.next.main < *revision, "{text}, but {watch:?} needs nothing older");
                 assert!(*revision <= store.compacted, "{text}, but the store has that history");
 
@@ -113,6 +115,8 @@ impl WatchModel {
     fn receive_all(&mut self, events: &[Event], revision: Revision, store: &FakeStore) {
         assert_eq!(positions(events), self.pending(revision, store), "{self:?} up to {revision}");
         self.check_prev_values(events, store);
+        // The cursor never moves back: a watch that starts in the future is already beyond
+        // `revision`.
         self.next = self.next.max(revision_start(revision.next()));
     }
 
@@ -145,7 +149,8 @@ impl WatchModel {
             return;
         }
         for event in events {
-            // A compaction may have deleted the previous value, so the event may lack it.
+            // The previous value of a change at revision R is in the state at R - 1. A compaction
+            // at R or later may have deleted that state, so the event may lack the value.
             let may_be_compacted = event.rev.main <= store.compacted;
             if may_be_compacted && event.prev_value.is_none() {
                 continue;
