@@ -48,8 +48,14 @@ fn check_wakeup_rates(cluster: &Cluster, limits: &[WakeupLimit]) -> Result<(), S
     Ok(())
 }
 
-/// A learner that woke for every tick would exceed its limit. So would any member whose main thread
-/// stayed in `async_io::block_on`.
+/// A tick occurs every 100 ms, or 600 times per minute. Voters wake for each tick, while an idle
+/// learner sleeps through the ticks that have no effect. A learner that woke for every tick would
+/// exceed its limit.
+///
+/// The limits also check how the main thread sleeps (`src/node/engine/block_on.rs`). Under load, it
+/// sleeps in `async_io::block_on`, where each event wakes a background thread about ten times. When
+/// idle, it leaves the sockets to that thread, and an event costs two wake-ups. A member that
+/// stayed in the first mode would exceed its limit.
 #[test]
 fn idle_members_rarely_wake() {
     if skip_on_etcd() {
@@ -64,7 +70,8 @@ fn idle_members_rarely_wake() {
         WakeupLimit { role: "learner", member: learner, per_minute: 800 },
     ];
 
-    // The members must become idle again after a burst of requests.
+    // More than 100 polls of the main thread within 250 ms switch it to the mode for load. The
+    // members must switch back after this burst.
     for number in 0..300 {
         cluster.put(leader, "key", &number.to_string());
     }
@@ -79,8 +86,8 @@ fn idle_members_rarely_wake() {
 fn assert_sparse_requests_rarely_wake(server: &Server, mut send_request: impl FnMut()) {
     let mut samples = Vec::new();
     for _ in 0..16 {
-        // The server measures its load over 250 ms. This pause keeps the samples in separate
-        // measurements.
+        // The server counts as busy after more than 100 polls within 250 ms. This pause keeps the
+        // samples in separate windows, so that their polls do not add up.
         thread::sleep(Duration::from_millis(600));
 
         let before = server.usage().wakeups();
@@ -112,6 +119,9 @@ fn requests_to_an_idle_member_need_few_wake_ups() {
 #[cfg(feature = "grpc")]
 #[test]
 fn http2_frames_to_an_idle_member_need_few_wake_ups() {
+    // An HTTP/2 client starts with the preface and a SETTINGS frame. A frame has a 3-byte payload
+    // length, a type (4 is SETTINGS, 6 is PING), a byte of flags, a 4-byte stream ID, and the
+    // payload. A ping's payload is any 8 bytes.
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     const EMPTY_SETTINGS_FRAME: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
     const PING_FRAME: &[u8] = b"\0\0\x08\x06\0\0\0\0\0any text";

@@ -8,6 +8,12 @@
 //! lets a new board join. Both have a lifetime. The second board of a cluster is a learner, which
 //! replicates but does not vote.
 //!
+//! A token ends at the earliest of four limits (`src/node/access/expiry.rs`). Three measure elapsed
+//! time, which no jump of the clock affects: its lease on the leader, the issuing board's uptime
+//! until that board reboots, and a whole lifetime from when a board loaded the token. The fourth is
+//! an expiry date. The first board with a confirmed clock stores it, and only boards with a
+//! confirmed clock check it. Only the date counts the time for which all boards were off.
+//!
 //! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
 //! 1 is `n2`, and so on. `join` starts a board with a URL and waits until it serves reads. The
 //! `spawn` methods start a board without waiting, and plain `spawn` reuses its last flags.
@@ -44,7 +50,9 @@ impl FakeClock {
         self.write("run/systemd/timesync/synchronized", "");
     }
 
-    /// Simulates a reboot, after which the clock is unconfirmed.
+    /// Simulates a reboot, after which the clock is unconfirmed. The server recognizes a reboot by
+    /// the new boot ID. Removing `run` also removes NTP's marker file. Restarting a server without
+    /// this call is a restart within the same boot.
     fn boot(&self, offset: &str) {
         if_exists(fs::remove_dir_all(self.dir.join("run"))).unwrap();
         fs::create_dir_all(self.dir.join("run")).unwrap();
@@ -100,6 +108,7 @@ fn find_libfaketime() -> Option<String> {
 /// Creates an access token, and returns it in the form for an `Authorization` header.
 fn new_token(lan: &LanFixture, board: usize, name: &str, ttl: &str) -> String {
     let url = lan.cli(board).ok(["access", "new", name, "--ttl", ttl]);
+    // The URL ends with `/access/NAME#SECRET.FINGERPRINT`.
     let (_, fragment) = url.split_once(&format!("/access/{name}#")).unwrap();
     let (secret, _fingerprint) = fragment.split_once('.').unwrap();
     format!("{name}.{secret}")
@@ -170,7 +179,8 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
     let learner_token = new_token(&lan, 1, "learner", "48h");
     assert!(accepts(&lan, 0, &leader_token));
 
-    // Both clocks jump past the expiry times, one of them after a reboot.
+    // Both clocks jump forward by more than the tokens' 48 hours, one of them after a reboot. No
+    // expiry date was stored while the clocks were unconfirmed, so nothing may expire.
     clocks[0].synchronize("+0");
     assert!(accepts(&lan, 0, &leader_token));
     lan.kill(1);
@@ -202,6 +212,8 @@ fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
     // Once this write is acknowledged, the expiry time is committed too.
     lan.cli(0).ok("put committed yes");
 
+    // The stored date is about 48 hours from the real time. A reboot into a confirmed clock that is
+    // 47 or 49 hours ahead looks like having been off for that long.
     for (downtime, is_valid) in [("+47h", true), ("+49h", false)] {
         lan.kill(0);
         clock.boot(downtime);
@@ -219,7 +231,9 @@ fn a_token_survives_the_correction_of_a_wrongly_confirmed_clock() {
     lan.start_with(0, &[]);
     let token = new_token(&lan, 0, "guest", "48h");
 
-    // The clock jumps past the token's expiry date, but almost no time has really passed.
+    // The token's date was computed from the wrong clock, so it is one day before the real time,
+    // and this jump passes it. But a process ignores forward jumps after its clock was confirmed:
+    // it cannot tell which time is right, and continues from the earlier time.
     clock.set("+0");
 
     assert!(accepts(&lan, 0, &token));
@@ -235,11 +249,14 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
     let short_lived = new_token(&lan, 0, "short", "20s");
     wait::until("the learner has the token", || accepts(&lan, 1, &short_lived));
 
-    // The only voter goes offline, and the learner's clock jumps back.
+    // The only voter goes offline, and the learner's clock jumps back. Without a leader the lease
+    // cannot expire, and without NTP there is no date. So only the 20 s since the learner loaded
+    // the token can end it.
     lan.kill(0);
     clocks[1].set("-3d");
     wait::until("the token expires", || !accepts(&lan, 1, &short_lived));
-    // The learner records the expiry in a local file, so that a reboot cannot revive the token.
+    // Deleting the token needs a quorum, and a restart would grant it another 20 s. So the learner
+    // records the expiry in a local file.
     wait::until("the expiry is saved", || lan.tls_dir(1).join("expired-tokens").exists());
 
     lan.stop(1);
@@ -280,7 +297,10 @@ fn a_correction_shifts_only_the_history_of_the_current_boot() {
     let lamp = "gpio = 'simulated'\ndevices.lamp = { line = 'GPIO17', direction = 'output' }\n";
     fs::write(&config, lamp).unwrap();
 
-    // If the second correction also shifted the first boot's entries, they would be wrong again.
+    // While the clock is unconfirmed, each batch of history entries is saved with the boot ID and
+    // the boot time (the clock minus the uptime). If the boot time later differs within the same
+    // boot, the clock has been set, and the server shifts the entries by the difference. If the
+    // second correction also shifted the first boot's entries, they would be wrong again.
     for offset in ["-3d", "+5d"] {
         clock.boot(offset);
         lan.start_with(0, &["--config-file", config.to_str().unwrap()]);

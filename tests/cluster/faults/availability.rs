@@ -1,8 +1,8 @@
 //! Measures how long a cluster is unable to accept writes.
 //!
-//! The fault tests call this while they kill or partition the members of a real cluster. A
-//! `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
-//! after a pause.
+//! The fault tests kill or partition the members of a real cluster, and time the outage in one of
+//! two ways. `wait_for_write` starts after a fault, and times the recovery. `measure_downtime`
+//! writes throughout a scenario, and finds the longest interruption.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -17,9 +17,9 @@ use crate::storage::history::failover::FailoverClient;
 
 const WRITERS: usize = 4;
 
-/// A busy machine delays writes even without a fault. Measurements subtract this many typical
-/// write latencies to allow for that. `measure_downtime` uses the median gap between
-/// acknowledgements as the typical latency.
+/// A busy machine delays writes even without a fault. So a measurement is reduced by this many
+/// typical intervals between writes. The factor is a margin, not a product limit: if writes are 5
+/// ms apart, it forgives 100 ms, and it forgives more on a slower machine.
 pub(super) const NOISE_FACTOR: u32 = 20;
 
 /// Tries a write at each address in turn until one succeeds. Returns the elapsed time.
@@ -29,7 +29,8 @@ pub(super) const NOISE_FACTOR: u32 = 20;
 pub(super) fn wait_for_write(addresses: &[SocketAddr]) -> Duration {
     let start = Instant::now();
     // A short timeout quickly skips a member that has no leader. It doubles after each pass,
-    // because a busy machine may need longer for a write.
+    // because a busy machine may need longer for a write. The cap is the last doubling below
+    // `TIMEOUT`, which is 60 s.
     let mut timeout = Duration::from_millis(500);
     loop {
         for &address in addresses {
@@ -67,6 +68,8 @@ pub(super) fn measure_downtime(
     ack_times.push(Instant::now());
     let gaps: Vec<Duration> = ack_times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     let longest = *gaps.iter().max().unwrap();
+    // The gaps are between the acknowledgements of all writers together, so the median shows the
+    // machine's pace, not one write's latency. An outage is a single gap, and hardly moves it.
     longest.saturating_sub(NOISE_FACTOR * median(gaps))
 }
 
@@ -79,6 +82,8 @@ fn write_continuously(
     stop: &StopFlag,
 ) {
     let key = format!("downtime/{writer}");
+    // `rotated` moves the first `writer` addresses to the end, and the client uses the first
+    // address until `fail_over` is called.
     let mut client = FailoverClient::new(&rotated(addresses, writer), Duration::from_secs(5));
     // The pause avoids a busy loop, after a success as well as after a failure.
     let pause = Duration::from_millis(1);

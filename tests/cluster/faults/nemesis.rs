@@ -6,6 +6,10 @@
 //! Each member is a process in its own network namespace, so the test can drop packets between
 //! members. `cut(a, b)` drops the packets from `a` to `b` only. The caller runs clients in the
 //! meantime, and checks their results afterwards.
+//!
+//! `newest_leader` waits until some member claims to lead, and returns the claimant with the
+//! highest term, because an isolated old leader may still claim it too. It panics if there is none,
+//! so a fault that calls it needs a cluster that can elect a leader.
 
 use std::thread;
 use std::time::Duration;
@@ -81,7 +85,10 @@ impl Fault {
         Fault::RemoveAndRejoin,
     ];
 
-    /// Returns whether the fault can be injected after another, which may have left no leader.
+    /// Returns whether the fault can be injected after another, which may have left no leader. The
+    /// other faults either look up the leader, wait for a healthy cluster, or (`LossyNetwork`) may
+    /// restore links that an earlier fault has cut. The random test skips them unless they come
+    /// first in a round.
     pub(super) fn works_without_leader(self) -> bool {
         matches!(
             self,
@@ -145,6 +152,7 @@ impl<'a> Nemesis<'a> {
             Fault::KillLeader => cluster.kill(cluster.newest_leader()),
             Fault::KillAll => kill_all(cluster),
             Fault::PauseLeader => cluster.pause(cluster.newest_leader()),
+            // An earlier fault may have killed the member, which leaves no process to pause.
             Fault::PauseAny if cluster.server(any).is_running() => cluster.pause(any),
             Fault::PauseAny => {}
             Fault::ResumeAll => cluster.resume_all(),
@@ -163,7 +171,8 @@ impl<'a> Nemesis<'a> {
         operations::heal(self.cluster);
     }
 
-    /// Sleeps for a random time, which may be shorter or longer than an election timeout.
+    /// Sleeps for a random time, which may be shorter or longer than the election timeout of 500 ms
+    /// that the callers configure. So only some faults last long enough to cause an election.
     pub(super) fn sleep(&mut self) {
         thread::sleep(Duration::from_millis(self.rng.u64(200..2500)));
     }
@@ -206,6 +215,7 @@ fn partition(cluster: &Cluster, rng: &mut Rng) {
     }
 }
 
+/// Cuts each direction of each link with a probability of 1/3. It may cut nothing.
 fn asymmetric_partition(cluster: &Cluster, rng: &mut Rng) {
     for from in cluster.all() {
         for to in cluster.all_but(from) {
@@ -216,6 +226,7 @@ fn asymmetric_partition(cluster: &Cluster, rng: &mut Rng) {
     }
 }
 
+/// Cuts each link with a probability of 1/3. It may cut nothing.
 fn partial_partition(cluster: &Cluster, rng: &mut Rng) {
     for a in 0..cluster.size() {
         for b in a + 1..cluster.size() {

@@ -15,7 +15,10 @@ use test_support::{Client, Cluster};
 
 use super::availability::wait_for_write;
 
-/// More than the leader keeps of its Raft log in memory.
+/// The leader sends entries only from the part of its Raft log that is in memory. A member that
+/// needs an older entry gets a snapshot instead. Solder keeps 1 MiB of applied entries
+/// (`tail_bytes_max`), and this is three times as much. The leader keeps more for a slow voter, but
+/// normally only while that voter has responded within the last election timeout.
 const LOG_OVERFLOW_BYTES: usize = 3 << 20;
 
 // The endings of etcd's error messages for a membership change that has already been made.
@@ -73,6 +76,8 @@ pub(super) fn kill_and_outpace(cluster: &mut Cluster, member: usize) {
 pub(super) fn replace_dead(cluster: &mut Cluster, member: usize, role: JoinAs) {
     let old_id = cluster.id(member);
     cluster.kill(member);
+    // The removal is itself a Raft write. If the killed member was the leader, the others must
+    // first elect a new leader.
     wait_for_write(&cluster.addresses_but(member));
 
     remove(cluster, member, old_id);
@@ -99,6 +104,8 @@ fn rejoin(cluster: &mut Cluster, member: usize, old_id: u64, role: JoinAs) {
     let request = json!({"peerURLs": [cluster.peer(member)], "isLearner": is_learner});
     change_membership(cluster, member, "add", &request, ALREADY_ADDED);
 
+    // The second argument lists the members for `--initial-cluster`. The flag makes the empty
+    // member join the running cluster instead of founding a new cluster.
     cluster.configure(member, &cluster.all(), &["--initial-cluster-state=existing"]);
     cluster.spawn(member);
     let new_id = cluster.id(member);
@@ -106,6 +113,7 @@ fn rejoin(cluster: &mut Cluster, member: usize, old_id: u64, role: JoinAs) {
 
     if is_learner {
         let request = json!({"ID": new_id.to_string()});
+        // A promotion is rejected until the learner has caught up, so this may retry.
         change_membership(cluster, member, "promote", &request, ALREADY_PROMOTED);
     }
     cluster.start_all();

@@ -11,7 +11,9 @@
 //! suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
 //! behaviour.
 //!
-//! A rollback is detected because a running member remembers what its peers have acknowledged.
+//! A member cannot see the loss on its own disk. But each running peer remembers, in RAM only, the
+//! member's latest start and acknowledgement, and reports them when the two connect. A member whose
+//! disk lacks either knows that it was rolled back. A peer forgets both when it restarts.
 
 use std::fs;
 use std::path::PathBuf;
@@ -97,6 +99,8 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
     replicate(&cluster, "1");
 
     roll_back(&mut cluster, &[1, 2]);
+    // A rolled-back member follows a leader only after a quorum has confirmed that leader without
+    // it. Only `m0` is intact, so that never happens, and the cluster stays unavailable.
     cluster.resume_all();
 
     for member in cluster.all() {
@@ -151,8 +155,9 @@ fn only_voter_rejects_writes_if_its_learner_has_newer_data() {
     roll_back(&mut cluster, &[0]);
     cluster.spawn(0);
 
-    // The voter waits only briefly for its learner. On a busy machine, the learner may connect
-    // later, and the voter accepts writes until then.
+    // After a start, the voter waits at most one election timeout for its learner's report, because
+    // an offline peer must not block it. On a busy machine, the learner may connect later, and the
+    // voter accepts writes until then.
     let error = wait::until_ok(wait::TIMEOUT, || {
         let output = cluster.cli(0).run("put other 1 --command-timeout=1s");
         if output.stderr.contains(ONLY_VOTER_ERROR) { Ok(output.stderr) } else { Err(output) }

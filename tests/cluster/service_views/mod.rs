@@ -127,14 +127,18 @@ impl Scenario {
                 0..=2 => self.break_or_repair(index),
                 3..=4 => self.toggle_drain(via, index),
                 5 => self.toggle_board_drain(via, owner),
+                // Only an instance's own board can remove it. A drain is a replicated key, so any
+                // board can set it, even for an offline board.
                 6..=7 if self.offline != Some(owner) => self.remove(index),
                 _ => self.add(via),
             }
         }
     }
 
-    /// Registers an instance of a random service. Its ID is the name of the service if that is
-    /// free. So an ID is used again after a removal, and must not inherit the drain.
+    /// Registers an instance of a random service. Its ID is the name of the service if that is free
+    /// on the board, and otherwise is made unique with the port. So an ID is used again after a
+    /// removal. Solder stores a drain as a separate key, named by the board and the ID, and deletes
+    /// that key when the instance is removed. The new instance must therefore start undrained.
     fn add(&mut self, board: usize) {
         self.last_port += 1;
         let port = self.last_port;
@@ -173,7 +177,9 @@ impl Scenario {
         });
     }
 
-    /// Waits until the board has applied all completed writes, and those that it has proposed.
+    /// Waits until the board has applied all completed writes, and those that it has proposed. The
+    /// put is a barrier: it follows those writes in the Raft log, and a board applies the log in
+    /// order before it responds. The key itself means nothing.
     fn catch_up(&self, board: usize) {
         self.cluster.put(board, "barrier", "");
     }
@@ -221,7 +227,9 @@ impl Scenario {
                     self.cluster.net().cut_both(board, other);
                 }
 
-                // The board can reach only its own instances now.
+                // A board that is cut off receives no more health results from the others. So
+                // before it answers a lookup, it probes their instances by connecting to them. The
+                // probes fail here, which leaves only its own instances healthy.
                 let expected = self.expected(|owner| owner == board);
                 until_ok(TIMEOUT, || self.check_board(board, &expected));
             }
@@ -242,6 +250,7 @@ impl Scenario {
 
         // A process that another test is starting may briefly hold a copy of the previous socket.
         let listener = until_ok(TIMEOUT, || net.run_inside(board, || TcpListener::bind(address)));
+        // `check_board` accepts connections until none is pending, and must not block then.
         listener.set_nonblocking(true).unwrap();
         listener
     }
@@ -270,7 +279,9 @@ impl Scenario {
         }
     }
 
-    /// Returns the correct view for a board that can reach these boards.
+    /// Returns the correct view for a board that can reach these boards. `is_reachable` takes the
+    /// index of an instance's board. The drain of an instance and the drain of its board are
+    /// independent, and either makes the instance unhealthy.
     fn expected(&self, is_reachable: impl Fn(usize) -> bool) -> View {
         let mut view = View::new();
         for instance in &self.instances {

@@ -64,6 +64,7 @@ fn run_in_parallel(board_counts: &[usize], scenario: fn(usize, Rng)) {
     let seed = random::seed();
     thread::scope(|scope| {
         for &boards in board_counts {
+            // Each number of boards gets its own random sequence from the one seed.
             let rng = Rng::with_seed(seed ^ ((boards as u64) << 32));
             scope.spawn(move || scenario(boards, rng));
         }
@@ -180,6 +181,8 @@ impl FaultRun {
             }
             self.try_write();
             for board in self.lan.all() {
+                // `exit_status` is also `None` for a board that has not started or that the test
+                // has killed. So this fails only if a board has exited on its own.
                 assert_eq!(self.lan.server_mut(board).exit_status(), None, "{}", name(board));
             }
             thread::sleep(Duration::from_millis(self.rng.u64(..300)));

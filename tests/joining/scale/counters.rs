@@ -32,7 +32,8 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn read(cluster: &Cluster) -> Counters {
-        // One line for each TCP connection, with its counters and the process that owns it.
+        // One line (`-O`) for each TCP connection (`-t`), with its counters (`-i`), numeric
+        // addresses (`-n`) and the process that owns it (`-p`). `-H` omits the heading.
         let sockets = Cli::new().program("ss").ok("-tinpOH state established");
         let members = cluster.boards.iter().map(|server| MemberCounters::read(server, &sockets));
         Counters { members: members.collect() }
@@ -63,6 +64,7 @@ impl MemberCounters {
     fn read(server: &Server, sockets: &str) -> MemberCounters {
         let owner = format!("pid={},", server.pid());
         let client_address = server.address().to_string();
+        // Any connection of the process that does not involve its client port counts as a peer's.
         let peer_lines =
             sockets.lines().filter(|line| line.contains(&owner) && !line.contains(&client_address));
 
@@ -93,6 +95,7 @@ impl MemberCounters {
 
 fn cpu_time(server: &Server) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{}/stat", server.pid())).unwrap();
+    // Field 2 is the program's name in parentheses, which may itself contain spaces.
     let (_, after_name) = stat.rsplit_once(") ").unwrap();
     let fields: Vec<&str> = after_name.split(' ').collect();
 

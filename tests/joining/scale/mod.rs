@@ -60,7 +60,8 @@ fn what_a_cluster_costs() {
     let binary = server_binary();
     print_uncaptured(&format!("{specs} of {binary:?}, data in {:?}", env::temp_dir()));
 
-    // `benches/figures` expects each row twice: as progress, and in the final table.
+    // `benches/figures` expects each row twice: as progress, and in the final table. It collects
+    // all rows of the output, and keeps the second half.
     let mut rows = Vec::new();
     for spec in specs.split(',') {
         let row = measure(spec).to_string();
@@ -89,7 +90,9 @@ fn measure(spec: &str) -> Row {
         assert_eq!(keys.matches("services/sensor/").count(), cluster.size(), "{keys}");
     }
 
-    // A minute after the last change, each member writes its commit index to disk.
+    // A minute after the last change, each member writes its commit index to disk. Setting
+    // `SECONDS_SETTLING` to 70, as `benches/figures` does for `+house`, keeps that write out of the
+    // idle phase.
     thread::sleep(env_seconds("SECONDS_SETTLING", 0));
     let idle = measure_idle(&cluster, leader, voters);
     let idle_memory = measure_memory(&cluster, voters);
@@ -107,6 +110,7 @@ fn measure_idle(cluster: &Cluster, leader: usize, voters: usize) -> IdleCost {
     thread::sleep(duration);
     let costs = Counters::read(cluster).since(&start);
 
+    // The voters were started first, so they have the lowest indexes.
     let mut learners = costs[voters..].to_vec();
     learners.sort_by_key(|cost| cost.packets);
     IdleCost {

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use super::counters::Cost;
 
+/// The columns are in the order of `cells` below. "To the last board" is the propagation time.
+/// "After the puts" is the memory after the load phase. "Idle learner" is the median learner, and
+/// both learner columns have the format of "idle leader". `benches/figures` selects columns by
+/// position, and recognizes a row by the digit with which it starts.
 pub(super) const HEADER: &str = "\
     | members | puts/s | leader per put: CPU, bytes, packets | all members per put: CPU \
     | to the last board | anonymous memory, idle: voter, learner | after the puts \
@@ -16,7 +20,8 @@ pub(super) const HEADER: &str = "\
     |---|---|---|---|---|---|---|---|---|---|";
 
 pub(super) struct Row {
-    /// The cluster's entry in `CLUSTERS`.
+    /// The cluster's entry in the environment variable `CLUSTERS`: `3` is three voters, `3+20` adds
+    /// 20 learners, and `3+20+house` also gives each member devices and a service.
     pub(super) spec: String,
     pub(super) idle: IdleCost,
     pub(super) idle_memory: Memory,
@@ -27,7 +32,8 @@ pub(super) struct Row {
     pub(super) loaded_memory: Memory,
 }
 
-/// Learners are ranked by their number of packets.
+/// The costs of the idle phase. The median and the busiest learner are chosen by their number of
+/// packets, and are `None` in a cluster without learners.
 pub(super) struct IdleCost {
     pub(super) duration: Duration,
     pub(super) leader: Cost,
@@ -43,7 +49,8 @@ pub(super) struct LoadCost {
     pub(super) total_cpu: Duration,
 }
 
-/// The median anonymous memory of a member.
+/// The median anonymous memory (heap and stacks, but no mapped files) of the voters and of the
+/// learners.
 pub(super) struct Memory {
     pub(super) voter_bytes: u64,
     pub(super) learner_bytes: Option<u64>,
@@ -75,7 +82,8 @@ impl fmt::Display for Row {
     }
 }
 
-/// Formats packets per minute, wake-ups per minute, CPU usage, and the bytes written to disk.
+/// Formats packets per minute, wake-ups per minute, CPU usage as a percentage of one core, and the
+/// bytes written to disk. The bytes are a total for the whole phase, not a rate.
 fn idle_cell(cost: Option<Cost>, duration: Duration) -> String {
     let Some(cost) = cost else { return String::new() };
     let minutes = duration.as_secs_f64() / 60.0;

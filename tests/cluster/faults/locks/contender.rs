@@ -1,5 +1,9 @@
 //! A client that repeatedly acquires a lock through etcd's lock API, and writes while it holds it.
 //!
+//! The lock is a queue of keys. A lock request creates the key `door/LEASE`, attached to the
+//! client's lease, and returns once that key is the oldest. Unlocking deletes the key, and so does
+//! the end of the lease. A client can therefore lose the lock without noticing.
+//!
 //! Each write is a transaction that succeeds only if the client's lock key still has its original
 //! create revision, which is the *fencing token*. The client misbehaves at random, so that leases
 //! expire at every stage: it may not renew its lease while it waits, stall while it holds the lock,
@@ -140,17 +144,23 @@ impl<'a> Contender<'a> {
 
     /// Makes several fenced writes without renewing the lease, and unlocks half of the time.
     fn hold(&mut self, key: &str) {
+        // The lock response has no create revision, so read it from the key. If the key is missing,
+        // the lease has already expired.
         let Ok(range) = self.send(|client| client.get(key.as_bytes())) else { return };
         let Some(token) = range.kvs.first().map(|kv| kv.create_revision) else { return };
 
-        // About one holder in four stalls before a write, often for longer than its lease lasts. In
-        // the other cases, `stall_before` is beyond the holder's last write.
+        // A holder makes 1 to 19 writes, 10 on average, and `stall_before` is one of 40 positions.
+        // So one holder in four reaches it, and stalls for up to 4 s, which is often longer than
+        // its lease lasts (the client asks for 1 to 3 s).
         let stall_before = self.rng.u32(..40);
         for sequence in 0..self.rng.u32(1..20) {
             let pause_ms_max = if sequence == stall_before { 4000 } else { 50 };
             thread::sleep(Duration::from_millis(self.rng.u64(..pause_ms_max)));
 
             let result = self.call("/v3/kv/txn", &fenced_write(key, token, sequence));
+            // The comparison failed, so the lock key no longer exists. After an error, the client
+            // continues instead: each write has its own key, and is safe whether or not it was
+            // applied.
             if result.is_ok_and(|response| response["succeeded"] != true) {
                 self.observations.fenced_writes.fetch_add(1, Ordering::Relaxed);
                 return;

@@ -5,6 +5,10 @@
 //! one holder to the next. Holders tag their work with their token. If the tokens ever decrease,
 //! two holders overlapped.
 //!
+//! A contender's write succeeds only while its key exists. If the server granted the lock to token
+//! 15 while the key of token 12 still existed, both clients could write, and the commits could show
+//! 12, 15, 12. That needs unlucky timing, so the first test also checks every grant directly.
+//!
 //! A `Contender` is a client that takes the lock in a loop, and writes only while its token is
 //! valid. `Nemesis` injects the faults into three real servers, and its `sleep` lasts 0.2 to 2.5 s.
 //! `solder lock` runs a command while it holds a lock, and passes the token in
@@ -63,6 +67,8 @@ fn commands_run_by_solder_lock_do_not_overlap() {
     let endpoints = endpoints.join(",");
 
     // Each command appends its fencing token to one file when it starts, and again when it ends.
+    // Overlapping commands would write 12, 15, 12, 15. `sh -c` assigns the argument after the
+    // script to `$0`, so `$0` is the file's path.
     let file = NamedTempFile::new().unwrap();
     let script =
         r#"echo $SOLDER_LOCK_REVISION >>"$0"; sleep 0.1; echo $SOLDER_LOCK_REVISION >>"$0""#;
@@ -108,7 +114,8 @@ fn run_clients_while_leaders_fail(cluster: &mut Cluster, client: impl Fn(u64, &S
     });
 }
 
-/// Asserts that the granted key was first in the lock's queue at the revision of the grant.
+/// Asserts that the granted key was first in the lock's queue at the revision of the grant. This
+/// reads the queue as it was at that past revision, which works because the test never compacts.
 fn assert_was_oldest_key(client: &mut Client, grant: &Grant) {
     let queue = format!("{LOCK_NAME}/").into_bytes();
     let request = json!({

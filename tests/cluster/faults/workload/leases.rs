@@ -4,6 +4,11 @@
 //! to disappear. The lease must last for its full TTL from the moment that the client *sent* the
 //! last successful renewal. It may last longer, because each new leader restarts the TTL.
 //!
+//! The leader restarts the TTL at some moment after the renewal was sent, and the client notices an
+//! expiry at some moment after it happened. So the time that the client measures is never shorter
+//! than the real lifetime, and no delay can fail a correct server. A renewal that seemed to fail
+//! but took effect also only lengthens the lifetime.
+//!
 //! These clients run while a fault test crashes and partitions a cluster, so any request may fail.
 //! A `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
 //! after a pause.
@@ -49,7 +54,9 @@ impl LeaseClient {
         LeaseClient {
             id,
             members: FailoverClient::new(addresses, Duration::from_secs(1)),
-            // The offset keeps this seed apart from those of the history clients.
+            // The workload's history clients, which send puts and gets, use `seed ^ ((id + 1) <<
+            // 32)`. There are fewer than 100 of them, so adding 101 gives each lease client a
+            // different seed.
             rng: fastrand::Rng::with_seed(seed ^ ((id + 101) << 32)),
             grant_attempts: 0,
         }
@@ -78,9 +85,12 @@ impl LeaseClient {
         let request = json!({"TTL": self.rng.i64(2..TTL_LIMIT_SECS).to_string()});
         let response = self.call("/v3/lease/grant", &request)?;
         let id = number(&response["ID"]).unwrap();
+        // The TTL in the response is the binding one.
         let ttl = Duration::from_secs(number(&response["TTL"]).unwrap().unsigned_abs());
 
         let prefix = format!("{KEY_PREFIX}{}/{}", self.id, self.grant_attempts);
+        // An expiry deletes both keys in one revision, so the client needs to poll only the first.
+        // The workload's watches see that revision as two events.
         let keys = [format!("{prefix}/a"), format!("{prefix}/b")];
         let puts = keys.each_ref().map(
             |key| json!({"request_put": {"key": b64(key.as_bytes()), "lease": id.to_string()}}),

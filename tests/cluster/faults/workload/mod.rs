@@ -7,8 +7,10 @@
 //! | Lease clients | Grant and renew leases | Leases expire, but never early |
 //! | One bulk writer | Large transactions | All members end with the same hash |
 //!
-//! The events from the watches form the event log, which tells the linearizability checker what the
-//! cluster really committed.
+//! A history is *linearizable* if each call appears to take effect at one instant between its start
+//! and its end. The watches see every committed write, in order. Their events form the event log,
+//! which tells the checker what the cluster really committed, including the writes whose responses
+//! were lost.
 //!
 //! A test calls `new`, then `run_during` with a closure that injects faults, and then `verify`. The
 //! history clients record the start, end and result of each call in the `Recorder`. A call is
@@ -60,6 +62,8 @@ impl Workload {
     /// Starts the watches. Call it before the first write to the cluster.
     pub(super) fn new(cluster: &Cluster, seed: u64) -> Workload {
         let addresses = cluster.addresses();
+        // An empty store has revision 1, so the first write has revision 2. The event log must be
+        // complete from there on. The empty prefix below matches all keys.
         let first_revision = INITIAL_REVISION.next().0;
         let watch_all_keys =
             |member| ResumingWatch::across(&rotated(&addresses, member), b"", first_revision);
@@ -88,7 +92,8 @@ impl Workload {
 
     /// Checks all results. Call it after all faults have been healed.
     pub(super) fn verify(mut self, cluster: &Cluster) {
-        // Expiring leases are the last writes.
+        // The clients have stopped, but each lease that expires still deletes its keys in a new
+        // revision. Once no lease is left, the revision no longer changes.
         leases::wait_until_all_expire(&mut cluster.client(cluster.newest_leader()));
 
         // A final read at each member adds its end state to the history.
@@ -103,6 +108,7 @@ impl Workload {
         let log = self.merge_watches(last_revision);
 
         let history = self.recorder.into_history();
+        // A watch's first connection is not a resumption.
         let resumes = self.watches.iter().map(|watch| watch.connection_count().saturating_sub(1));
         print_uncaptured(&format!(
             "{} calls, {} indeterminate, {last_revision} revisions, {} leases expired, \
@@ -124,6 +130,8 @@ impl Workload {
             HistoryClient::new(id as u64, addresses, self.seed, &self.recorder)
                 .allow_errors(ALLOWED_ERRORS)
         };
+        // An ID below the number of members is also the index of the client's only member, so every
+        // member keeps receiving requests while it is cut off. Higher IDs fail over.
         let mut client = match self.addresses.get(id) {
             Some(&own_member) => new_client(&[own_member]),
             None => new_client(&rotated(&self.addresses, id)).with_timeout(FAILOVER_TIMEOUT),
@@ -131,7 +139,8 @@ impl Workload {
 
         while !stop.is_set() {
             let slowest_watch = self.watches.iter().map(ResumingWatch::last_revision).min();
-            // The client compacts only up to this revision, so that it cancels no watch.
+            // A compaction discards old revisions, and cancels a watch that still needs them. That
+            // would leave a gap in the event log, so the client compacts only up to this revision.
             client.make_random_call(slowest_watch.unwrap());
             // Limit the rate, because several clusters share this machine.
             thread::sleep(Duration::from_millis(2));
@@ -148,6 +157,8 @@ impl Workload {
         let mut log = EventLog::default();
         for watch in &mut self.watches {
             let events = to_events(&watch.wait_for_revision(last_revision));
+            // The first watch fills the log, and `merge` fails if it skipped a revision. For the
+            // later watches, `merge` compares each revision with the log.
             log.merge(&events).unwrap();
             assert_eq!(events.last().unwrap().at.main, Revision(last_revision));
         }
@@ -155,7 +166,9 @@ impl Workload {
     }
 }
 
-/// Converts watch changes to events, which are numbered within each revision.
+/// Converts watch changes to events. One revision can change several keys, as a transaction does.
+/// An event's position is the revision (`main`) and its index within that revision (`sub`). Watches
+/// do not report the index, so this counts from 0 in the order of delivery.
 fn to_events(changes: &[Change]) -> Vec<Event> {
     let mut events = Vec::new();
     for same_revision in changes.chunk_by(|a, b| a.revision == b.revision) {
