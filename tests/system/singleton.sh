@@ -87,6 +87,8 @@ while [ ! -e /root/broken ]; do
 done
 exit 1
 END
+    # The singleton must override two of these settings. Otherwise, the unit would restart without the lock, or take
+    # an hour to stop.
     write "$1" /etc/systemd/system/my-web@.service <<'END'
 [Service]
 ExecStart=/bin/bash /root/web
@@ -145,6 +147,7 @@ has_three_voters() { [ "$(on sg1 solder member list | grep -c ', false')" = 3 ];
 is_served() {
     local time
     read -r time holder < <(tail -n 1 "$machines/sgclient/root/client.log")
+    # Both times have six decimals, so without the point they compare as integers.
     [[ ${time/./} -gt ${1/./} && $holder != "${2:-}" ]]
 }
 
@@ -173,6 +176,7 @@ settle() {
 }
 
 # Prints "START END BOARD" for each run of the unit.
+# systemd gives each run its own ID, the third field of unit.log. A run lasts from its first line to its last.
 unit_intervals() {
     awk '!($3 in start) { start[$3] = $1 } { end[$3] = $1 " " $2 } END { for (id in start) print start[id], end[id] }' \
         "$machines"/sg[123]/root/unit.log
@@ -183,6 +187,8 @@ address_intervals() {
     local board
     for board in "${boards[@]}"; do
         grep -F " $address/" "$machines/$board/root/address.log" >"$work/events" || continue
+        # A line starts with "[TIME]". Put that time in front as seconds. The holder refreshes the address, which would
+        # otherwise expire, so only the first line after a deletion starts an interval.
         paste <(tr -d '[]' <"$work/events" | cut -d' ' -f1 | date -u -f - +%s.%6N) "$work/events" |
             awk -v board="$board" -v now="$EPOCHREALTIME" '
                 /Deleted/ { if (start) print start, $1, board; start = ""; next }
@@ -211,6 +217,8 @@ moves() {
         "$machines/sgclient/root/client.log")
     say "$1: $old to $holder, gap $gap s"
     echo "$gap $1" >>"$work/gaps"
+    # After a power cut, the lock stays held until its lease expires, 10 s by default. The cluster may also need an
+    # election, and the new holder probes the address for a second before it starts the unit.
     [ "${gap%.*}" -lt 20 ] || fail "the gap must be under 20 s"
     check_overlaps
 }
@@ -268,6 +276,7 @@ stubborn() {
 test_manual_commands() {
     local board
     for board in "${boards[@]}"; do
+        # A unit that ignores SIGTERM is killed after this time. The default of 10 s would slow down each case below.
         echo STOP_TIMEOUT=2s >>"$machines/$board$settings"
         on "$board" systemctl restart "$singleton"
     done
@@ -356,7 +365,8 @@ test_second_interface() {
     say 'a name with .service works, and its unit stops when the link of the floating IP is down'
 }
 
-# Prints the page faults of the processes that the holder has started and waited for.
+# Prints the singleton's PID, and the page faults of the child processes that it has waited for (field 11 of
+# /proc/PID/stat). Every process causes page faults, so the number reveals even a child that ran only for a moment.
 child_page_faults() {
     on "$holder" sh -c 'cut -d" " -f1,11 "/proc/$(systemctl show --value -p MainPID "$1")/stat"' - "$singleton"
 }
@@ -381,6 +391,7 @@ test_idle_holder() {
     say 'an idle holder starts no processes and writes nothing'
 }
 
+# The dot matches the NUL between the arguments in cmdline. 777 only makes the process recognizable.
 is_check_running() { on sg1 sh -c 'grep -qsa "^/bin/sleep.777" /proc/[0-9]*/cmdline'; }
 
 # A singleton whose unit cannot run must appear in `solder status`. The causes are an address that another machine has,
@@ -415,6 +426,8 @@ downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downg
 test_previous_release() {
     local board=$holder warning
     "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
+    # The old version lacks these settings, so remove them from the singleton that must keep running. The next three
+    # commands each cause one warning: a health check of a singleton, a service with an ID, and a drained service.
     sed -i '/^CHECK\|^PORT/d' "$machines/$board$settings"
     echo CHECK=dns | write "$board" /etc/solder/singleton/unused
     on "$board" solder service add camera --port 81 --id second --check off >/dev/null
@@ -425,6 +438,7 @@ test_previous_release() {
         grep -qF "$warning" "$work/downgrade" || fail "no warning with '$warning': $(cat "$work/downgrade")"
     done
     settle
+    # A restarted singleton goes to the end of the queue, so the lock eventually reaches the downgraded board.
     while [ "$holder" != "$board" ]; do
         moves 'restart in a mixed cluster' on "$holder" systemctl restart "$singleton"
         settle

@@ -73,6 +73,7 @@ def normalize(args: list[str], output: bytes) -> str:
         (r"https?://[^\s\",]+", "URL"),
         (re.escape(endpoint), "ADDR"),
         (re.escape(words["DIR"]), "DIR"),
+        # Cluster, member and lease IDs are 64-bit numbers, in decimal or in hexadecimal.
         (r"\b\d{14,20}\b", "ID"),
         (r"\b[0-9a-f]{12,16}\b", "HEX"),
         # etcdctl pads IDs to 16 characters with spaces, and one random ID in 16 is shorter.
@@ -88,6 +89,7 @@ def normalize(args: list[str], output: bytes) -> str:
         text = re.sub(r", \d+$", ", HASH", text)
     if "member" in args:
         text = re.sub(rf"\b{re.escape(words['NAME'])}\b", "NAME", text)
+        # `member add` prints ETCD_INITIAL_CLUSTER="...", in which the order of the members may vary.
         text = re.sub(r'(?<=CLUSTER=")[^"]*', lambda m: ",".join(sorted(m[0].split(","))), text)
     rows = []
     for line in text.split("\n"):
@@ -110,6 +112,7 @@ def main() -> int:
             f"{output.decode(errors='replace').strip().splitlines()[-1]}\nRESULT: FAIL: no response from {endpoint}"
         )
     header = json.loads(output)["header"]
+    # A new store is at revision 1. The recorded output contains revisions, so no earlier write is allowed.
     if header["revision"] != 1:
         sys.exit(f"RESULT: FAIL: a fresh server is needed; this one is at revision {header['revision']}")
     words["SELF"] = f"{header['member_id']:x}"

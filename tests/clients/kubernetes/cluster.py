@@ -6,6 +6,9 @@ that expected.txt has from a run on etcd. RECORD=1 rewrites that file. The steps
 namespace `t1`. The options --move, --restart and --idle add checks that print their own results.
 
 In Kubernetes, an object's resource version is the store's revision of its last change.
+
+The command of --move runs while the API server is stopped. It must stop the old store, and start the new store at the
+same address, because the API server restarts with the same flags.
 """
 
 import argparse
@@ -142,7 +145,11 @@ def certificates() -> None:
 
 
 def store_flags() -> list[str]:
-    """The API server runs in another directory, so it needs absolute file names."""
+    """Returns the flags that connect the API server to the store.
+
+    --store-flags may name files relative to the current directory, as in `--etcd-cafile=ca.crt`. The API server runs in
+    another directory, so this makes those names absolute. It does not support names that are already absolute.
+    """
     flags = given.store_flags or f"--etcd-servers=http://{given.host}:{given.port}"
     return [flag.replace("file=", f"file={os.getcwd()}/") for flag in flags.split()]
 
@@ -164,6 +171,7 @@ def api_server(name: str, port: int, *more: str) -> None:
         "--service-account-signing-key-file=tokens.key",
         "--service-cluster-ip-range=10.0.0.0/24",
         "--authorization-mode=RBAC",
+        # This plugin would reject pods until their namespace has a service account.
         "--disable-admission-plugins=ServiceAccount",
         "--profiling=false",
         *more,
@@ -242,6 +250,7 @@ class Watch(threading.Thread):
                         revision = None
                         break
                     new = event["object"]["metadata"]["resourceVersion"]
+                    # Each change has its own revision. Only a bookmark, which reports progress, may repeat one.
                     if int(new) < int(revision) or (new == revision and event["type"] != "BOOKMARK"):
                         self.problems.append(f"revision {new} after {revision}")
                     revision = new
@@ -304,6 +313,7 @@ class Nodes(threading.Thread):
         api, turn = Api(timeout=10), 0
         while True:
             for i in range(3):
+                # 30 turns of 10 seconds are 5 minutes.
                 self.beat(api, f"pi{i}", turn % 30 == 0)
             turn += 1
             time.sleep(10)
@@ -420,6 +430,7 @@ def deployment() -> str:
         kubectl("-n t1 delete deployment web"),
         f"{until(0, sets)} replica sets left",
     ]
+    # No kubelet confirms that a pod has stopped, so only a forced deletion removes the pods.
     kubectl("-n t1 delete pods --all --force --grace-period=0")
     return "\n".join([*results, f"{until(0, placed)} pods left"])
 
@@ -443,7 +454,12 @@ def watched() -> str:
 
 
 def compaction() -> str:
-    """A second API server over the same store compacts it every two seconds."""
+    """Checks that a compacted revision can no longer be listed or watched, while a new list still works.
+
+    A second API server compacts the store every two seconds. The continue token of a paged list names the revision of
+    the first page, so both the next page and a watch from that revision must then fail with status 410. The objects
+    are Events, because the API server does not cache those, and so passes each request to the store.
+    """
     for i in range(12):
         Api().call(
             "POST",
@@ -505,6 +521,7 @@ LEASE = {
 }
 # A step is a kubectl command, a command with its input, or a function.
 STEPS: list[str | tuple[str, dict[str, Any]] | Callable[[], str]] = [
+    # Both objects are created twice. The second attempt must fail with "already exists".
     "create namespace t1",
     "create namespace t1",
     "-n t1 create configmap a --from-literal=x=1",
@@ -546,6 +563,7 @@ def restarts() -> list[str]:
 
     Every acknowledged config map must still exist, and a watch must have seen it exactly once.
     """
+    # `kept` has the names of the acknowledged config maps. `after` counts those written after the last restart.
     seen, kept, failed, slowest = Watch("default"), [], 0, 0.0
     until(1, lambda: seen.lists, 30)
     problems = []
@@ -633,6 +651,7 @@ def resource_versions(paths: list[str]) -> dict[str, str]:
 
 def move() -> list[str]:
     """Replaces the store while the API server is stopped. No resource version may change."""
+    # The API server lists and watches each kind of resource separately, so its restart puts the new store under load.
     lamps = create_custom_resources(200)
     paths = [*lamps, DEFINITIONS, "/api/v1/namespaces", "/apis/rbac.authorization.k8s.io/v1/clusterroles"]
     before = resource_versions(paths)
@@ -677,7 +696,12 @@ def store_pid() -> int | None:
 
 
 def counters(pid: int | None) -> tuple[dict[str, float], dict[str, str], dict[str, float]]:
-    """Returns the API server's request counts, and the memory and resource use of the store."""
+    """Returns three maps. The last two are empty without a PID.
+
+    0. The number of requests that the API server has sent to the store, by operation.
+    1. The store's memory in KiB: "VmRSS" is all resident memory, and "RssAnon" the part that no file backs.
+    2. The store's totals: "written" in bytes, and "cpu" in seconds.
+    """
     requests: dict[str, float] = {}
     for line in Api().call("GET", "/metrics")[1].splitlines():
         if found := re.match(r'etcd_request_duration_seconds_count\{.*operation="(\w+)".*\} (\S+)', line):

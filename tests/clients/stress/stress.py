@@ -42,6 +42,7 @@ options.add_argument("--board", metavar="PROFILE", help="start Solder with this 
 options.add_argument("--memory", metavar="MB", type=int, help="limit each member with a cgroup (needs root)")
 given = options.parse_args()
 
+# The large size is just below the default request limit of 1,572,864 bytes.
 SIZES = {"small": 100, "medium": 100_000, "large": 1_500_000}
 TIMEOUT = 120
 # Large values stop at this total, which fits the quota of the smallest profile.
@@ -64,6 +65,7 @@ class Watcher:
 
 
 def connect(address: str) -> Any:
+    # Without a local subchannel pool, grpcio would let all channels to one address share a TCP connection.
     settings = {"use_local_subchannel_pool": 1, "enable_http_proxy": 0, "max_receive_message_length": -1}
     return grpc.aio.insecure_channel(address, [(f"grpc.{name}", value) for name, value in settings.items()])
 
@@ -108,6 +110,7 @@ class Stress:
 
     def reserve(self, size: int) -> int:
         """Returns the size to write: `size`, or a small size if `size` would use up WRITTEN_BYTES_MAX too early."""
+        # The budget grows evenly over the run. The two extra seconds allow some large writes at the very start.
         if self.written_bytes + size > WRITTEN_BYTES_MAX * (time.monotonic() - self.start + 2) / (given.seconds + 2):
             return SIZES["small"]
         self.written_bytes += size
@@ -127,7 +130,12 @@ class Stress:
         return response
 
     async def create(self, channel: Any, sizes: list[int], read: str | None) -> bytes:
-        """Creates keys if they are absent. A transaction that runs twice takes the other branch the second time."""
+        """Creates one key of each size under a new prefix, and returns the prefix. Also reads `value/READ`, if given.
+
+        This detects a transaction that is applied twice. A create revision of 0 means that the key is absent, so the
+        second application takes the failure branch. That branch writes the first key again, which `check` finds in the
+        history even if no client saw the response.
+        """
         prefix = b"w/%s/%06d/" % (b"small" if max(sizes) <= SIZES["small"] else b"large", next(self.ids))
         keys = [b"%s%d" % (prefix, number) for number in range(len(sizes))]
         reads = [rpc.RequestOp(request_range=get(read))] if read else []
@@ -186,6 +194,8 @@ class Stress:
         try:
             await call.write(rpc.WatchRequest(create_request=create))
             async for message in call:
+                # All events of a revision must arrive in one message, so each message must start at a newer revision.
+                # Fragments were not requested. The event type 1 is DELETE.
                 if message.fragment or message.events and message.events[0].kv.mod_revision <= watcher.revision():
                     self.problems["watches are complete"].append(f"{watcher.name}: a revision was split")
                 watcher.events += [(e.kv.mod_revision, e.type == 1, e.kv.key, len(e.kv.value)) for e in message.events]
@@ -206,6 +216,7 @@ class Stress:
             self.counts["stalls"] += 1
 
     async def change_leaders(self) -> None:
+        # The first three channels go to the three members. Only the leader accepts MoveLeader.
         stubs = [rpc.MaintenanceStub(channel) for channel in self.channels[:3]]
         ids = [(await stub.Status(rpc.StatusRequest(), timeout=TIMEOUT)).header.member_id for stub in stubs]
         for rng in self.rounds("leaders"):
@@ -235,6 +246,7 @@ class Stress:
         return tasks
 
     def events_of_etcdctl(self) -> list[Event]:
+        # etcdctl prints one response per line. It is still running, so the last line may be incomplete.
         lines = (self.processes.folder / "watch.json").read_text().split("\n")[:-1]
         events = [event for line in lines for event in json.loads(line)["Events"]]
         return [
@@ -274,6 +286,7 @@ class Stress:
         writes = collections.Counter(key for _, is_delete, key, _ in events if not is_delete)
         wrong = [key for key, count in writes.items() if count > 1] + sorted(self.acknowledged - set(writes))
         self.problems["writes apply once"] += [f"{key!r} was written {writes[key]} times" for key in wrong]
+        # A run that lacks one kind of load would pass without having tested it.
         for kind in ("writes", "reads", "deletes", "cancelled", "stalls", "leader changes"):
             if not self.counts[kind]:
                 self.problems["calls succeed"].append(f"the run had no {kind}")
@@ -292,6 +305,7 @@ async def run(processes: Processes) -> bool:
     probe = processes.start("probe", sys.executable, script, addresses[0], stdin=subprocess.PIPE)
     stress.start, watching = time.monotonic(), stress.start_watchers()
     await stress.load()
+    # This closes the probe's input, which makes it exit.
     probe.communicate()
     dead = [name for name, process in processes.running.items() if process.poll() is not None and name != "probe"]
     stress.problems["members survive"] += [f"{name} exited: {processes.log(name)[-300:]}" for name in dead]

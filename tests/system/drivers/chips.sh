@@ -54,6 +54,7 @@ line = "0-0020:1"
 active-low = true
 failsafe = "off"
 END
+    # The relay is active-low, so off means that all eight pins are high.
     eventually off state relay
     expect 0xff pcf8574_latch
 
@@ -80,6 +81,7 @@ direction = "output"
 END
     eventually off state button
 
+    # Bit 3 is the button's pin. Below, bit 8 (0x0100) is the relay's pin.
     write_register 0x21 "$pins" 0x0008 w
     eventually on state button
 
@@ -112,7 +114,8 @@ servos() {
     done
 }
 
-# 1.5 ms and 2 ms of a 20 ms period. The driver rounds up.
+# The levels 50% and 100% give pulses of 1.5 ms and 2 ms. In 4096ths of the 20 ms period, these are 307.2 and 409.6.
+# The driver rounds up.
 pulse_at_half=308
 pulse_at_full=410
 
@@ -127,7 +130,7 @@ test_pca9685_drives_two_servos_before_and_after_a_crash() {
     expect "$pulse_at_half" pca9685_pulse 0
     expect "$pulse_at_full" pca9685_pulse 1
 
-    # The channels stay exported.
+    # A killed server leaves its PWM channels exported in sysfs. The new server must be able to use them anyway.
     kill -KILL "$(server_pid)"
     systemctl restart solder
     eventually '' set_output servo1 50%
@@ -141,7 +144,8 @@ test_pca9685_gains_fifteen_servos_without_disturbing_the_first() {
     eventually off state servo0
     set_output servo0 50%
 
-    # These registers belong to channel 0 or to the whole chip.
+    # Trace writes to the registers of channel 0 (6 to 9) and of the whole chip (0 to 5, and from 0xfa). There must be
+    # none. The trace calls the register number `command`.
     start_trace 'command < 0x0a || command >= 0xfa' smbus/smbus_write
     servos {1..15} >/etc/solder/conf.d/servos.toml
     systemctl reload solder
@@ -156,7 +160,8 @@ test_pca9685_gains_fifteen_servos_without_disturbing_the_first() {
 }
 
 test_ads1015_and_ads1115_are_found_by_their_own_names() {
-    # Half and a quarter of the range of 2.048 V. SMBus swaps the bytes of a word.
+    # Register 0 holds the result, where 0x8000 would be the full range of 2.048 V. The chip sends the high byte first,
+    # and SMBus the low byte, so the driver reads these words as 0x4000 and 0x2000: a half and a quarter of the range.
     write_register 0x48 0 0x0040 w
     write_register 0x49 0 0x0020 w
     add_chip ads1015 0x48

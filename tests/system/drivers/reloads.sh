@@ -40,6 +40,7 @@ send_pulses() {
     exec 3<> <(:)
 
     until [ -e /run/stop-pulses ]; do
+        # gpio-sim lets an input follow its pull, so this is the rising edge of a pulse.
         echo pull-up >"${lines}2/pull"
         read -rt 0.1 -u 3 || true
         echo pull-down >"${lines}2/pull"
@@ -54,6 +55,7 @@ define_fan() { printf '[devices.fan]\nline = "%s"\ninitial = "on"\n' "$1" >"$dro
 
 reload_by_systemctl() { systemctl --quiet reload solder; }
 
+# Prints systemd's record of the last reload. It includes the start time and the PID, so it changes with each reload.
 last_reload() { systemctl show --property ExecReload --value solder; }
 
 # Prints the exit status of the reload after PREVIOUS, once that reload has finished.
@@ -82,11 +84,14 @@ four_reloads() {
     "$reload"
     eventually 1 level 3
 
+    # A changed output first goes to its safe level, so the old line must be low when the reload returns. Commands
+    # fail during the change, so the next command is retried until it prints no error.
     define_fan GPIO4
     "$reload"
     expect 0 level 3
     eventually '' set_output fan on
 
+    # A rejected reload must leave the fan as it is.
     echo 'not valid' >"$drop_in"
     ! "$reload" || fail "an invalid file was accepted"
     expect 1 level 4
@@ -166,7 +171,8 @@ END
     eventually 0 descriptors_above "$warm_descriptors"
     [ "$growth_kb" -le "$memory_growth_kb_max" ] || fail "reloads leak memory"
 
-    # A restart stops the pump, which proves that the trace shows edges.
+    # An empty trace could also mean that tracing is broken. A restart switches the pump off because of its `failsafe`,
+    # and the trace must show that edge.
     systemctl restart solder
     eventually "*gpio_value: $first_gpio set 0*" traced_events
 }

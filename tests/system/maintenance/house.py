@@ -83,10 +83,12 @@ class Board(Machine):
         # The outputs that someone has asked for since they last had to go off.
         self.requested: set[str] = set()
         # For each output that must stay off, the number of levels that it had recorded when it went off.
+        # `check_outputs` adds an entry when it sees an unrequested output off, and fails on any later "on".
         self.off_since = dict.fromkeys(OUTPUTS, 0)
 
         for output in OUTPUTS:
             (self.hardware / output).write_text("off\n")
+            # The relay program, which appends to this file, need not run as root.
             (self.hardware / output).chmod(0o666)
 
     def solder(self, arguments: str) -> str:
@@ -103,7 +105,7 @@ class Board(Machine):
         return (self.hardware / output).read_text().split()
 
     def request(self, output: str) -> None:
-        """Notes in the model that the output may be on from now on. This sends no command."""
+        """Notes in the model that the output may be on from now on, and need not stay off. This sends no command."""
         self.requested.add(output)
         self.off_since.pop(output, None)
 
@@ -130,6 +132,7 @@ class Board(Machine):
 
         self.path("/usr/local/bin/relay").touch(0o755)
         self.write("/usr/local/bin/relay", RELAY_PROGRAM)
+        # In TOML, top-level settings must come before the first table.
         self.write(CONFIG_FILE, SETTINGS + self.config() + DEVICES)
         self.run("systemctl restart solder")
 
@@ -200,6 +203,7 @@ class House:
             else:
                 board.requested.discard("boiler")
 
+            # Replace the file atomically, so that Solder never reads an empty sensor.
             reading = board.hardware / "temperature.new"
             reading.write_text("15\n" if is_cold else "45\n")
             reading.replace(board.hardware / "temperature")

@@ -25,8 +25,10 @@ def check_all(house: House) -> None:
     check_outputs(house)
     for board in house.boards:
         if board.is_powered:
+            # Solder must never block the boot, even if it cannot start or has no quorum.
             board.run("systemctl is-active multi-user.target")
         if board.is_serving:
+            # This comes before any waiting, to catch a server that accepts anonymous reads only just after its start.
             require(board.attempt("solder get counter").returncode != 0, f"{board.name} needs no login")
             eventually(partial(check_data, house, board))
             eventually(partial(check_status, house, board))
@@ -41,13 +43,17 @@ def check_outputs(house: House) -> None:
             continue
 
         for output in OUTPUTS:
+            # The output was seen off, and nobody has requested it since. Even a brief "on" is a failure.
             if output in board.off_since:
                 levels = board.levels(output)[board.off_since[output] :]
                 require("on" not in levels, f"{board.name}/{output} was switched on without a request: {levels}")
             elif output not in board.requested:
+                # The request has ended since the last check. The output may take some time to go off.
                 eventually(partial(check_level, board, output, "off"))
                 board.off_since[output] = len(board.levels(output))
             elif not board.is_serving:
+                # All three outputs have settings that switch them off when Solder stops. The request stays valid, so
+                # the output may come on again after the restart.
                 eventually(partial(check_level, board, output, "off"))
 
 
@@ -75,13 +81,15 @@ def check_data(house: House, board: Board) -> None:
 def check_status(house: House, board: Board) -> None:
     """`solder status` must agree with the model. If all boards serve, it must also agree with the relays."""
     status = board.status()
+    # "away" is the state of an offline board.
     is_offline = sorted((item["name"], item["state"] == "away") for item in status.get("boards", []))
     expected = sorted((other.name, not other.is_serving) for other in house.boards if other.is_member)
     require(is_offline == expected, f"{board.name} reports {is_offline} as (board, offline), not {expected}")
     if not all(other.is_serving for other in house.boards):
         return
 
-    # Until three boards vote, the next step could take down the only voter.
+    # A board joins as a learner, which does not vote. The cluster keeps the number of voters odd, so it has only one
+    # voter until both learners are promoted. The next step could take down that voter.
     require(all(item["role"] != "learner" for item in status["boards"]), f"{board.name} reports a learner")
     for condition in status["conditions"]:
         is_harmless = condition["severity"] == "info" or condition["code"] in HARMLESS_CODES

@@ -50,6 +50,7 @@ class Lab:
         self.shared.mkdir()
 
         self.blank_card = directory / "blank.img"
+        # `-m 0` reserves no blocks for root, so a full disk is equally full for every user. `-d` copies Debian in.
         run("mkfs.ext4", "-q", "-m", "0", "-d", debian_root, self.blank_card, "2G")
 
         # debian-host only boots the cards, so it needs no base image of its own.
@@ -133,6 +134,8 @@ class Machine:
     def cut_power(self) -> None:
         """Kills every process, and discards whatever has not been synced to the card."""
         attempt(DEBIAN_HOST, "kill", self.name)
+        # The host's page cache outlives the container, and a normal unmount would write it to the image. Shutting the
+        # file system down first loses that data, as a power cut does.
         for mount_point in reversed(self.partitions):
             descriptor = os.open(self.path(mount_point), os.O_RDONLY)
             fcntl.ioctl(descriptor, EXT4_IOC_SHUTDOWN, struct.pack("I", EXT4_GOING_FLAGS_NOLOGFLUSH))
@@ -149,6 +152,7 @@ class Machine:
     def fill_disk(self) -> None:
         """Takes all free space of the partition that holds Solder's data."""
         with self.filler().open("ab") as filler:
+            # Append chunks of 256 MiB, 16 MiB, 1 MiB, 64 KiB and finally one 4 KiB block, each until no more fit.
             chunk_bytes = 1 << 28
             while chunk_bytes >= 4096:
                 try:

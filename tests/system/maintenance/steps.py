@@ -1,15 +1,23 @@
-"""Maintenance steps. Each starts and ends with three serving boards. Typos and downgrades last into later steps.
+"""Maintenance steps. Each starts and ends with three serving boards.
 
 maintain.py draws the steps from STEPS, and passes each the house (three Debian containers in one cluster), the board to
 act on, and the seeded generator. Every board has three outputs, which are relays that Solder switches. Commands switch
-the heater and the pump, and a thermostat rule runs the boiler while the weather is cold.
+the heater and the pump, and a thermostat rule runs the boiler while the weather is cold. A step may leave a
+board with a typo in its config file or with the previous release, so every step must be able to start from there.
 
 A step must also update the model in house.py, because the checks in invariants.py compare the boards with it:
 
-- `board.requested` holds the outputs that may be on. All others must go off and stay off.
-- `board.is_serving` and `board.is_member` say what the cluster should report about the board.
+- `board.requested` holds the outputs that may be on. All others must go off and stay off. Add an output with
+  `board.request`, which also ends the check that it stays off. To remove an output, change the set directly.
+- `board.is_serving` says whether the server runs. While it is false, the cluster must report the board as offline, and
+  all outputs of a powered board must be off, even those in `requested`. Those may come on again after the restart.
+- `board.is_member` says whether the cluster should list the board.
 - `board.config_before_typo` is the valid config file while the board's file has a typo. `fix_typo` restores it.
 - `house.counter` is the expected value of the key `counter`. `house.count(board)` increments both.
+
+`board.run` runs a shell command that must succeed, and `board.attempt` one that may fail. `board.solder` logs in as
+root. `check_login_required` checks that other clients cannot read. Steps call it where a board could lose its
+authentication settings or fail to apply them: without a quorum, with a full disk, and after a restore.
 """
 
 from collections.abc import Callable
@@ -63,7 +71,9 @@ def change_weather(house: House, is_cold: bool) -> None:
 
 
 def after_restart(house: House, board: Board) -> None:
-    """A restart ends the pump's run. A typo keeps the server from starting until someone fixes it."""
+    """Updates the model after a restart. If a typo keeps the server from starting, checks that state and repairs it."""
+    # The pump has `longest-on`, and such an output always starts off. The heater has only `failsafe`, so it gets its
+    # earlier level back once the board reaches the cluster. The boiler follows its thermostat again.
     board.requested.discard("pump")
     if board.config_before_typo is not None:
         board.is_serving = False
@@ -74,7 +84,11 @@ def after_restart(house: House, board: Board) -> None:
 
 
 def ensure_upgraded(house: House, board: Board) -> None:
-    """Prepares for a step that the previous release is known to get wrong."""
+    """Installs the current release if the board is downgraded.
+
+    Call this before a step that checks behavior which the previous release lacks. For example, that release does not
+    report a cluster split, and after a restore it switches on the outputs that were on in the backup.
+    """
     if board.is_downgraded:
         board.install("current")
         after_restart(house, board)
@@ -100,6 +114,8 @@ def edit_config(house: House, board: Board, random: Random) -> None:
     board.fix_typo()
     config = board.config()
 
+    # The devices are at the end of the file, and the heater is the first. Without a reload, they keep running. The stop
+    # must still switch them off, which Solder does from the copy of the configuration that it made at the start.
     board.write(CONFIG_FILE, config[: config.index("\n[devices.heater]")])
     # Solder runs the relay programs through solder-command.socket, and must switch off even if that stops too.
     board.attempt(random.choice(("systemctl stop solder", "systemctl stop solder solder-command.socket")))
@@ -116,6 +132,8 @@ def restart(house: House, board: Board, random: Random) -> None:
 
 
 def crash(house: House, board: Board, random: Random) -> None:
+    # KILL and ABRT are crashes. QUIT and USR1 would end a process too, but the current release handles them like
+    # SIGTERM. In each case, systemd starts the server again (Restart=always).
     signal = random.choice(("KILL", "ABRT", "QUIT", "USR1"))
     board.run(f"systemctl kill --kill-whom=main --signal={signal} solder")
     after_restart(house, board)
@@ -149,6 +167,7 @@ def reboot(house: House, board: Board, random: Random) -> None:
     board.is_serving = False
     check_outputs(house)
 
+    # The system has halted. This only unmounts the card, so that `power_on` can mount it again.
     board.cut_power()
     board.power_on()
     after_restart(house, board)
@@ -157,6 +176,7 @@ def reboot(house: House, board: Board, random: Random) -> None:
 def cut_all_power(house: House, board: Board, random: Random) -> None:
     """The first board to come back must boot without a quorum."""
     ensure_upgraded(house, board)
+    # On a board with a typo, `after_restart` expects the other two to serve. So only `board` may keep its typo.
     for other in house.others(board):
         other.fix_typo()
     for other in house.boards:
@@ -180,7 +200,8 @@ def fill_disk(house: House, board: Board, random: Random) -> None:
     writer = random.choice(house.others(board))
 
     def write_until_reported() -> None:
-        # The board has space left in the files that it has already allocated.
+        # The board has space left in the files that it has already allocated. It only notices the full disk once the
+        # replicated values, 500 kB in each attempt, have used up that space.
         board.fill_disk()
         writer.run("head -c 500000 /dev/zero | tr '\\0' x >/run/ballast")
         writer.solder("put ballast </run/ballast")
@@ -207,6 +228,7 @@ def remove_member(house: House, board: Board, random: Random) -> None:
     board.attempt("systemctl restart solder")
     check_all(house)
 
+    # Once the board has joined, a thermostat may start the boiler at any moment, so the model must allow that first.
     if house.is_cold:
         board.request("boiler")
     board.join(member, "--fresh")
@@ -228,9 +250,11 @@ def restore(house: House, board: Board, random: Random) -> None:
     ensure_upgraded(house, board)
     board.fix_typo()
     backup = random.choice(house.backups)
-    # `--accesses all` keeps the backup's access tokens valid.
+    # `--accesses` selects the access tokens that stay valid. `check_all` uses one of them, `house.token_url`.
     board.run(f"solder restore {backup.file} --accesses all")
     house.counter = backup.counter
+    # After a restore or `join --fresh`, an output with `failsafe` or `longest-on` starts off, whatever the backup says.
+    # The boiler stays requested in cold weather, because the backup contains its thermostat.
     board.requested -= {"heater", "pump"}
     check_login_required(board)
     check_outputs(house)
@@ -243,7 +267,8 @@ def restore(house: House, board: Board, random: Random) -> None:
     for other in house.others(board):
         other.fix_typo()
         if other.is_downgraded:
-            # The manual requires this, because the previous release takes its outputs' levels from the backup.
+            # A joining board receives the restored data, which includes its outputs' levels at the time of the backup.
+            # The previous release would apply those levels, so the manual requires an upgrade first.
             other.run("systemctl stop solder")
             other.install("current")
         other.join(board, "--fresh")
@@ -258,7 +283,7 @@ def reflash_and_restore(house: House, board: Board, random: Random) -> None:
     restore(house, board, random)
 
 
-# How often each step is drawn. The slow steps are rarer.
+# The weight of each step in the random draw. The slow steps are rarer.
 STEPS: dict[Step, int] = {
     save_typo: 6,
     stop_with_typo: 5,
