@@ -121,8 +121,10 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
 fn a_panic_switches_outputs_off() {
     let Some(mut server) = new_server() else { return };
 
-    // While the file `hold` exists, this test hook creates the file `hold.reached` at each WAL sync.
-    // It panics because a directory has that name.
+    // Make the server panic, by breaking a test hook. The hook pauses each WAL sync while the file
+    // `hold` exists. It first writes the file `hold.reached`, and panics if that fails. A directory
+    // with that name makes the write fail. So the first put after `hold` is created causes a panic,
+    // which the server turns into SIGABRT.
     let hold_file = server.path("hold");
     fs::create_dir(server.path("hold.reached")).unwrap();
     server.set_env("SOLDER_TEST_HOLD_AT", &format!("WAL sync={}", hold_file.display()));
@@ -145,6 +147,7 @@ fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
     // The main thread blocks signals while it starts a thread, and a busy stack can be deeper than
     // a backtrace. So let it finish its startup work.
     server.cli().ok("put key value");
+    // This file has `PID (NAME) STATE ...` for the main thread, where the state `S` is sleeping.
     let stat_file = format!("/proc/{}/stat", server.pid());
     wait::until("the main thread sleeps", || {
         fs::read_to_string(&stat_file).unwrap().contains(") S ")
@@ -156,6 +159,8 @@ fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
     // The log has a line like `solder(+0x1a2b)` for each frame.
     let binary = test_support::program::server_binary();
     let log = server.log();
+    // The flags of `addr2line`: demangle, print function names, include inlined functions, and read
+    // this executable.
     let mut args = vec!["-Cfie", binary.to_str().unwrap()];
     for frame in log.split("solder(+").skip(1) {
         let (offset, _) = frame.split_once(')').unwrap();
@@ -184,7 +189,8 @@ fn a_failed_disk_switches_outputs_off() {
     let Some(mut server) = new_server() else { return };
     start_with_outputs_on(&mut server);
 
-    // Open files keep working, so the server fails when the WAL needs a new file.
+    // Renaming the data directory imitates a lost disk. Open files keep working, so the server
+    // fails only when the WAL needs a new file. About 18 of these values fill a file of 2 MiB.
     fs::rename(server.data_dir(), server.path("unplugged")).unwrap();
     let value = "x".repeat(120_000);
     wait::until("a write fails", || !server.cli().run(["put", "key", &value]).is_success());
@@ -197,6 +203,8 @@ fn a_failed_disk_switches_outputs_off() {
 fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
     let Some(mut server) = new_server() else { return };
     start_with_outputs_on(&mut server);
+    // When a timer starts, the server also creates this empty marker file, which survives a power
+    // cut. The pump has no failsafe, so without the marker it would be left on.
     wait::until("the timer is durable", || server.data_dir().join("past/pump.timed").exists());
     // This kills the server, and deletes its unsynced record of the outputs. Only the marker file
     // above still shows that the pump had a timer.

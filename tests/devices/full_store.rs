@@ -1,7 +1,9 @@
 //! Tests devices while the store rejects writes, because it is over its quota or corrupt.
 //!
-//! Boards cannot report readings then, so other boards must treat them as unknown. A small reserve
-//! of space still accepts commands for an output's *safe level*: its `failsafe`, or else "off".
+//! Boards cannot report readings then, so other boards must treat them as unknown. A command for
+//! another board is a write too. So that a user can still switch an output off, each board has a
+//! *reserve*: space beyond the quota, for commands that set an output's *safe level* (its
+//! `failsafe`, or else "off"), and for the reports of outputs.
 //!
 //! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices.
 //!
@@ -143,12 +145,15 @@ fn other_boards_can_command_only_the_safe_level() {
         assert_contains(&remote.fails(format!("gpio set {unsafe_command}")), NO_SPACE_ERROR);
     }
 
-    // Stop the outputs' board without causing an election. Nothing can then confirm a command.
+    // Stop the outputs' board without causing an election. Normally a command that its board does
+    // not take is withdrawn, and fails for certain. A command from the reserve is never withdrawn,
+    // so the board may still apply it, and its outcome is unknown.
     cluster.move_leader_to(1);
     cluster.stop(0);
     assert_eq!(remote.error_code("gpio set m0/heater off"), "outcome-unknown");
 
-    // After a restart, m0 cannot get a lease for its reports. Safe commands still reach it.
+    // A full store grants no leases, so after a restart m0 has no lease for its reports. Safe
+    // commands need no lease, and still reach it.
     cluster.spawn(0);
     wait_until_caught_up(&cluster, 0);
     wait_for_state(&cluster, "m0/pump", "unknown");
@@ -202,7 +207,8 @@ fn redundant_commands_cannot_use_up_the_reserve() {
     let mut connection = Connection::open(cluster.address(2)).unwrap();
     let mut switch_heater_off = || connection.send("PUT", &path, &[], b"off").status;
     assert_eq!(switch_heater_off(), 200);
-    // Redundant commands are soon rejected, while the reserve still has space for needed commands.
+    // Commands that change nothing have a separate reserve of 64 KiB. At 2 KB each, far fewer than
+    // 100 of them use it up. The reserve for needed commands is untouched.
     let first_error = (1..100).map(|_| switch_heater_off()).find(|&status| status != 200);
     assert_eq!(first_error, Some(TOO_MANY_REQUESTS));
 

@@ -63,8 +63,10 @@ impl Chromium {
     }
 
     fn start(program: &Path) -> Chromium {
-        // Chromium reads from descriptor 3 and writes to descriptor 4. A shell connects them, and
-        // removes the profile directory after Chromium has exited.
+        // Chromium reads from descriptor 3 and writes to descriptor 4. A shell connects them to its
+        // own standard input and output, and removes the profile directory after Chromium has
+        // exited. In the script, `$0` is the profile directory, and `$@` is Chromium with its
+        // flags.
         let profile = tempfile::tempdir().unwrap().keep();
         let mut child = Command::new("sh")
             .args(["-c", r#""$@" 3<&0 4>&1; rm -rf "$0""#])

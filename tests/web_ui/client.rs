@@ -9,14 +9,16 @@ use serde_json::Value;
 use test_support::Server;
 use test_support::http::{Connection, Request, Response, Stream};
 
-/// Sends the same headers with each request: a session cookie, a CSRF token, both or neither.
+/// Sends the same headers with each request: a session cookie, a CSRF token, both or neither. It
+/// does not store cookies. To log it in, pass the header `Cookie` to `with_header`.
 pub(super) struct WebUiClient {
     address: SocketAddr,
     headers: Vec<(String, String)>,
 }
 
 impl WebUiClient {
-    /// Acts as an open web UI that is not logged in: it has a CSRF token, but no cookie.
+    /// Acts as a browser that has loaded the web UI without logging in: it has a CSRF token, but no
+    /// cookie.
     pub(super) fn open(server: &Server) -> WebUiClient {
         WebUiClient::without_headers(server).with_csrf_token()
     }
@@ -34,6 +36,7 @@ impl WebUiClient {
     pub(super) fn with_csrf_token(self) -> WebUiClient {
         let mut events = Stream::open(self.connect(), &self.request("/page/events")).unwrap();
         loop {
+            // Neither a read error nor the end of the stream is expected.
             let line = events.message().unwrap().unwrap();
             if let Some(data) = line.strip_prefix(b"data: ") {
                 let event: Value = serde_json::from_slice(data).unwrap();

@@ -92,6 +92,8 @@ impl Comparison {
     fn compare_objects(&mut self, expected: &Map<String, Value>, actual: &Map<String, Value>) {
         for (name, expected_value) in expected {
             assert!(!name.starts_with('$'), "unknown operator {name}");
+            // A field that only one side has is a difference, unless its value is a default. The
+            // missing side is compared as null. The second loop does this for extra fields.
             if actual.contains_key(name) || !is_default(expected_value) {
                 let actual_value = actual.get(name).unwrap_or(&Value::Null);
                 self.compare_child(Segment::Field(name.clone()), expected_value, actual_value);

@@ -39,7 +39,8 @@ impl Placeholders {
         Placeholders {
             key_prefix: format!("q{:07x}/", fastrand::u32(..1 << 28)),
             start_revision,
-            // IDs in this range all have the same number of digits.
+            // IDs in this range all have 19 decimal and 16 hexadecimal digits, so they sort alike
+            // as numbers and as text. Subtracting 1000 leaves space for the N that `{{LN}}` adds.
             lease_id_base: fastrand::i64(1 << 60..(1 << 61) - 1000),
             used_lease_ids: BTreeSet::new(),
             captured: BTreeMap::new(),

@@ -163,11 +163,14 @@ impl Runner {
         thread::spawn(move || sender.send(request.send(address)));
         self.blocked_calls.insert(string(step, "call").to_owned(), receiver);
 
+        // A lock or a campaign first writes a key, whose revision is its place in the queue. No
+        // response arrives while it blocks, so the new revision is the sign that it has queued.
         wait::until("the call has written its key", || current_revision(address) > revision_before);
     }
 
     fn check_still_blocked(&self, step: &Value) -> Option<String> {
         let call = &self.blocked_calls[string(step, "call")];
+        // A timeout is the expected result, and returns `None` for "no difference".
         let response = call.recv_timeout(millis(step, "ms", 300)).ok()?;
         Some(format!("the call returned: {response:?}"))
     }
@@ -238,6 +241,7 @@ impl Runner {
             Ok(parsed) => parsed,
             Err(error) => return vec![format!("{error}: {text}")],
         };
+        // Capture first, so that this step's own `expect` can use the captured values.
         self.capture(step, &body);
 
         let expect = &step["expect"];

@@ -137,9 +137,13 @@ impl BackgroundStream {
         self.check_revisions(watch_id, result, &revisions)
     }
 
-    /// Checks what the grouping of events must guarantee: only fragments may split the events of
-    /// one revision, and no event is newer than its header. `revisions` are those of the events in
-    /// `result`.
+    /// Checks what the grouping of events must guarantee. `revisions` are those of the events in
+    /// `result`, oldest first, and there is at least one.
+    ///
+    /// A transaction gives all its events the same revision, and a watch must get them in one
+    /// message. The exception is a watch that has asked for `fragment`: the server may then split a
+    /// large message, and marks each part except the last as a fragment. Also, no event may be
+    /// newer than the revision in its message's header.
     fn check_revisions(
         &mut self,
         watch_id: &str,

@@ -160,6 +160,7 @@ impl Encoder<'_> {
 
     fn number(&mut self, number: i64) -> String {
         // With a point or an exponent, some parsers read a float, which would round a large number.
+        // A 64-bit float holds integers exactly up to 2^53, and 2^50 is safely below that.
         let fits_float = number.unsigned_abs() < 1 << 50;
         match self.rng.u32(..12) {
             0 if fits_float => format!("{number}.0"),

@@ -23,6 +23,9 @@ use super::encoding::{Field, Proto, encode_randomly, encode_valid};
 const KEYS: [&[u8]; 11] =
     [b"a", b"aa", b"ab", b"b", b"b\0", b"c", b"d", b"\0", b"\0\0", b"\xff", b"\xff\xff"];
 
+/// The exclusive ends of key ranges. Two are special in etcd's API: an empty end selects only the
+/// key itself, and a single zero byte selects all keys from the key on. The zero byte is listed
+/// twice, which doubles its probability.
 const RANGE_ENDS: [&[u8]; 12] =
     [b"", b"\0", b"\0", b"\0\0", b"a", b"aa", b"b", b"b\0", b"c", b"e", b"\xff", b"\xff\xff\xff"];
 
@@ -108,6 +111,8 @@ impl Generator {
     /// Returns the body of a watch that starts at a revision of the history, or at the newest
     /// revision that is no longer available after compaction.
     pub(super) fn next_watch(&mut self) -> String {
+        // After a compaction at revision C, a watch can start at C, but not at C - 1. Before any
+        // compaction, the range starts at 0, which means "only future events".
         let start_revision = self.rng.i64(self.compacted_revision.max(1) - 1..=self.revision);
         let mut fields = vec![("start_revision", Number(start_revision))];
         fields.extend(self.key_range());
@@ -134,6 +139,7 @@ impl Generator {
         }
         fields.extend(self.optional_bool("prev_kv", 2));
         if self.one_in(6) {
+            // `ignore_value` keeps the stored value, and is an error together with a value.
             fields.retain(|(name, _)| *name != "value");
             fields.push(("ignore_value", Bool(true)));
         }
@@ -200,6 +206,7 @@ impl Generator {
         let (target_name, target_number) = self.pick(&COMPARE_TARGETS);
 
         let mut fields = vec![("key", self.key())];
+        // A missing `result` means `EQUAL`. An invalid result is always sent.
         if !self.one_in(5) || result_name == "BOGUS" {
             fields.push(("result", Enum(result_name, result_number)));
         }
@@ -299,6 +306,7 @@ impl Generator {
     /// Returns a field that is true 1 in `n` times. Otherwise it is usually absent, but sometimes
     /// explicitly false.
     fn optional_bool(&mut self, name: &'static str, n: u32) -> Option<Field> {
+        // Of 4n equally likely numbers, four give true and one gives false.
         match self.rng.u32(..n * 4) {
             0..4 => Some((name, Bool(true))),
             4 => Some((name, Bool(false))),
@@ -319,7 +327,9 @@ impl Generator {
         fields
     }
 
-    /// Returns a revision at or near a boundary, or else a random revision of the history.
+    /// Returns a revision at or near a boundary, or else a random revision of the history. A read
+    /// accepts the revisions from `compacted` to `current`, both inclusive, and takes 0 as the
+    /// current revision.
     fn any_revision(&mut self) -> i64 {
         let current = self.revision;
         let compacted = self.compacted_revision;

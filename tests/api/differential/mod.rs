@@ -6,11 +6,12 @@
 //!               +---------------- etcd's revision --------------+
 //! ```
 //!
-//! Every 50 requests, both servers also replay their history to a random watch.
+//! Every 50 requests, the test also opens the same random watch on both servers. It starts at an
+//! old revision, and the past events that it receives are compared.
 //!
 //! The test needs etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`.
-//! `STEPS=1000` sets the number of requests for each seed. `MEMBERS=3` starts two clusters, and
-//! sends the requests to a follower of each.
+//! `STEPS=1000` sets the number of requests for each seed, which is 400 by default. `MEMBERS=3`
+//! starts two clusters, and sends the requests to a follower of each.
 
 mod compare;
 mod encoding;
@@ -72,6 +73,7 @@ fn start_stores(etcd_binary: &Path) -> (Store, Store) {
         let solder = Server::new().started();
         (Store::Single(Box::new(etcd)), Store::Single(Box::new(solder)))
     } else {
+        // `with_voters` is `with_binary` for the server under test, so the clusters are alike.
         let etcd = Cluster::with_binary(etcd_binary.to_owned(), members);
         let solder = Cluster::with_voters(members);
         (Store::Replicated(Box::new(etcd)), Store::Replicated(Box::new(solder)))
@@ -91,7 +93,8 @@ fn find_differences(etcd: SocketAddr, solder: SocketAddr, seed: u64) -> Vec<Stri
         let actual = send(&mut solder_connection, &call);
         let actual = actual.unwrap_or_else(|error| panic!("{call}\n  {error}"));
         let Ok(expected) = expected else {
-            // Some malformed requests crash etcd, and then nothing is left to compare.
+            // Some malformed requests crash etcd, and then nothing is left to compare. That is not
+            // Solder's fault, so the seed ends with the differences found so far.
             println!("etcd did not respond to {call}\n  solder: {actual}");
             break;
         };
@@ -108,7 +111,8 @@ fn find_differences(etcd: SocketAddr, solder: SocketAddr, seed: u64) -> Vec<Stri
             differences.push(format!("step {step}: {difference}"));
         }
 
-        // Once the revisions differ, every later response differs too.
+        // Once the revisions differ, every later response differs too. A response without a header,
+        // such as an error, has the revision 0 and says nothing about that.
         let has_diverged = expected.revision() > 0 && expected.revision() != actual.revision();
         if has_diverged || differences.len() >= DIFFERENCES_MAX {
             break;

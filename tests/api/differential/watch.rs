@@ -23,7 +23,8 @@ pub(super) fn difference(etcd: SocketAddr, solder: SocketAddr, request: &str) ->
         }
 
         // A busy server may only have paused. Try again, and wait for as many lines as the other
-        // server has sent.
+        // server has sent. A server that still sends fewer lines has really omitted some: `longest`
+        // then equals `lines_min`, which ends the loop.
         let longest = expected.len().max(actual.len());
         if expected.len() != actual.len() && longest > lines_min {
             lines_min = longest;

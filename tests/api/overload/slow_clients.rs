@@ -28,10 +28,13 @@ const CONNECTION_BYTES: u64 = 16 << 10;
 /// A connection with a watch (6 KiB), and the rest of a message that its client has not read.
 const WATCHER_BYTES: u64 = (6 + 4) << 10;
 
-/// The unread responses of all clients together: 8 MiB, plus the allocator's overhead.
+/// The unread responses of all clients together. Above 4 MiB, the server delays responses and
+/// starts to disconnect stalled clients, and above 8 MiB it disconnects them ten times sooner. This
+/// allows for those 8 MiB, plus the allocator's overhead.
 const UNREAD_RESPONSES_BYTES: u64 = 24 << 20;
 
-/// A range is streamed in slices. This covers the slice being sent and the slice being read.
+/// A range is streamed in slices of about 64 KiB. This covers the slice being sent and the slice
+/// being read, with a margin. It is far below the 20 MB of the whole response.
 const RANGE_READER_BYTES: u64 = 512 << 10;
 
 #[test]

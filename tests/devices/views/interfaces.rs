@@ -142,6 +142,9 @@ fn read_pigpio(
     let mut states = States::new();
     for (name, device) in &model.boards[owner].devices {
         let Some(line) = device.kind.line() else { continue };
+        // Solder's pigpio server returns 1 for a device that is "on", even if it is active-low. So
+        // nothing is inverted here. `read_loopbacks` has to invert, because it reads another
+        // device.
         let state = match client.try_call(Command::Read, line, 0)? {
             0 => "off".to_owned(),
             1 => "on".to_owned(),
@@ -214,6 +217,8 @@ fn add_wires_and_leftover_keys(states: &mut States, keys: &BTreeMap<String, Stri
         let device = format!("{board}/{name}");
         let exists = states.contains_key(&device);
 
+        // `states` has the devices that the boards list. The keys of those devices are expected. A
+        // leftover key becomes an entry that the model lacks, so the comparison fails.
         let entry = match suffix {
             ["wire", input] if exists => wire_name(&device, input),
             ["wire", _] => continue,

@@ -1,8 +1,17 @@
 //! Tracks the states that each device may have, given the commands so far and their outcomes.
 //!
-//! A device can have several possible states: a command without a response may or may not be
-//! applied, and a fault can undo a change that the cluster has not stored yet. The set shrinks to
-//! one state each time all views agree.
+//! A device can have several possible states, which `Device` keeps in three sets. Suppose that a
+//! lamp is off, and a step sends "on":
+//!
+//! - The command succeeds (`set`). `states` becomes {on}.
+//! - The command gets no response (`allow`). `states` stays {off}, and "on" is a *late state* for
+//!   25 s, because the board may still apply the command.
+//! - Nothing confirms that the cluster has stored the change, as with MQTT (`set_unconfirmed`).
+//!   `states` becomes {on}, and "off" is a *rollback state*. Views may show a rollback state only
+//!   after a fault, which turns it into a late state.
+//!
+//! Once all views agree, `states` is the one state that they show, and the rollback states are
+//! dropped. Late states stay until their deadline, because a command may still be in transit.
 //!
 //! Random steps depend only on the seed and on the names in the model, never on states or times.
 //!
@@ -30,8 +39,8 @@ pub(super) const LOOPBACK_OFFSET: u32 = 10;
 pub(super) const BUTTON_LINES: [u32; 2] = [20, 21];
 pub(super) const SENSOR: &str = "temp";
 
-/// A command without a response may be applied until its lease expires, after 20 s. The other 5 s
-/// are a margin.
+/// A board stores a command for another board in a key with a lease of 20 s. If the sender dies,
+/// the command can still be applied until that lease expires. The other 5 s are a margin.
 const LATE_COMMAND_WINDOW: Duration = Duration::from_secs(25);
 
 /// The time that the board of an output may need to load a new wire.
@@ -136,6 +145,7 @@ impl Device {
         !self.rollback_states.is_empty()
     }
 
+    /// Returns what a view may show now. Rollback states count only after `record_fault`.
     pub(super) fn possible_states(&self) -> BTreeSet<String> {
         let mut states = self.states.clone();
         for (state, deadline) in &self.late_states {
@@ -245,14 +255,16 @@ impl Model {
         let index = board.removed_lamps.iter().rposition(|(_, old_line)| *old_line == line)?;
         let (name, _) = board.removed_lamps.remove(index);
 
-        // The board may not have deleted the lamp's last command yet.
+        // A board deletes a removed lamp's keys, including its last command, only when it reaches
+        // the cluster. If they still exist, the lamp can return with its old level.
         let mut device = Device::new(Kind::Lamp { line, is_active_low: false }, "off");
         device.allow("on");
         board.devices.insert(name.clone(), device);
         Some(name)
     }
 
-    /// Gives a lamp a new name, and returns the name. The lamp keeps its state and its wires.
+    /// Gives a lamp a new name, and returns the name. Solder recognizes a renamed device by its
+    /// line. After a restart, the lamp therefore keeps its state and its wires.
     pub(super) fn rename_lamp(&mut self, lamp: &DeviceId) -> String {
         let new_name = self.next_lamp_name();
         let devices = &mut self.boards[lamp.board].devices;
@@ -286,6 +298,8 @@ impl Model {
             if id.input != *button {
                 continue;
             }
+            // The lamp's board may miss a press if there was a fault, or if it has not loaded the
+            // wire yet. It may also act on a press whose command seemed to fail.
             let is_certain = self.is_stable && is_confirmed && wire.loaded_by < Instant::now();
             let Some(lamp) = self.find_device(&id.output) else { continue };
 
@@ -296,8 +310,9 @@ impl Model {
                     lamp.set_unconfirmed(toggled.collect());
                 }
                 WireAction::Follow => {
-                    // If one report has both the press and the release, the lamp does not change.
-                    // Otherwise it follows the button on and off again, and ends up off.
+                    // A follow wire acts when the level that it sees changes. If the button's board
+                    // reports the press and the release together, the wire sees no change, and the
+                    // lamp keeps its state. Otherwise the lamp goes on and off again.
                     let mut states = lamp.states.clone();
                     states.insert("off".to_owned());
                     lamp.set_unconfirmed(states);
@@ -390,7 +405,8 @@ impl Model {
         allowed
     }
 
-    /// Returns the electrical levels that a lamp's line may have, where "on" is high.
+    /// Returns the electrical levels that a lamp's line may have, where "on" is high. These are the
+    /// states of its loopback input. An active-low lamp is on while its line is low.
     fn line_levels(&self, board: usize, line: u32) -> Vec<String> {
         // Nothing drives a line without a lamp, so it is low.
         let Some(lamp) = self.device_on_line(board, line) else { return vec!["off".to_owned()] };

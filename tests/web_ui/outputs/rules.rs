@@ -1,7 +1,9 @@
 //! Tests adding, editing, pausing and removing rules in an output's dialog.
 //!
-//! A rule is a thermostat, a schedule or a wire from an input. Each rule is a line of text in a key,
-//! which the dialog shows as a sentence and edits with a form.
+//! A rule is a schedule, or a *wire* from an input. A thermostat is a wire from a sensor, so its
+//! key is under `wire/` too. Each rule is a line of text in a key, which the dialog shows as a
+//! sentence and edits with a form. `dialog.form_error()` waits until the form shows an error, so a
+//! bare call asserts that the form was rejected.
 //!
 //! `DeviceDialog::open_heater` starts the board `house`, and opens the dialog of its heater in a
 //! phone-sized browser. The heater is off, the sensor `room` reads 19 °C, `window` is closed
@@ -10,7 +12,7 @@
 //!
 //! `THERMOSTAT` is the key of the rule by which `room` switches the heater: `below 20 until 21`
 //! heats from below 20 °C until 21 °C. Each `while` adds a condition. `MARKUP` is HTML that would
-//! set `window.hacked` if the web UI did not show it as plain text.
+//! set the JavaScript global `window.hacked` if the web UI did not show it as plain text.
 
 use serde_json::Value;
 use test_support::{Server, assert_contains, golden, wait};
@@ -110,7 +112,7 @@ fn editing_and_pausing_a_rule_keep_its_conditions() {
 fn rule_is_removed_only_after_a_confirmation() {
     let Some(mut dialog) = DeviceDialog::open_heater() else { return };
     let wire = "devices/house/heater/wire/house/window";
-    // A long press of the input sets the output to "on".
+    // The syntax is `set LEVEL on EVENT`: a long press of the input sets the output to "on".
     dialog.put(wire, "set on on long-press");
 
     // The confirmation describes the rule.
@@ -131,10 +133,13 @@ const LAMP_SCHEDULE: &str = "devices/kitchen/GPIO17/schedule";
 /// GPIO27 is a button, which is off.
 fn open_lamp_with_two_rules() -> Option<DeviceDialog> {
     let browser = Browser::start()?;
+    // Without this flag, schedules run only if NTP or a real-time clock confirms the time.
     let server = Server::new().args("--trust-clock");
     let config = thermometer_config(&server, "temp", "19");
     let server = start_as_kitchen(server.config(&config));
 
+    // The test checks that editing keeps `min-off`, the shortest time that the lamp stays off. 1 ms
+    // is too short to delay anything.
     put(&server, LAMP_THERMOSTAT, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
     put(&server, LAMP_SCHEDULE, "paused 18:00 to 23:00 on mon-fri");
     put(&server, "devices/kitchen/temp/label", MARKUP);
@@ -150,6 +155,7 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     );
     dialog.wait_for_text(".automations", &description);
     dialog.browser.wait_for_text("body", "Next: off at 21 °C");
+    // Nothing in the dialog may reach beyond the right edge of the phone's screen.
     let fits = format!(
         "{}.every(child => child.getBoundingClientRect().right <= innerWidth)",
         elements("dialog *")
@@ -181,6 +187,7 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     dialog.browser.wait_until("/Next: (on|off)/.test(document.body.innerText)");
     assert_eq!(get(&dialog.server, LAMP_SCHEDULE).unwrap(), "17:00 to 23:00 on mon-fri");
 
+    // The HTML in the sensor's name was never executed.
     assert_eq!(dialog.browser.eval("window.hacked"), Value::Null);
     dialog.browser.assert_no_errors();
 }

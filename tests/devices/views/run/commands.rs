@@ -53,7 +53,9 @@ impl Run {
         }
     }
 
-    /// Updates the model with the outcome of a command.
+    /// Updates the model with the outcome of a command. `Rejected` means that the command can never
+    /// take effect, so the model stays as it is. `Unknown` means that it may take effect even
+    /// later.
     pub(super) fn record_outcome(
         &mut self,
         output: &DeviceId,
@@ -105,13 +107,15 @@ impl Run {
         let outcome = self.run_command(via, &format!("gpio set {lamp} toggle"));
         let device = self.model.device(lamp);
         let Outcome::Applied(stdout) = &outcome else {
-            // Without a response, either level is possible.
-            // `record_outcome` allows "on" as well, unless the command was rejected.
+            // The failure does not say which level the toggle has chosen, so allow both: "off"
+            // here, and "on" in `record_outcome` if the outcome is unknown.
             device.allow("off");
             return self.record_outcome(lamp, "on", &outcome);
         };
 
-        // The new level must be the opposite of a level that the lamp could have had.
+        // The new level must be the opposite of a level that the lamp could have had. That cannot
+        // be checked after an unconfirmed change, such as an MQTT command: the model has the new
+        // level already, but the toggle may have been computed from the old level.
         let level = ["on", "off"].into_iter().find(|level| reports_level(stdout, lamp, level));
         let level = level.ok_or(WRONG_RESPONSE)?;
         if !device.has_unconfirmed_change() && !device.possible_states().contains(opposite(level)) {
@@ -161,7 +165,9 @@ impl Run {
             };
         self.log(&format!("pigpio at m{via} writes {level} to {lamp}: {outcome:?}"));
 
-        // The board stores such a write in the cluster only after two seconds.
+        // A pigpio client may blink a line, so the board switches immediately, but reports the
+        // level to the cluster only two seconds after the last write. A fault in that time can
+        // bring the previous level back, although the write has succeeded.
         let previous_states = self.model.device(lamp).states.clone();
         self.model.device(lamp).allow_rollback_to(previous_states);
         self.record_outcome(lamp, level, &outcome)

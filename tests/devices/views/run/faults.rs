@@ -178,7 +178,8 @@ impl Run {
     }
 
     /// If a board fails before it has reported its new config, the other boards keep showing its
-    /// old devices. The model does not cover that case.
+    /// old devices. The model has only the new devices, so the views could never agree with it.
+    /// Waiting for agreement before the fault avoids that case.
     fn wait_until_config_is_reported(&mut self, board: usize) -> StepResult {
         if self.reconfigured_board == Some(board) { self.wait_until_views_agree() } else { Ok(()) }
     }

@@ -25,7 +25,8 @@ use super::{home_assistant, interfaces};
 /// How long the views may take to agree. That can include an election and reconnections.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// An offline board is shown as such only after its lease has expired.
+/// A board keeps the states of its devices in keys with a lease of 60 s. Other boards show it as
+/// offline only after that lease has expired. This is those 60 s plus `AGREEMENT_TIMEOUT`.
 const AGREEMENT_TIMEOUT_WITH_OFFLINE_BOARD: Duration = Duration::from_secs(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -139,6 +140,8 @@ impl Run {
             BOARDS => AGREEMENT_TIMEOUT,
             _ => AGREEMENT_TIMEOUT_WITH_OFFLINE_BOARD,
         };
+        // The model allows the result of an unanswered command only for a limited time. Ask it
+        // once, so that a state that is allowed now stays allowed while the views catch up.
         let allowed = self.model.allowed_states();
 
         // `wait::until_ok` would panic, but a failure must return with the run's history.
@@ -176,6 +179,8 @@ impl Run {
     }
 
     fn mqtt_views(&self) -> Vec<View> {
+        // Without a publisher, the states at the broker are out of date. The broker must then only
+        // show that the publisher is offline.
         if !self.model.is_running(self.publisher) {
             return vec![self.broker.view_without_publisher()];
         }

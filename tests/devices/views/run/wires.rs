@@ -90,7 +90,8 @@ impl Run {
         if self.last_press.is_some_and(|press| press.elapsed() < WIRE_LOAD_TIME) {
             self.model.device(&output).allow_on_and_off();
         }
-        // A new "follow" wire immediately applies the level of its button.
+        // A new "follow" wire immediately applies the level of its button. That level is "off",
+        // because `gpio press` releases the button before it returns.
         if action == WireAction::Follow {
             self.model.device(&output).allow("off");
         }
@@ -122,7 +123,9 @@ impl Run {
 
             if error.contains(NO_SUCH_WIRE_MARKER) {
                 // Either an earlier attempt has removed the wire, or it is still stored under the
-                // old name of a renamed lamp.
+                // old name of a renamed lamp. The board moves it to the new name after its restart,
+                // and the wire would then reappear. So retry until the move must be over. In a
+                // stable model it is over, because the views have agreed since the restart.
                 let since = *missing_since.get_or_insert_with(Instant::now);
                 if self.model.is_stable || since.elapsed() > WIRE_MOVE_TIME {
                     return Ok(());
