@@ -45,8 +45,7 @@ fn reads_return_the_same_responses() {
     }
     server.put_all((0..1500).map(|index| format!("small/{index:04}")), &"0123456789".repeat(8));
     let requests = [
-        // `large/6` sorts before `large00`, so this selects all seven keys, like the next request.
-        range("large/0", "large00"),
+        range("large/0", "large/00"),
         range("large/", "large0"),
         range("small/", "small0"),
         all_keys(),
