@@ -5,6 +5,10 @@
 //! voters odd, so the second of two boards is a *learner*, which has all data but does not vote.
 //! `wait_for_condition` waits until `solder status` reports that code. `data_backups` lists the
 //! copies of old data that commands have kept.
+//!
+//! `golden::assert_message` compares a text with the message of that label in the golden file. The
+//! last two tests cover related steps without `solder recover`: the advice when the service has
+//! failed, and joining a replacement board.
 
 use test_support::{Service, assert_contains, golden};
 
@@ -35,6 +39,8 @@ fn assert_warns_about_single_voter(board: &Service) {
     // `no-failover` is only informational, so the status is still healthy.
     let status = wait_for_healthy_status(board);
 
+    // One line of the status ends with "boards, no failover: writes stop if kitchen fails. Add a
+    // third board". Another line has the fix: any always-on machine can be the third voter.
     let (_, risk) = line_containing(&status, "kitchen fails").split_once("boards, ").unwrap();
     golden::assert_message("risk", risk);
     golden::assert_message("advice", line_containing(&status, "always-on"));
@@ -42,8 +48,11 @@ fn assert_warns_about_single_voter(board: &Service) {
 
 /// Checks that a board without a quorum is unchanged after an unconfirmed or failed recovery.
 fn assert_unsuccessful_recovery_changes_nothing(board: &Service) {
+    // Without `--yes`, the command asks the user to power off the other boards and confirm.
     golden::assert_message("not confirmed", &error_of(board, "recover"));
 
+    // The service fails to start with the recovered data, so the command must put the old data
+    // back.
     board.fail_next_start();
     golden::assert_message("failed start", &error_of(board, "recover --yes"));
 
@@ -55,6 +64,7 @@ fn assert_unsuccessful_recovery_changes_nothing(board: &Service) {
 fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
     assert_warns_about_single_voter(&hall);
+    // Kitchen is still running, so the command refuses: the cluster has a quorum.
     golden::assert_message("with a quorum", &error_of(&hall, "recover --yes"));
 
     hall.cli().ok("put k v");
@@ -107,6 +117,7 @@ fn a_board_of_the_old_cluster_reports_that_it_was_replaced() {
     b.systemctl("restart");
     wait_for_condition(&b, "cluster-replaced");
     wait_for_condition(&a, "old-board-online");
+    // The error says that a has replaced this cluster, and that b must join a.
     golden::assert_message("second recovery", &error_of(&b, "recover --yes"));
     assert_contains(&b.cli().fails(["join", &invite(&a)]), "sudo solder join --fresh");
 
@@ -127,10 +138,14 @@ fn rejects_recovery_if_a_reachable_board_has_newer_data() {
     }
     wait_for_condition(&a, "no-quorum");
 
-    // The command starts b's service. Two of five boards are still no quorum.
+    // `recover` needs a running server to look up the other boards, so it first starts b's stopped
+    // service. Two of five boards are still no quorum, so b cannot catch up. The command refuses
+    // because a has newer data, and says to recover there.
     golden::assert_message("on b", &error_of(&b, "recover --yes"));
 
     let notes = recover(&a, "");
+    // The notes have a line for each other board. The line for b says that b is running, has no
+    // newer data, and must join again.
     golden::assert_message("on a", line_containing(&notes, " b: "));
     assert_eq!(value_of(&a, "k"), "newer");
 }
@@ -154,7 +169,9 @@ fn only_the_chosen_access_tokens_survive() {
     assert!(!tokens.contains("stolen"), "{tokens}");
 }
 
-/// Without a service, these errors suggest `solder serve`. Here that would start a second server.
+/// A command that cannot connect suggests `solder serve` on a machine without the systemd service.
+/// If the service exists but has failed, that would start a second server. So the error must point
+/// to the log of the service instead.
 #[test]
 fn commands_report_a_failed_service_instead_of_suggesting_serve() {
     let service = Service::start();
@@ -175,6 +192,8 @@ fn a_replacement_board_with_devices_joins_without_fresh() {
     let kitchen = start_board("kitchen", "");
     let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
     let hall = start_board("hall", lamp);
+    // Wait until the board has published its lamp. Then restart it, so that the join also sees
+    // whatever a stop and a second start write.
     hall.cli().retry("gpio get hall/lamp");
     hall.systemctl("restart");
     hall.wait_until_ready();

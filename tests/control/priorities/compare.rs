@@ -1,13 +1,16 @@
-//! Compares the hardware of each board's *boiler* output with the model of the priority table.
+//! Checks that an output has the level that an independent model predicts.
 //!
-//! The model answers `Yes`, `No` or `Maybe` to "must the boiler be on?". The comparison runs at
-//! each driver call, after each event, and once a second. In runs without a model, it does nothing.
+//! The `priorities` tests run the real device controllers of two boards in a fault simulator
+//! (`World`). Each board has one output under test, the *boiler*, and an `Observer`. The observer
+//! holds a *view* (the settings, readings and driver results that the board has received) and the
+//! model. From the view, the model computes a `Verdict`: whether the boiler must be on (`Yes`),
+//! must be off (`No`) or may be either (`Maybe`). The verdict also names the `Row` of the priority
+//! table that decided, such as a command or a *limit* (a stored condition that keeps the output off
+//! unless it is known to be true).
 //!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. The model's table has a `Row` for each thing that can decide the level, such as a command
-//! or a *limit* (a condition that keeps the output off). Each board's `Observer` holds the model
-//! and its *view*: the settings and readings that the board has received.
+//! The comparison runs at each driver call, after each event, and once a second. It applies only
+//! while the board `is_serving`: its process is running, and has not been told to stop. Other tests
+//! use the simulator without a model (`has_model`), and skip the comparison.
 
 use std::time::Duration;
 
@@ -21,11 +24,13 @@ use crate::sim::invariants::Invariant;
 use crate::sim::{BoardId, World};
 use crate::time::secs;
 
-/// The controller's rate limit may delay "on" for this long. Nothing may delay "off".
+/// How long the boiler may stay off after the model requires "on". This covers the controller's
+/// rate limit, which can delay an automatic switch by 750 ms. Nothing may delay "off".
 pub(crate) const ON_DELAY_MAX: Duration = secs(1);
 
 impl World {
-    /// Checks that the boiler is not switched on, even briefly, while the model requires "off".
+    /// Runs just before each driver call. Checks that the boiler is not switched on, even briefly,
+    /// while the model requires "off". Also records the start of the call in the view.
     pub(crate) fn compare_drive(&mut self, board_id: BoardId, name: &str, level: Level) {
         if !self.has_model() || name != BOILER {
             return;
@@ -33,15 +38,21 @@ impl World {
 
         let observer = &mut self.observers[board_id];
         if !level.is_on() {
-            // Record an "off" that starts before the maximum on time (`longest-on`) has expired. If
-            // the driver is slow, the model cannot tell whether that time expires too.
+            // An output that reaches its maximum on time (`longest-on`) is forced off, and may then
+            // have to rest. A slow "off" call can begin before that time and end after it. The
+            // model then cannot tell whether the controller counts the time as reached.
+            //
+            // `is_switching_off` marks such an early call. While it is set,
+            // `has_exceeded_longest_on` returns `Maybe` instead of `Yes`, so the model does not
+            // insist on a rest. The next successful "on" clears the flag.
             let is_early = observer.view.has_exceeded_longest_on(&observer.model.safety) == No;
             observer.view.is_switching_off |= is_early;
             return;
         }
 
+        // A rule can require a minimum off time, which the model counts from `off_since`. Take the
+        // verdict before clearing that field, or an "on" that comes too soon would pass.
         let verdict = observer.verdict();
-        // The boiler is going on, so no minimum off time is running any more.
         observer.view.off_since = None;
         if verdict.is_on == No && self.is_serving(board_id) {
             self.report_mismatch(
@@ -74,6 +85,8 @@ impl World {
         if is_on && self.now > mismatch_since {
             self.report_mismatch(board_id, Invariant::ModelRequiresOff(verdict.row), "is on");
         } else if self.now > mismatch_since + ON_DELAY_MAX {
+            // Only a boiler that is wrongly off gets here. If it were on, the first branch would
+            // have matched.
             self.check_block_is_reported(board_id, verdict.row);
         }
         None
@@ -83,11 +96,14 @@ impl World {
     fn comparable_level(&self, board_id: BoardId, expected: Fact) -> Option<bool> {
         let output = &self.boards[board_id].outputs[BOILER];
         let is_failing = self.observers[board_id].failing_outputs.contains(BOILER);
+        // `Maybe` allows both levels, and the hardware may have either level during a driver call.
         if expected == Maybe || output.is_driver_running() {
             return None;
         }
 
-        // A failing driver cannot be required to be on, but it must have been told to switch off.
+        // `is_failing` means that the last driver call returned an error. The controller cannot
+        // force such hardware to any level. So "on" is not checked, and for "off" it is enough that
+        // the last call asked for "off".
         if is_failing && expected == Yes {
             return None;
         }
@@ -97,8 +113,15 @@ impl World {
         }
     }
 
-    /// The boiler is off although `row` wants it on. Some safety settings allow that, but then the
-    /// boiler's report must say that it is blocked.
+    /// Handles a boiler that is still off although `row` wants it on. That is a violation, unless
+    /// the boiler is *blocked*.
+    ///
+    /// An output with a maximum on time or an interlock (a group in which only one output may be
+    /// on) does not resume on its own after an interruption such as a restart, even if its rules
+    /// still want "on". `may_block` is true for such an output, unless it has a rest time or
+    /// `restore = "rules"`, or a command is certainly in force. The model does not predict when a
+    /// block begins. It only requires that the boiler's status report then gives a reason in
+    /// `blocked`.
     fn check_block_is_reported(&mut self, board_id: BoardId, row: Row) {
         if !self.observers[board_id].model.may_block() {
             return self.report_mismatch(board_id, Invariant::ModelRequiresOn(row), "is off");
@@ -132,7 +155,8 @@ impl World {
             let Some(verdict) = self.compare_level(board_id) else { continue };
             self.count(verdict.row.name());
             self.count(if verdict.is_on == Yes { "required on" } else { "required off" });
-            // The store would reject an ordinary write.
+            // Count the samples during which the store rejects ordinary writes. `None` asks about a
+            // write that may not use the space reserved for emergencies.
             if self.check_space(None).is_err() {
                 self.count("required in a full store");
             }
@@ -142,7 +166,12 @@ impl World {
         }
     }
 
-    /// An output with a limit goes off at a clean stop, whatever its failsafe level.
+    /// Checks that a boiler with a limit was told to go off in a clean stop, because a stopped
+    /// process cannot watch the limit. This holds even if the boiler's failsafe level (its
+    /// configured safe level) is "on".
+    ///
+    /// The check is skipped while `is_limit_in_doubt`: the board has restarted and may have lost
+    /// the last edit of its limit, so the model does not know whether the board has a limit.
     pub(crate) fn check_limit_at_stop(&mut self, board_id: BoardId) {
         let view = &self.observers[board_id].view;
         let last_call = self.boards[board_id].outputs[BOILER].last_call;
@@ -159,10 +188,13 @@ impl World {
             let source_board = &self.boards[source.board];
             let actual = match source.name {
                 SENSOR => Reading::of_sensor(source_board.temperature),
-                // Only inputs and sensors are checked, not outputs that a rule reads.
+                // Rules can also read outputs: the other board's boiler, or a plain output called
+                // `mode`. Only the readings of inputs and sensors are checked.
                 BOILER | MODE_OUTPUT => continue,
                 input => Reading::Level(source_board.inputs[input].is_on),
             };
+            // `Ambiguous` means that the model cannot tell which value the board has, so there is
+            // nothing to compare.
             if reading != actual && reading != Reading::Ambiguous {
                 let details = format!("reads {source} as {reading:?}, but it is {actual:?}");
                 self.report_mismatch(board_id, Invariant::ReadingsConverge, &details);

@@ -103,6 +103,10 @@ fn hardware_matches_the_model() {
 
 /// A model that always allows both levels would pass every seed.
 /// So it must require a level in most samples, and "on" in a fair share of them.
+///
+/// The simulator counts each sample under `samples`, and also under `required on` or `required off`
+/// if the model required that level and the boiler had it. The bounds guard against a change that
+/// makes the model lenient. They are not product rules.
 fn assert_model_is_strict(counts: &Counts) {
     let on_percent = 100 * counts["required on"] / counts["samples"];
     let off_percent = 100 * counts["required off"] / counts["samples"];

@@ -20,6 +20,18 @@
 //! `at_most_maybe` turns `Yes` into `Maybe`, and `at_least_maybe` turns `No` into `Maybe`.
 //! `a.either(b)` is `Maybe` unless both are equal. `Maybe` never fails a test, so the model falls
 //! back to it wherever it does not reproduce the controller's exact timing.
+//!
+//! The model reads these fields of the view, which other files maintain:
+//!
+//! - `has_synced`: the process has received a snapshot of its keys from the cluster. Before that,
+//!   it has only its own replica, which may be out of date.
+//! - `has_edge` and `has_button_edge`: since the last update, an input of a wire has changed. A
+//!   *button* wire is one that gives a command at each press.
+//! - `is_limit_in_doubt`: a restart may have lost the last edit of the limit.
+//! - `off_since`: when the output went from on to off, or `None` once it is driven on again.
+//!
+//! A candidate is *pending* while the controller may still execute it later (`settled_at` is
+//! `None`). It `is_active` while it still determines the level, assuming that it was the last one.
 
 use std::time::Duration;
 
@@ -177,6 +189,8 @@ impl Model {
     }
 
     /// Returns whether the output may stay off against its rules, if it reports that it is blocked.
+    /// That happens when it has ignored an old "on" of its rules. A command that is certainly
+    /// active does not depend on the rules, so it leaves no such excuse.
     pub(crate) fn may_block(&self) -> bool {
         let is_commanded = self.overrides.candidates.iter().all(|command| command.is_active == Yes);
         self.ignores_old_on() && !is_commanded
@@ -343,6 +357,9 @@ impl Model {
     }
 
     /// Loads the view's rules and combine mode after an edit.
+    ///
+    /// `may_diverge` says that, in the mode `latest`, the output may keep a level from before the
+    /// edit. The model then cannot infer the level just because all current rules agree.
     pub(crate) fn edit_rules(&mut self, view: &View) {
         if self.has_lost_plain_wire(view) {
             self.default_level = Maybe;

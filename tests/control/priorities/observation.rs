@@ -1,16 +1,23 @@
 //! Passes the simulator's events and the passing of time to the model of the `priorities` tests.
 //!
-//! Whenever the simulator delivers something to a controller, it gives the same thing to that
-//! board's `Observer`. The model predicts one output, the *boiler*. Its rules may read the mode
-//! output, and it may share an interlock with the *rival* output. In runs without a model, these
-//! methods do nothing.
+//! Those tests run the real device controllers of two boards in a fault simulator (`World`). An
+//! independent model predicts the level of one output per board, the *boiler*. Each board's
+//! `Observer` holds the model and its input, the *view*. Whenever the simulator delivers something
+//! to a controller, it records the same thing in that board's view. Other tests use the simulator
+//! without a model, and these methods then do nothing.
 //!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. The `Observer` holds that model and its *view*, which is what the board has received. The
-//! *mode output* is a plain output that only commands switch. An *interlock* allows only one output
-//! of a group to be on. A reading is `Unknown` if the board has no value, and `Ambiguous` if the
-//! model cannot tell which value the board has.
+//! Where the level depends on timing that the model does not reproduce, the model answers `Maybe`,
+//! which allows both levels. Much of this file decides when that applies:
+//!
+//! - The view has a `Reading` for each device that the boiler's rules read. It is `Unread` until
+//!   the process first reads the device, `Unknown` if the board knows that it has no value, and
+//!   `Ambiguous` if the model cannot tell which value the board has.
+//! - Commands can be delayed or lost, so the model may not know which command the controller has
+//!   executed last. `overrides.candidates` lists each command that may be the last one. The model
+//!   requires a level only if all candidates lead to that level.
+//! - Some boilers share an *interlock* with the output `RIVAL`: only one of the two may be on.
+//!
+//! A board's remaining output, `MODE_OUTPUT`, is switched only by commands, and rules can read it.
 
 use std::time::Duration;
 
@@ -39,7 +46,10 @@ const READING_GAP_MAX: Duration = secs(5);
 pub(crate) enum Observation<'a> {
     /// The process has started, with these keys in its replica of the store.
     Started(&'a [KeyRow]),
+    /// The board has gained (`true`) or lost its quorum.
     Quorum(bool),
+    /// A NOSPACE or CORRUPT alarm has begun (`true`) or ended. The store rejects ordinary writes
+    /// during an alarm, so the published states of the other board may be out of date.
     Alarm(bool),
     /// The controller has requested a snapshot of its keys.
     Syncing,
@@ -109,17 +119,22 @@ impl World {
         if let Some(row) = rows.iter().find(|row| row.key[..] == *saved_key.as_bytes()) {
             let saved: SavedState = serde_json::from_slice(&row.value).unwrap();
             let is_stale = row.rev < self.store.rows[&row.key].rev;
-            // The key `saved` holds the level to restore. The replica may have an outdated "on".
+            // The key `saved` holds the level to restore at a start. The board's replica may still
+            // have an "on" that the cluster has replaced. The board cannot know that before its
+            // first snapshot, so until then this flag lets the boiler be on against its rules.
             observer.view.has_stale_on = is_stale && saved.level().is_on();
         }
 
-        // The first level of an input is not an edge.
+        // `set_local_reading` records a changed input as an *edge*, which the model treats as a
+        // possible button press. The levels at a start are not presses, so clear those edges again.
         for (name, input) in &board.inputs {
             observer.set_local_reading(name, Reading::Level(input.is_on));
         }
         observer.view.clear_edges();
     }
 
+    /// Records the result of a driver call. Until `interlocked_until`, the rival may be keeping the
+    /// boiler off. `update_view_drivers` explains that deadline.
     fn observe_drive(&mut self, board_id: BoardId, name: &'static str, level: Level, is_ok: bool) {
         let observer = &mut self.observers[board_id];
         if is_ok {
@@ -131,6 +146,7 @@ impl World {
         match name {
             BOILER => observer.view.drive_finished(&observer.model.safety, level, is_ok),
             MODE_OUTPUT if is_ok => observer.set_local_reading(name, Reading::Level(level.is_on())),
+            // A failed driver call may or may not have switched the output.
             MODE_OUTPUT => observer.set_local_reading(name, Reading::Ambiguous),
             RIVAL => observer.interlocked_until = self.now + ON_DELAY_MAX,
             _ => unreachable!("unknown output {name}"),
@@ -142,6 +158,8 @@ impl World {
         let observer = &mut self.observers[board_id];
         match command.output {
             BOILER => {
+                // A plain `on` or `off` overrides the rules only if they want the other level. So
+                // the new candidate needs to know what the rules want now.
                 let rules_level = observer.model.rules_level();
                 observer.model.overrides.add(self.now, Some(id), command.action, rules_level);
             }
@@ -188,7 +206,10 @@ impl World {
             observer.forget_remote_readings();
         }
 
-        // The controller gives up on a hung sensor at some point between these two times.
+        // The controller discards a sensor's value after three intervals without a successful read
+        // (`STALE_INTERVALS` in the product). The model does not reproduce the exact moment, so the
+        // value is `Ambiguous` from when a read is overdue until it has surely expired. A sensor
+        // that has never been read has no value to doubt.
         let reading = observer.view.reading(Source { board: board_id, name: SENSOR });
         if now > observer.measured_at + 3 * SENSOR_INTERVAL {
             observer.set_local_reading(SENSOR, Reading::Unknown);
@@ -202,13 +223,25 @@ impl World {
         let outputs = &self.boards[board_id].outputs;
         let observer = &mut self.observers[board_id];
 
+        // A rule with a minimum on or off time may hold back a switch for that long after
+        // `driven_at`, so the model allows both levels then. While the driver is running or
+        // failing, the moment of the switch is still open, so keep moving `driven_at` forward.
         let is_boiler_idle = outputs[BOILER].finished_call().is_some();
         if !is_boiler_idle || observer.failing_outputs.contains(BOILER) {
             observer.view.driven_at = now;
         }
 
-        // The interlock may keep the boiler off until the rival is surely off, and the boiler's own
-        // driver has finished reacting to that.
+        // The interlock may keep the boiler off until `interlocked_until`. Each update pushes that
+        // deadline ahead while either of these holds:
+        //
+        // - The rival may be on. A failed "off" may leave it on, so its last call must also have
+        //   succeeded. A failure of any other output counts too, which only makes the model more
+        //   lenient.
+        // - The boiler's own driver is still running before the deadline, so the boiler may not
+        //   have finished reacting to the rival.
+        //
+        // `ON_DELAY_MAX` (1 s) is the usual allowance for a late "on". It also covers the
+        // interlock's pause of 300 ms between one output going off and the other going on.
         let Some(rival) = outputs.get(RIVAL) else { return };
         let is_rival_off =
             rival.finished_call() == Some(Level::OFF) && observer.failing_outputs.is_empty();
@@ -220,12 +253,20 @@ impl World {
         observer.view.is_interlocked = if now < observer.interlocked_until { Maybe } else { No };
     }
 
-    /// A command without a definite outcome cannot start once the cluster has long been healthy. To
-    /// *settle* a command is to record that it has started by now, or never will. Only then can a
-    /// later command rule it out as the last one. `any_until` is the end of the latest fault.
+    /// Puts a bound on when the controller can have executed each old command.
+    ///
+    /// A successful command removes a candidate only if that candidate had *settled* before the
+    /// command was sent: it had already been executed, or never would be. A command normally
+    /// settles when its client is told "done". After a timeout, or if the client does not wait,
+    /// that never happens, and the command would remain a candidate forever. So this settles a
+    /// command once it has had enough time without any fault.
     fn settle_old_commands(&mut self, board_id: BoardId) {
         for candidate in &mut self.observers[board_id].model.overrides.candidates {
+            // A candidate without an ID is a button press or the initial state. No client has sent
+            // it, so it was settled from the start.
             let Some(id) = candidate.id else { continue };
+            // `any_until` is the end of the latest fault. Two timeouts leave room for the two
+            // requests that a remote command needs: the client writes it, and the board claims it.
             let healthy_since = self.commands[id].sent_at.max(self.faults.any_until);
             if self.now > healthy_since + 2 * REQUEST_TIMEOUT {
                 candidate.settled_at.get_or_insert(self.now);

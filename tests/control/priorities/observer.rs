@@ -40,19 +40,25 @@ pub(crate) struct Observer {
     setting_rows: BTreeMap<Bytes, KeyRow>,
     /// The other board's devices, by the key of their report.
     remotes: BTreeMap<Bytes, RemoteDevice>,
-    /// The leases that the board has found expired. Later reports with such a lease are ambiguous.
+    /// A board attaches its reports to its lease, so an expired lease means that they are out of
+    /// date. These are the leases that this board has found expired. Later reports with such a
+    /// lease are ambiguous.
     expired_leases: BTreeSet<LeaseId>,
     has_alarm: bool,
 
-    /// Since when the board has been waiting for a snapshot.
+    /// Since when the board has been waiting for a snapshot. If that lasts as long as a lease,
+    /// `expire_readings` makes the other board's devices unknown.
     pub(crate) syncing_since: Option<Duration>,
     /// When the board's own sensor last returned. `expire_readings` uses it to model a hung sensor.
     pub(crate) measured_at: Duration,
-    /// Until when the other member of the boiler's interlock may keep it off.
+    /// Until when the boiler may be kept off by its *interlock*, a pair of outputs of which only
+    /// one may be on. The model does not require "on" before this time.
     pub(crate) interlocked_until: Duration,
-    /// The outputs whose last driver call has failed.
+    /// The outputs whose last driver call has failed. Their hardware may have either level, so the
+    /// comparison checks only that the controller has asked for "off" when required.
     pub(crate) failing_outputs: BTreeSet<&'static str>,
-    /// Since when the hardware has differed from the model.
+    /// Since when the hardware has differed from the model. `compare_level` uses this to let "on"
+    /// be up to a second late.
     pub(crate) mismatch_since: Option<Duration>,
 }
 
@@ -108,6 +114,8 @@ impl Observer {
         self.model.verdict(&self.view)
     }
 
+    /// Lets the model react to the view. An *edge*, a change of a wire's input, counts for only one
+    /// update.
     pub(crate) fn update_model(&mut self) {
         self.model.update(&self.view);
         self.view.clear_edges();
@@ -130,6 +138,8 @@ impl Observer {
         }
     }
 
+    /// Makes the clock ambiguous for one update, so that the model allows any schedule to have
+    /// acted during the jump. The next update gets the new time from the simulator.
     pub(crate) fn clock_jumped(&mut self) {
         self.view.has_clock_jumped = true;
         self.view.clock = Reading::Ambiguous;
@@ -141,6 +151,10 @@ impl Observer {
         let now = self.view.now;
         let is_limit_certain = self.restore_setting_rows(board, rows);
 
+        // A new process has no readings, no quorum and no snapshot. Only the three flags about
+        // earlier events carry over, because those events affect what the board may have saved.
+        // While `is_limit_in_doubt`, the model does not predict whether the limit keeps the boiler
+        // off.
         self.view = View {
             now,
             settings: self.current_settings(),
@@ -214,7 +228,8 @@ impl Observer {
                 self.view.set_reading(remote.source, Reading::Unknown);
             }
         }
-        // `false`: the settings of a snapshot do not count as an edit within the batch.
+        // `has_edit` is `false`: the settings of a snapshot do not count as an edit within the
+        // batch.
         self.apply_reports(rows, false);
     }
 

@@ -11,6 +11,11 @@
 //! `on` or `off` (`Action::Level`), `on for` or `off for` (`Timed`), `on keep` or `off keep`
 //! (`Keep`, until the next command), and `auto`, which returns control to the rules. A *button
 //! wire* gives a command at each press of an input.
+//!
+//! A command *starts* when the controller executes it. It is *pending* while that may still happen,
+//! and *settled* once it has either started or never will. A client's command settles when the
+//! client is told "done". Without such an outcome, `observation.rs` settles it once the cluster has
+//! been healthy for long enough.
 
 use std::time::Duration;
 
@@ -72,9 +77,11 @@ impl Overrides {
                 let sent_at = command.sent_at;
                 self.candidates.retain(|other| other.settled_at.is_none_or(|time| time >= sent_at));
             }
+            // Both outcomes promise that the command had no effect.
             Outcome::Failed(_) | Outcome::Late => {
                 self.candidates.remove(index);
             }
+            // The client has given up, but the command may have started or may still start.
             Outcome::Unknown(_) => {}
         }
     }
@@ -149,6 +156,7 @@ impl Candidate {
             Action::Timed(Level::OFF, _) => {
                 self.is_active =
                     if view.has_clock_jumped { Maybe } else { self.is_active.at_least_maybe() };
+                // `update` counts the latest end of the timer from `settled_at`.
                 self.settled_at = self.settled_at.map(|_| view.now);
             }
             // A restart always ends `on for`.

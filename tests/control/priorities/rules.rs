@@ -27,11 +27,13 @@ pub(crate) struct Rules {
     pub(crate) mode: CombineMode,
     /// Whether the rules together want the output on.
     pub(crate) level: Fact,
-    /// In the mode `latest`, the level may be one that no rule wants, until a rule acts.
+    /// In the mode `latest`, the level may be one that no rule wants, until a rule acts. `model.rs`
+    /// sets this after an edit of the rules or an `on for` command, which can leave a level behind.
     pub(crate) may_diverge: bool,
     /// In the mode `latest`, the last action may be the "off" of a rule that a restart has lost.
     may_stay_off: bool,
-    /// Some rule may have acted in the last update.
+    /// Some rule may have acted in the last update. `model.rs` then stops requiring "off" from an
+    /// output that had reached its maximum on time.
     pub(crate) has_acted: bool,
 }
 
@@ -196,6 +198,8 @@ impl RuleState {
     /// Returns whether the rule wants the output on.
     fn evaluate(&mut self, view: &View) -> Fact {
         if self.trigger.is_unread() || self.conditions.iter().any(ConditionState::is_unread) {
+            // The board is still waiting for the first value of a device. The model predicts
+            // neither the level nor the result that the trigger remembers from this time.
             self.trigger.last_result = Maybe;
             return Maybe;
         }
@@ -203,6 +207,8 @@ impl RuleState {
         let trigger = &self.trigger;
         let are_all_true = Fact::all(self.conditions.iter().map(ConditionState::is_true));
         let is_any_false = Fact::any(self.conditions.iter().map(ConditionState::is_false));
+        // `driven_at` is the last time at which the output's driver was running or failing. Any
+        // switch was no later than that, so afterwards a minimum time runs for at most this long.
         let may_be_in_minimum_time = view.now < view.driven_at + MINIMUM_TIME;
 
         match (self.rule.kind, self.rule.if_unknown) {
@@ -213,7 +219,8 @@ impl RuleState {
             (RuleKind::Follow, None) => {
                 trigger.is_known.select(trigger.last_result, Maybe).and(are_all_true)
             }
-            // With `if-unknown on`, only something that is known to be false switches off.
+            // `if_unknown` is the option that sets the level for when a device has no value. With
+            // `if-unknown on`, only something that is known to be false switches off.
             (_, Some(true)) => !trigger.is_false().or(is_any_false),
             _ => trigger.is_true().and(are_all_true),
         }

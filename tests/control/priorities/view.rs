@@ -61,11 +61,13 @@ pub(crate) struct View {
     pub(crate) settings: Vec<Setting>,
     /// The boiler has had a rule in this run, so a restart may restore a level that the rule set.
     pub(crate) has_had_rules: bool,
-    /// The board restarted before it could save an edit of its limit, and has not synced since.
+    /// The board has restarted, and may have lost the last edit of its limit. Until it receives
+    /// settings from the cluster again, the model cannot tell whether a limit applies.
     pub(crate) is_limit_in_doubt: bool,
 
     pub(crate) readings: BTreeMap<Source, Reading>,
-    /// The remote devices whose last report marks their level as uncertain.
+    /// The remote outputs whose last report marks their level as uncertain, because their driver
+    /// has failed. Such a level does not satisfy a limit.
     pub(crate) uncertain: BTreeSet<Source>,
     /// The input of a wire has changed since the last update of the model.
     pub(crate) has_edge: bool,
@@ -77,18 +79,22 @@ pub(crate) struct View {
     pub(crate) quorum_changed_at: Duration,
     /// The process has read a snapshot of its keys from the cluster.
     pub(crate) has_synced: bool,
-    /// The board started with a saved "on" that the cluster had already replaced.
+    /// The board started with a saved "on" that the cluster had already replaced. The model then
+    /// allows "on" against the rules, until `has_synced`.
     pub(crate) has_stale_on: bool,
 
     /// Whether the other member of the boiler's interlock keeps it off.
     pub(crate) is_interlocked: Fact,
-    /// The last time at which the boiler's driver was running or failing.
+    /// The last time at which the boiler's driver was running or failing. For `MINIMUM_TIME`
+    /// afterwards, the model does not predict a rule that has a minimum on and off time.
     pub(crate) driven_at: Duration,
     /// When the boiler's driver first finished an "on". `longest-on` counts from this time.
     pub(crate) on_since: Option<Duration>,
     /// When the boiler went from on to off. A threshold's minimum off time counts from this time.
     pub(crate) off_since: Option<Duration>,
-    /// The driver was called with "off" before `longest-on` expired, or it failed to switch on.
+    /// The driver was called with "off" before `longest-on` expired (`compare_drive` records that),
+    /// or it failed to switch on. In both cases, the controller may not count `longest-on` as
+    /// expired when its time comes. A successful "on" clears this.
     pub(crate) is_switching_off: bool,
     pub(crate) rest: Rest,
 }
@@ -148,7 +154,8 @@ impl View {
         rules
     }
 
-    /// The result is `Maybe` if the boiler may have been going off for another reason at that time.
+    /// Returns whether the boiler has been on for its maximum on time. The result is `Maybe` if the
+    /// boiler may have been going off for another reason at that time.
     pub(crate) fn has_exceeded_longest_on(&self, safety: &OutputRules) -> Fact {
         let (Some(on_since), Some(longest_on)) = (self.on_since, safety.longest_on) else {
             return No;
@@ -169,6 +176,9 @@ impl View {
     }
 
     /// Records the result of a call to the boiler's driver.
+    ///
+    /// Even a failed "on" may have switched the hardware, so it starts the on time. Only a
+    /// successful "off" ends the on time.
     pub(crate) fn drive_finished(&mut self, safety: &OutputRules, level: Level, is_ok: bool) {
         self.driven_at = self.now;
         if level.is_on() {
@@ -188,6 +198,8 @@ impl View {
             if has_exceeded != No {
                 self.rest = Rest { is_due: has_exceeded, ends_at: None };
             }
+            // A rest counts from the first successful "off". This also times the rest that is due
+            // after a start. If no rest is due, the end has no effect.
             self.rest.ends_at.get_or_insert(self.now + rest_time);
         }
         if self.on_since.take().is_some() {

@@ -127,6 +127,7 @@ impl World {
             let action =
                 pick(rng, &[plain, plain, timed, timed, Action::Keep(level), Action::Auto]);
             let client_board = pick(rng, &[board_id, board_id, other_board(board_id)]);
+            // A raw put only writes the command's key, so the model never learns its outcome.
             let delivery = if one_in(rng, 20) { Delivery::RawPut } else { Delivery::Confirmed };
             self.send_command(client_board, board_id, BOILER, action, delivery);
         }
@@ -134,6 +135,9 @@ impl World {
 
     /// Deletes, pauses or resumes an existing setting, or puts a new setting.
     fn edit_random_setting(&mut self, board_id: BoardId) {
+        // `view.settings` are the settings that the board has received so far. Of eight draws,
+        // three delete a setting, and one pauses a rule. A draw that does not fit the chosen
+        // setting falls through to a later arm.
         let existing = self.rng.choice(&self.observers[board_id].view.settings).cloned();
         let setting = match (self.rng.u8(..8), existing) {
             (0..=2, Some(setting)) => return self.try_write(delete_op(&setting.key(board_id))),
@@ -157,6 +161,8 @@ impl World {
     fn put_setting(&mut self, board_id: BoardId, setting: Setting) {
         let key = setting.key(board_id);
         let value = setting.to_string();
+        // The model has no parser, so tell it what this text means. The setting takes effect in the
+        // model only when the board receives the key.
         self.observers[board_id].register_setting(&key, &value, setting);
         self.try_write(put_op(&key, &value));
     }

@@ -98,7 +98,8 @@ pub(crate) struct SimOutput {
     /// A driver call has succeeded in the current process, with the current definition. A reload
     /// may drop such an output only once it is off.
     pub(crate) has_worked: bool,
-    /// The times at which a reload has put the output into its safe state.
+    /// The times at which a config reload has put the output into its safe state. The invariants
+    /// accept the resulting change of level, and check that the output's command does not resume.
     pub(crate) retired_at: Vec<Duration>,
 }
 

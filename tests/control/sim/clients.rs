@@ -154,6 +154,8 @@ impl World {
 
     fn send_local_command(&mut self, id: CommandId) {
         let Command { output_board, output, action, .. } = self.commands[id];
+        // A local command postpones the output's failsafe, which switches it off without a quorum.
+        // The invariant for that deadline reads this time.
         self.boards[output_board].output_mut(output).last_local_command_at = self.now;
 
         let result = self.with_controller(output_board, |controller, now| {

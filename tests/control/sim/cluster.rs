@@ -156,8 +156,9 @@ impl World {
     }
 
     fn deliver_watch_events(&mut self, board_id: BoardId) {
-        // There is no watch while the controller waits for a snapshot. The snapshot covers the
-        // changes that are skipped here.
+        // `watched_revision` is the last revision that the controller has received. It is `None`
+        // while the controller waits for a snapshot, which covers the changes that are skipped
+        // here.
         let Some(watched) = self.process_mut(board_id).watched_revision else { return };
         self.process_mut(board_id).watched_revision = Some(self.store.history.len());
 

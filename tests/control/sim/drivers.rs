@@ -114,6 +114,7 @@ impl World {
 
         let output = self.boards[drive.board_id].output_mut(drive.name);
         output.last_call = Some(DriverCall { level: drive.level, is_running: false });
+        // A config reload may drop an output whose driver has ever worked only once it is off.
         output.has_worked |= !drive.fails;
         // Even a failed "on" may have switched the hardware, so it starts the on time. Only a
         // successful "off" ends it.

@@ -136,7 +136,8 @@ impl World {
             self.report_violation(Invariant::RecoversFromFullStore, details);
         }
 
-        // A float switch that no other board reads may have used up its report budget.
+        // A board has a budget for writing reports. A float switch that no other board reads may
+        // have used it up. Its report then says `throttled`, and may show an old level.
         let level = Level::from(self.boards[board_id].inputs["float"].is_on);
         let json = self.store.text(&format!("devices/b{board_id}/float/info"));
         let is_published = Report::parse(json.as_bytes())

@@ -84,6 +84,9 @@ impl SimProcess {
 impl World {
     pub(crate) fn start_process(&mut self, board_id: BoardId) {
         self.trace(|| format!("b{board_id} starts"));
+        // In the `reloads` tests, a device may have been renamed since the board's files and keys
+        // were written. These two calls apply the new names. `rows` are the keys in the board's
+        // replica.
         self.recover_from_reloads(board_id);
         let rows = self.replica_rows(board_id);
         let controller = self.new_controller(board_id, &rows);
@@ -153,7 +156,8 @@ impl World {
             Exit::Crash => "crashes",
             Exit::Stop => "clean stops",
         });
-        // The downtime counts as a fault, during which commands may be delayed.
+        // The downtime counts as a fault. The model of the `priorities` tests assumes that a
+        // command may be delayed until some time after the last fault has ended.
         self.faults.extend_to(self.now + downtime);
 
         if exit == Exit::Stop {

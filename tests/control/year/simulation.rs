@@ -128,6 +128,8 @@ impl YearSimulation {
         event(self);
 
         if self.shed.is_running {
+            // The heater's model gets what the shed can know: the hall's published values, or
+            // nothing during a partition.
             let unknown = ThermostatInputs::default();
             self.heater.set_inputs(if self.shed.is_connected {
                 self.hall.published
@@ -242,6 +244,7 @@ impl YearSimulation {
 
         if is_for_lamp {
             self.pair.command(SHED, "lamp", command);
+            // The model keeps this level until the schedule's next change.
             self.lamp.is_on = is_on;
         } else {
             self.pair.command(SHED, "heater", command);
@@ -300,6 +303,8 @@ impl YearSimulation {
 
     fn set_clock_skew(&mut self, skew: Option<isize>) {
         self.shed.clock_skew = skew;
+        // `clock_s` is the Unix time that the boards' clocks showed at the start of the simulation.
+        // `None` makes the clocks untrusted.
         self.pair.clock_s = skew.map(|minutes| START_S + 60 * minutes as i64);
         self.pair.run_until_idle();
         if self.shed.is_running {

@@ -118,6 +118,8 @@ impl World {
 }
 
 fn longest_on_deadline(output: &SimOutput) -> Option<Duration> {
+    // `on_since` is when the first driver call with "on" finished, even if it failed. A successful
+    // "off" or a restart clears it.
     let on_time_max = output.rules.longest_on.or(output.rules.pulse)?;
     Some(output.on_since? + on_time_max)
 }

@@ -36,7 +36,6 @@ impl World {
             self.report_violation(Invariant::FailedCommandHasNoEffect, details);
         }
 
-        // A pulse counts when it starts. A toggle counts in both directions.
         let output = self.boards[board_id].output_mut(name);
         // `switch_count` is compared with the number of commands or presses below. A pulse counts
         // when it starts. A toggle counts in both directions. A retry with the same level does not
@@ -61,6 +60,7 @@ impl World {
         level: Level,
     ) -> Option<Invariant> {
         let output = &self.boards[board_id].outputs[name];
+        // `last_call` is the previous driver call of the current process. Each start clears it.
         let is_startup = output.last_call.is_none();
         if is_startup && level.is_on() && OFF_AT_STARTUP.contains(&name) {
             return Some(Invariant::OffAtStartup);
@@ -110,6 +110,8 @@ impl World {
 
     /// Allows one toggle per press, and one more per restart or reload: a board may start with an
     /// old level and then correct it, and a reload that redefines the bulb switches it off.
+    ///
+    /// `retired_at` has one entry for each reload that has put the bulb into its safe state.
     fn bulb_toggles_max(&self, board_id: BoardId) -> u64 {
         let board = &self.boards[board_id];
         let bulb = &board.outputs["bulb"];

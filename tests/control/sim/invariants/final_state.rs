@@ -84,7 +84,8 @@ impl World {
         let successes = commands.iter().filter(|command| command.has_succeeded());
         let last_success_sent_at = successes.map(|command| command.sent_at).max();
 
-        // An output starts off, and a reload that redefines it switches it off.
+        // An output starts off, and a config reload that redefines it switches it off. `retired_at`
+        // lists the times of those reloads, and is empty in runs without reloads.
         let was_reset = output.retired_at.last().copied() > last_success_sent_at;
         if output.level == Level::OFF && (last_success_sent_at.is_none() || was_reset) {
             return true;

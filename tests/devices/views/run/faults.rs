@@ -7,10 +7,15 @@
 //! other and with a *model* of the states that each device may have. A view is what one interface
 //! shows, such as `gpio list` or MQTT.
 //!
-//! A `Run` holds the boards and the model, and a step must change both. Before a step stops
-//! anything, it calls `record_fault`. The model then lets commands fail, and lets recent changes be
-//! lost, until all boards run and the views agree again. So recovering needs no such call, and a
-//! needless call only weakens the next check.
+//! A `Run` holds the boards and the model, and a step must change both. Normally the model is
+//! strict: every command must succeed. Before a step stops anything, it calls `record_fault`. The
+//! model then lets commands fail, and lets each device return to a recent state whose change the
+//! cluster may not have stored. The model becomes strict again only when all boards run and the
+//! views agree.
+//!
+//! A step that only brings boards back therefore does not call `record_fault`: the model is still
+//! lenient from the fault. Some steps call it before they know whether they will stop anything.
+//! That cannot fail a correct run. It only makes the model lenient until the next agreement.
 
 use std::thread;
 use std::time::Duration;
@@ -64,6 +69,8 @@ impl Run {
         }
 
         let line = self.pick(&free_lines);
+        // A restored lamp gets the name of the last lamp that was removed from this line. It is
+        // never active-low, so `is_active_low` applies only to a new lamp.
         let restored = if self.rng.bool() { self.model.restore_lamp(board, line) } else { None };
         let name = match restored {
             Some(name) => name,
@@ -79,8 +86,9 @@ impl Run {
         let keeps_quorum = self.rng.bool();
         self.wait_until_config_is_reported(board)?;
 
-        // There are three boards. If all are running, one fails. If two are running, a second board
-        // fails in half of the cases, which loses the quorum. Otherwise all boards recover.
+        // If all three boards (the constant `BOARDS`) are running, one fails. If two are running,
+        // the coin toss `keeps_quorum` decides whether a second board fails, which loses the
+        // quorum. Otherwise all boards recover.
         match self.model.running_boards().len() {
             BOARDS => self.inject(fault, board),
             2 if !keeps_quorum => self.inject(fault, board),
@@ -180,6 +188,9 @@ impl Run {
     /// If a board fails before it has reported its new config, the other boards keep showing its
     /// old devices. The model has only the new devices, so the views could never agree with it.
     /// Waiting for agreement before the fault avoids that case.
+    ///
+    /// `wait_until_views_agree` clears `reconfigured_board`. The field holds only the latest
+    /// change, so after changes on two boards in a row, only a fault on the second board waits.
     fn wait_until_config_is_reported(&mut self, board: usize) -> StepResult {
         if self.reconfigured_board == Some(board) { self.wait_until_views_agree() } else { Ok(()) }
     }
