@@ -14,6 +14,7 @@ skip() {
     exit 77
 }
 
+# The script runs itself again inside the namespaces, with a work directory as its third argument.
 if [ "${2:-}" != --in-namespace ]; then
     unshare --mount --net true || skip 'the kernel does not allow mount and network namespaces'
     work=$(mktemp -d)
@@ -26,7 +27,7 @@ cd "$(dirname "$0")/../.."
 work=$3 root=$3/root failures=0
 mount -t tmpfs -o mode=755 tmpfs "$work"
 
-# check DESCRIPTION EXPECTED ACTUAL
+# check DESCRIPTION EXPECTED ACTUAL: counts a mismatch in `failures`, and continues.
 check() {
     if [ "$2" = "$3" ]; then
         echo "ok: $1"
@@ -83,6 +84,8 @@ installed() {
     done
 }
 
+# alice unpacks the archive with a strict umask, and root runs its install script, twice. Neither her ownership nor the
+# umask may reach the installed files, and the second run, an upgrade, must keep the config file.
 test_archive() {
     local before expected
     as alice sh -c 'umask 077 && tar -xzf - -C /home/alice' < <(cat "$work"/packages/*.tar.gz)
@@ -133,6 +136,7 @@ writers_after_udev_rule() {
     done
 }
 
+# The rules must give the service write access to PWM and LED files, and keep the access of the group that had it.
 test_udev_rules() {
     for device in 'pwm export' 'leds brightness'; do
         read -r subsystem file <<<"$device"
@@ -148,6 +152,7 @@ in_container() { env -i "${image_env[@]}" "$(command -v chroot)" "$work/containe
 # Prints the value that a server in the container would use: container_setting NAME FLAGS...
 container_setting() { in_container check-config "${@:2}" 2>&1 | sed -n "s/^$1 *= *[[\"]*\([^\"]*\)\".*/\1/p"; }
 
+# The image must run, and must keep its defaults for the data directory and the client address when it gets arguments.
 test_image() {
     local image_env
     mkdir "$work"/{image,container}
@@ -171,6 +176,7 @@ PYTHON
     check 'a container keeps using an existing store' /a.solder "$(container_setting data-dir --name a)"
 }
 
+# test_udev_rules needs the rules and the user `solder` that test_archive installs.
 build_packages
 create_root
 test_archive

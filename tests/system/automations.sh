@@ -13,12 +13,17 @@
 #
 # machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
 require_programs gcc
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 porch=auto-porch
@@ -27,6 +32,7 @@ work=$(mktemp -d)
 trap '"$host" rm $porch >/dev/null 2>&1; rm -rf "$work"' EXIT
 
 # With this library, the kernel seems synchronized once /run/chrony-synchronized exists.
+# Only systemd-timedated loads the library.
 gcc -shared -fPIC -o "$work/kernel.so" -x c - <<'C'
 #include <sys/timex.h>
 #include <unistd.h>
@@ -56,6 +62,7 @@ sed -i 's|^gpio = .*|gpio = "simulated"\non-alert = "/usr/local/bin/notify"|' /e
 printf '[devices.lamp]\nline = "GPIO17"\ndirection = "output"\n' >>/etc/solder/solder.toml
 systemctl restart solder
 SETUP
+# This sandbox setting is what forbids adjtimex.
 expect ProtectClock=yes $porch systemctl show solder -p ProtectClock
 
 # lamp_is on|off: waits for that state. The angle brackets make the whole output match, not just a part.
@@ -69,11 +76,13 @@ restart_without_time() {
 }
 
 lamp_is off
+# Nothing vouches for the clock yet. The lamp must stay off, and the alert program must run as the user `solder`.
 expect "the schedule switches" $porch solder gpio schedule $porch/lamp --from 00:00 --to 24:00
 soon clock-not-set $porch solder status
 lamp_is off
 soon "firing clock-not-set as solder" $porch cat /var/log/alerts
 
+# Each of the next three sources must be enough for Solder to trust the clock and switch the lamp on.
 say "chrony synchronizes the clock"
 on $porch touch /run/chrony-synchronized
 lamp_is on

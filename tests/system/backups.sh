@@ -12,11 +12,16 @@
 #
 # machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 boards=(backup-kitchen backup-hall)
@@ -33,6 +38,7 @@ for board in "${boards[@]}"; do
 done
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join"
 
+# The scenarios build on each other. The first saves a key, two access tokens and a service to `file`.
 say "-- a backup, as in the manual"
 on "$kitchen" mkdir -p /mnt/backup /etc/cron.daily
 on "$kitchen" sh -c 'cat >/etc/cron.daily/solder; chmod +x /etc/cron.daily/solder' <<'CRON'
@@ -48,6 +54,7 @@ file=$(on "$kitchen" sh -c 'echo /mnt/backup/solder-*')
 # The backup still contains this token. A restore on this board must not make it valid again.
 on "$kitchen" solder access revoke lost >/dev/null
 
+# The restore must bring back the key, the token `phone` and the service, but not the revoked token.
 say "-- all keys are deleted by mistake, and restored"
 on "$kitchen" solder del '' --prefix >/dev/null
 expect "restored: " "$kitchen" solder restore "$file" --accesses all
@@ -60,6 +67,7 @@ say "-- the other board joins the restored cluster"
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join --fresh"
 soon on "$hall" solder get lamp
 
+# A removed board must report its removal, even after a restart, and must be able to join again.
 say "-- a removed board waits, and comes back"
 on "$kitchen" solder member remove "$hall" >/dev/null
 soon "was removed from the cluster" "$hall" systemctl show --property=StatusText solder
@@ -72,6 +80,7 @@ sleep 10
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join --fresh"
 soon on "$hall" solder get lamp
 
+# A newly installed kitchen must get the latest value from the backup alone, and pass it on to hall.
 say "-- the first board gets a new card; only the backup is left"
 on "$kitchen" solder put lamp off >/dev/null
 expect "Snapshot saved" "$kitchen" /etc/cron.daily/solder

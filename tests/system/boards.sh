@@ -10,6 +10,8 @@
 # kernel, independently of Solder. The lamp has a failsafe: it goes off when its board has been cut off from the cluster
 # for 10 seconds. The key `devices/BOARD/lamp/set` holds the last command, and `devices/BOARD/lamp` the state.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 arm64=$(realpath "$1")
@@ -86,6 +88,7 @@ for board in "${boards[@]}"; do
 done
 say "three boards run: hall, kitchen, shed"
 
+# The scenarios below share this cluster, and run in order. The other boards join with an invitation from hall.
 serve hall
 until_true "hall serves" on hall solder put ready yes
 url=$(on hall solder invite 2>/dev/null | grep -o 'https\?://[^ ]*' | head -n 1)
@@ -109,6 +112,8 @@ for level in 1 0 1 0 1; do
 done
 say "hall's button switches kitchen's lamp: ms with the emulator's commands ${times[*]}, and these alone ${commands[*]}"
 
+# A board that is cut off must apply its failsafe, but still obey a command given on the board itself. When the network
+# returns, it must send that command to the cluster, and leave the lamp on.
 on hall solder gpio set shed/lamp on >/dev/null
 until_true "shed's lamp is on" lamp_is shed 1
 "$vm" link shed lan down
@@ -123,6 +128,7 @@ until_true "shed's command is shared" value_is hall devices/shed/lamp/set on
 lamp_is shed 1 || fail "shed's lamp changed when the network came back"
 say "shed obeyed a command of its own, and shared it when the network was back"
 
+# The same again, but the cluster gets a later command in the meantime, which must win.
 "$vm" link shed lan down
 "$vm" gpio shed wait 6 0 --timeout 60 || fail "shed's failsafe"
 on shed solder gpio set shed/lamp on >/dev/null
@@ -134,6 +140,7 @@ until_true "the cluster knows it" value_is hall devices/shed/lamp off
 say "shed was cut off again, and the cluster's newer command counted"
 
 # Each power cut happens during writes. Of the disk writes that were not flushed, a random part is lost or torn.
+# After each boot, kitchen must have all `count` acknowledged writes, and its lamp must return to its last command.
 count=0
 for seed in $(seq "${CUTS:-20}"); do
     level=$((seed % 2))

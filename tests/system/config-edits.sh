@@ -18,12 +18,17 @@
 
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 old_package=${2:+$(realpath "$2")}
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 cellar=edit-cellar
@@ -54,7 +59,8 @@ add_typo() { run "echo 'directon = \"output\"' >>$config"; }
 expect_safe() { soon 'off off on' $cellar sh -c 'cd /var/lib/relay && cat heater pump lamp | xargs'; }
 power_cut() { "$host" kill $cellar && boot; }
 
-# scenario DESCRIPTION: restarts the service with a valid config file, and switches all outputs on.
+# scenario DESCRIPTION: restarts the service with a valid config file at `config`, and switches all outputs on. Every
+# scenario starts from that state, on the same machine.
 scenario() {
     say "== $1"
     run "cp /root/valid.toml $config; systemctl daemon-reload; systemctl restart solder"
@@ -98,14 +104,18 @@ END
 chmod 644 /root/valid.toml
 SETUP
 
+# The relay programs run through the socket, so it must stay available until the outputs are off.
 scenario 'stopping the command socket together with the service'
 run "systemctl stop solder.service solder-command.socket || true"
 expect_safe
 
+# Solder must retry the failed programs.
 scenario 'a relay that fails once while the service stops'
 run 'touch /var/lib/relay/pump.fail-once /var/lib/relay/heater.fail-once; systemctl stop solder'
 expect_safe
 
+# Commands and health checks must keep working with the invalid file. After the kill, the outputs must be safe, and the
+# service's status must name the typo.
 scenario 'a typo, then kill -9'
 add_typo
 expect 'is off' $cellar solder gpio set cellar/heater off
@@ -116,15 +126,18 @@ run 'kill -9 $(systemctl show --value --property MainPID solder)'
 expect_safe
 soon directon $cellar systemctl show --property StatusText solder
 
+# No config file can be found at the stop, so the outputs must be switched off from the copy.
 scenario 'a deleted file and a wrong variable, then a stop'
 run "rm $config; echo SOLDER_CONFIG_FILE=/missing >/etc/default/solder; systemctl stop solder; rm /etc/default/solder"
 expect_safe
 
+# The power cut loses /run and leaves the relays on, so the boot must switch them off from the copy on the disk.
 scenario 'a typo, then a power cut'
 add_typo
 power_cut
 expect_safe
 
+# Outputs that are no longer in the file must still be switched off, even if the first attempt fails.
 scenario 'removed devices and a relay that is slow to boot, then a power cut'
 run 'touch /var/lib/relay/heater.fail-once'
 # This deletes the pump and the heater, which are the last two devices in the file.
@@ -142,6 +155,7 @@ soon output-abandoned $cellar solder status -w json
 run 'chmod 644 /var/lib/relay/heater; rm /etc/solder/abandoned-outputs; systemctl restart solder'
 run 'solder get key; ! solder status -w json | grep output-abandoned'
 
+# systemd's watchdog sends SIGABRT. The heater must go off under its old name, and then work under its new name.
 config=/etc/other.toml
 run "printf '[Service]\nExecStart=\nExecStart=/usr/bin/solder serve --config-file $config\n' >$drop_ins/path.conf"
 run 'mount --bind -o ro /etc/solder /etc/solder'
@@ -152,6 +166,7 @@ soon 'is on' $cellar solder gpio set cellar/stove on
 run "rm $drop_ins/path.conf; umount /etc/solder"
 config=/etc/solder/solder.toml
 
+# A drop-in with the same name replaces the packaged one. Even without `copy-config`, a stop must be safe.
 run "grep -v copy-config /usr/lib/systemd/system/solder.service.d/gpio.conf >$drop_ins/gpio.conf"
 scenario 'a unit file that makes no copy'
 run "systemctl stop solder; rm $drop_ins/gpio.conf"
@@ -162,6 +177,7 @@ if [ -n "$old_package" ]; then
     scenario 'a limit, then a downgrade'
     # A limit allows an output to be on only while a condition holds. Version 0.2.0 would ignore it.
     run "solder gpio limit cellar/heater --while 'cellar/lamp on'"
+    # The downgrade must be refused with or without the copy, and with or without a valid config file.
     expect_refused 'apt-get install -qy --allow-downgrades'
     # A service that has not started since the boot has no copy of its configuration.
     run 'mv /run/solder-config.json /root'
@@ -179,16 +195,19 @@ if [ -n "$old_package" ]; then
     run 'solder gpio set cellar/lamp off --keep; solder gpio set cellar/lamp on; systemctl stop solder'
     run 'test -e /var/lib/solder/past/guards.json; rm /run/solder-config.json; /var/lib/dpkg/info/solder.prerm upgrade 0.2.0'
 
+    # Without a limit, the downgrade must succeed despite the typo, and leave the outputs safe.
     scenario 'a typo, then a downgrade'
     add_typo
     run 'dpkg -i /root/old.deb >/dev/null'
     expect_safe
 
+    # The old version runs now. The upgrade must switch the pump off, and make a copy that matches the config file.
     scenario 'an upgrade'
     run 'dpkg -i /root/solder.deb >/dev/null; solder copy-config --check'
     expect off $cellar cat /var/lib/relay/pump
 fi
 
+# The boot must finish, and the status file must say why the board waits. This erases the board, so it comes last.
 say '== a board that waits for its cluster'
 run 'systemctl daemon-reload; systemctl restart solder'
 run "printf '[Service]\nWatchdogSec=10\n' >$drop_ins/watchdog.conf"

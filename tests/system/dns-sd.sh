@@ -9,6 +9,8 @@
 # Solder announces its registered services with DNS-SD over multicast DNS. It publishes them through avahi if avahi runs
 # on the board, and otherwise with its built-in responder. Its ordinary DNS server answers for NAME.solder.internal.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing. `die` exits with an error. `apt_install` installs missing packages on the host.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")
@@ -161,10 +163,13 @@ start_solder
 solder service add web --port 80 --check off --meta path=/shop
 solder service add nas --address 10.0.0.9 --port 445 --check off --meta dns-sd=_smb._tcp
 
+# The steps build on each other. The laptop must see the same services from the built-in responder, whose host name is
+# solder-HEX, and from avahi once that starts on the board.
 check_browsing 'solder-[0-9a-f]*'
 start_avahi board
 check_browsing board
 
+# Solder must notice that the name laptop.local belongs to another machine, and log the conflict.
 solder service add laptop --address 10.0.0.2 --check off
 eventually "a machine keeps its own name" grep 'laptop.local already resolves to 10.0.0.2' "$work/solder.log"
 check_container
@@ -181,6 +186,7 @@ start_solder
 eventually "a truncated response is complete over TCP" has_srv_records 997
 eventually "avahi lists 100 instances, including web and the NAS" lists 98 _worker._tcp
 
+# When avahi stops, the running server must go back to its built-in responder.
 stop board-avahi
 eventually "the built-in responder takes over" resolves '_web._tcp;local;solder-'
 eventually "it lists the same instances" lists 98 _worker._tcp

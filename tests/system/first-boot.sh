@@ -14,12 +14,19 @@
 # machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. A
 # failure prints the logs of the machines in `boards`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing. `cache_home` is the user's cache directory.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. `install_from_debian` installs Debian's packages. Unlike `expect`, `soon`
+# ignores the exit status.
 source tests/system/machines.sh
+# The host's directory with each machine's root file system. A machine's /.id has the last byte of its address.
 machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
 all=(fbimage fbhub fbshed fbhall fbattic fbold fbhand)
 # The last byte of the next machine's address.
@@ -111,6 +118,7 @@ has_no_data() { [ ! -e "$machines/$1/var/lib/solder/member.toml" ] || fail "$1 h
 
 # fbshed boots normally, with a config file. fbhall loses power during the installation and during the import. fbattic
 # boots while fbhub is unreachable.
+# All three must end up as members.
 test_cloud_init() {
     local machine
     printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines/fbhub/root/shed.toml"
@@ -173,6 +181,7 @@ has_no_secret() {
 }
 
 # A user writes the file by hand: with the wrong key, empty, with an expired invitation, and at last correctly.
+# After each mistake, the status file must explain it, and the board must not start a cluster of its own.
 test_text_editor() {
     local url expired
     boards=(fbhand)
@@ -206,6 +215,7 @@ test_text_editor() {
 }
 
 # fbhand becomes a cluster of its own, and is then given files that it cannot use.
+# It must report each file, and keep its own data.
 test_existing_data() {
     local url
     url=$(on fbhub solder invite --uses 1 2>/dev/null)
@@ -232,6 +242,7 @@ test_existing_data() {
     expect '' fbhand cmp /usr/share/solder/solder.toml /etc/solder/solder.toml.old
 }
 
+# `has_joined` reads the key `greeting` from fbhub's cluster. test_existing_data reuses the machine of test_text_editor.
 build_image
 flash fbhub
 boot fbhub

@@ -4,11 +4,14 @@
 # Usage: sudo tests/system/kubernetes-import.sh BINARY
 #
 # No object's resource version may change. The test runs in its own network namespace, and needs 2 GB of memory.
+# A profile, which --board selects, is a set of defaults, such as memory limits, for one model of board.
 #
 # tests/clients/kubernetes/run.sh runs the control plane on etcd and creates the objects. It then stops the API server,
-# calls this script's `move_to_solder`, starts the API server again, and compares the objects. A profile is a set of
-# defaults, such as memory limits, for one model of board.
+# calls this script's `move_to_solder`, starts the API server again, and compares the objects. The objects and the
+# assertions are in the function `move` of cluster.py, next to run.sh.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 1 ] || usage
 require_root
@@ -57,4 +60,5 @@ move_to_solder() {
 export etcd solder work
 export -f is_serving start_store stop_store move_to_solder
 start_store "$etcd" --data-dir "$work/etcd"
+# --no-steps skips the runner's usual comparison of Kubernetes' behavior with a recorded run on etcd.
 "$tests/clients/kubernetes/run.sh" 127.0.0.1 2379 --no-steps --move move_to_solder

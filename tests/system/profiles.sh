@@ -13,11 +13,16 @@
 # machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. The
 # machine is named `profile`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 source tests/system/machines.sh
 boards=(profile)
 config=/etc/solder/solder.toml
@@ -40,6 +45,7 @@ has_no_warning() { expect '' profile sh -c 'solder get key && ! solder status -w
 
 "$host" up profile 210 >/dev/null
 "$host" push profile "$package" /root/solder.deb
+# Fake the memory size, from which `auto` chooses the profile. The scenarios below build on each other.
 on profile sh -c 'mkdir -p /boot/firmware && echo "MemTotal: 437052 kB" >/run/meminfo && mount --bind /run/meminfo /proc/meminfo'
 install profile
 expect OK profile solder put key precious
@@ -71,8 +77,10 @@ on profile sh -c 'systemctl stop solder && truncate -s 200M /var/lib/solder/db/d
 upgrade_with ''
 has_setting 'board = "none"'
 soon no-profile profile solder status -w json
+# Choosing no profile explicitly must end the warning.
 on profile sh -c 'echo SOLDER_BOARD=none >/etc/default/solder && systemctl restart solder'
 has_no_warning
+# With an explicit quota, the upgrade must add the profile after all. The data must survive every step.
 on profile sh -c 'echo SOLDER_QUOTA_BACKEND_BYTES=300MiB >/etc/default/solder'
 upgrade_with ''
 has_setting 'board = "rpi-zero-2w"'

@@ -11,6 +11,8 @@
 # come from Solder's conditions: the problems that `solder status` lists, each with a code and a subject. The test
 # shortens the shipped scrape intervals to `interval_s`, and the alerts' `for:` delays to `delay_s`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || { [ $# -eq 3 ] && [ "$2" = --boards ] && [ "$3" -ge 5 ] && [ "$3" -le 100 ]; } || usage
@@ -34,6 +36,7 @@ timeout_s=$((90 + 5 * board_count))
 prometheus_url=http://127.0.0.1:9090
 # On a busy machine, these two conditions can be true.
 firing='ALERTS{alertstate="firing", code!~"disk-slow|timeouts-too-short"}'
+# The process IDs of the running boards, the shop and Prometheus, by name.
 declare -A pids
 
 passed() { echo "ok: $* (after $SECONDS s)"; }
@@ -125,7 +128,8 @@ alerts() {
         sed -E 's/.*about="([^"]*)".*/\1/; s/ +/ /g; s/ $//' | sort
 }
 
-# expect_alerts ALERT...: waits until exactly these alerts fire, and no other alert is about to.
+# expect_alerts [ALERT...]: waits until exactly these alerts fire, and no other alert is about to. Without arguments, no
+# alert may fire.
 expect_alerts() {
     local expected
     expected=$(printf '%s\n' "$@" | sort)
@@ -206,6 +210,7 @@ if [[ $status != [03] ]] || grep -v '^etcd_' lint.txt; then
     die "promtool rejects the metrics"
 fi
 
+# A clean restart of the leader must not fire any alert, even briefly.
 leader=$(boards_with leader)
 stop TERM "$leader"
 start "$leader"
@@ -220,6 +225,7 @@ passed "no alert on a healthy cluster, or while its leader restarts"
 
 # Faults
 
+# The faults build on each other. Four at once must fire exactly four alerts.
 stop KILL "$learner"
 stop KILL shop
 rm temperature
@@ -252,6 +258,7 @@ expect_alerts
 passed "the alerts end after the repairs"
 
 expect "$voter_count" count_voters
+# Kill a majority of the voters, but not b1. A new Prometheus must still discover all boards through b1.
 mapfile -t majority < <(boards_with 'leader|voter' | grep -vx b1 | tail -n $((voter_count / 2 + 1)))
 expected=('SolderNoQuorum no-quorum')
 for board in "${majority[@]}"; do
@@ -264,6 +271,7 @@ expect_alerts "${expected[@]}"
 expect "$board_count" value 'count(up{job="solder-etcd"})'
 passed "a new Prometheus finds all boards without a quorum, and alerts"
 
+# A running Prometheus must report b1 as offline. A new one can discover no board, and must fire SolderUnreachable.
 stop KILL b1
 expect 1 value 'count(ALERTS{alertstate="firing", alertname="SolderBoardOffline", subject="b1"})'
 expect 0 value 'up{job="solder-discovery"}'

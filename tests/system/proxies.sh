@@ -10,6 +10,8 @@
 # manual's configurations must not pass that trust on to the proxy's clients. The credential is an access token named
 # `tester`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing. `skip` reports a skipped part, and fails in CI.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || usage
@@ -48,7 +50,7 @@ printed() {
         }
 }
 
-# check DESCRIPTION EXPECTED ACTUAL
+# check DESCRIPTION EXPECTED ACTUAL: counts the result in `passed` or `failed`, and continues.
 check() {
     if [ "$2" = "$3" ]; then
         passed=$((passed + 1))
@@ -124,6 +126,7 @@ running+=($!)
 answers http://127.0.0.1:2379/version
 curl -s -m 10 -X PUT -d off http://127.0.0.1:2379/kv/lamp
 secret=$("$binary" access new tester 2>/dev/null | sed -n 's/.*access\/tester#\([0-9a-f]*\).*/\1/p')
+# Without a proxy, loopback needs no credential. So a 401 below is the effect of the proxy's configuration.
 check "a command on the board" 200 "$(status http://127.0.0.1:2379/kv/lamp)"
 
 if installed nginx; then

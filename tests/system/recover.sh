@@ -13,11 +13,16 @@
 #
 # machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 kitchen=rec-kitchen hall=rec-hall attic=rec-attic laptop=rec-laptop
@@ -90,6 +95,7 @@ recover() {
     [[ $(on "$1" solder status) != *--fresh* ]] || fail "$1 advises discarding the only copy of the data"
 }
 
+# kitchen is the only voter, so hall loses the quorum, and must recover with its copy of the data.
 say "-- the first of two boards is lost, and gets a new SD card"
 new_cluster $kitchen $hall
 expect "stop if $kitchen fails" $hall solder status
@@ -100,6 +106,8 @@ new_board $kitchen
 join $kitchen $hall --fresh
 check_cluster
 
+# This continues with the same cluster, whose voter is now hall. `solder recover` must refuse, and removing the lost
+# member must be enough.
 say "-- the board that is not essential is lost, and gets a new SD card"
 "$host" rm $kitchen
 soon "solder member remove $kitchen" $hall solder status
@@ -111,12 +119,15 @@ soon "$hall/button" $laptop solder gpio list
 on $laptop solder gpio wire $hall/button $kitchen/lamp --toggle
 check_cluster
 
+# `kill` keeps the machines' files, so that the next scenario can boot them again.
 say "-- two of three boards are lost"
 new_cluster $kitchen $hall $attic
 "$host" kill $kitchen
 "$host" kill $hall
 recover $attic
 
+# kitchen alone must report that its cluster was replaced. With hall, the old cluster has a quorum again, and all three
+# boards must report the split until the two have joined attic.
 say "-- they come back, and form a quorum of their own"
 "$host" up $kitchen
 soon "[cluster-replaced]" $kitchen solder status
@@ -127,6 +138,7 @@ join $kitchen $attic --fresh
 join $hall $attic --fresh
 check_cluster
 
+# With an invalid config file, `solder status` must report that the server is down, and name the file.
 say "-- the service fails"
 on $hall sh -c 'cp /etc/solder/solder.toml /root; echo "[[" >>/etc/solder/solder.toml; ! systemctl restart solder 2>/dev/null'
 soon '"code":"server-down"' $hall solder status -w json

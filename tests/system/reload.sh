@@ -21,12 +21,17 @@
 
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 old_package=${2:+$(realpath "$2")}
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 shed=reload-shed
@@ -86,6 +91,8 @@ set_up() {
     expect 'root:root 755' $shed stat -c '%U:%G %a' $conf_d
 }
 
+# A reload must apply added, changed and removed outputs, and name the settings that it cannot apply. It must not
+# rewrite an unchanged durable copy, and must work if it cannot write that copy. Leaves the pump on, at the relay `new`.
 test_valid_reloads() {
     say '== an added output, and a reload without changes'
     define_output pump old
@@ -122,6 +129,7 @@ test_valid_reloads() {
     run 'printf "%s\n" one two three | xargs -P 3 -n 1 solder gpio remove'
 }
 
+# A reload with an unusable file must fail, say why, and leave the runtime copy and the running pump as they are.
 test_invalid_reloads() {
     say '== a typo, and a file that only root can read'
     run "cp $runtime_copy /root/copy"
@@ -137,6 +145,7 @@ test_invalid_reloads() {
     expect_relay new on
 }
 
+# Each sensor's script prints its expected value only if it has the permissions under test.
 test_programs() {
     say '== programs have a writable directory and the hardware groups'
     # mkfifo succeeds only in a writable working directory.
@@ -219,6 +228,7 @@ test_killed_root() {
     expect_pump_uses "$relay"
 }
 
+# A reload must apply the files as they were when it began, and not the later edit.
 test_edit_during_reload() {
     say '== a file is edited during a reload'
     pause_reload retiring
@@ -240,6 +250,8 @@ test_killed_server() {
     expect_relay old off
 }
 
+# The pump is on at the relay `new`, which the durable copy has only as "next". The typo makes the files unusable, so
+# the boot must switch that relay off from the durable copy.
 test_power_cut() {
     say '== a power cut and a typo, before a reload was saved'
     test_killed_root after-commit new
@@ -249,6 +261,8 @@ test_power_cut() {
     run "rm $conf_d/typo.toml; systemctl restart solder"
 }
 
+# An import moves solder.toml from the boot partition to /etc/solder. If that file defines the pump a second time, the
+# status file must name the conflicting file in conf.d. Leaves conf.d/board.toml for test_downgrade.
 test_import() {
     say '== a config file on the boot partition is checked together with conf.d'
     run "mkdir -p /boot/firmware; cp $conf_d/pump.toml /boot/firmware/solder.toml; systemctl restart solder"
@@ -260,6 +274,7 @@ test_import() {
     run 'test ! -e /boot/firmware/solder.toml; ! grep -E "^(board|gpio)" /etc/solder/solder.toml'
 }
 
+# Version 0.2.0 does not read conf.d, so a downgrade loses the settings and the outputs that are defined there.
 test_downgrade() {
     # In a container, only a newly mounted /proc has the boot ID that the service sees. With another
     # ID, Solder would take the recorded levels for those of an earlier boot.
@@ -293,6 +308,7 @@ test_downgrade() {
 
 set_up
 switch_on heater
+# Save the heater's list of levels. The reloads below never change the heater, so the list must stay the same.
 run "cp $relays/heater /root/heater"
 test_valid_reloads
 test_invalid_reloads

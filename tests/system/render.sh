@@ -11,6 +11,8 @@
 # keep running with their last good files. nginx (port 8000) and HAProxy (port 8100) forward to the instances under
 # services/web/, which respond with "hall" or "shed". dnsmasq serves the names under hosts/.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing. `skip` reports a skipped part, and fails in CI.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || usage
@@ -40,6 +42,7 @@ eventually() {
     passed=$((passed + 1))
 }
 put() { eventually OK "$solder" put "$@"; }
+# page PORT: prints the response of the proxy on that port. address NAME: prints what dnsmasq has for the name.
 page() { curl -sS -m 5 --noproxy '*' "http://127.0.0.1:$1/"; }
 address() { dig +short +time=1 @127.0.0.1 "$1"; }
 
@@ -71,12 +74,14 @@ put hosts/printer 10.0.0.9
 for port in 8000 8100; do eventually hall page "$port"; done
 eventually 10.0.0.9 address printer.lan
 
+# The scenarios build on each other. With no healthy instance, nginx must return 502. Both proxies must then use shed.
 echo 'a service moves to another board'
 put services/web/hall '{"addresses":["127.0.0.1"],"port":9001,"healthy":false}'
 eventually 502 page 8000
 put services/web/shed 127.0.0.1:9002
 for port in 8000 8100; do eventually shed page "$port"; done
 
+# `solder status` must report all three failures, while the programs keep serving with their old files.
 echo 'values that the checks refuse'
 put site/port 99999
 put balancer/port 99999
@@ -87,6 +92,7 @@ eventually 'in the key "hosts/printer" is not an IP address' "$solder" status
 for port in 8000 8100; do eventually shed page "$port"; done
 eventually 10.0.0.9 address printer.lan
 
+# The old file must stay intact. Once there is space, the new values must apply without another change of the keys.
 echo 'a full disk'
 # Holding the directory's lock keeps a renderer from freeing space while the disk fills.
 flock etc cat /dev/zero >etc/filler 2>/dev/null || true
@@ -99,6 +105,7 @@ rm etc/filler
 for port in 8001 8101; do eventually shed page "$port"; done
 eventually 10.0.0.10 address printer.lan
 
+# The error must be reported, and nginx must keep serving.
 echo 'a bad template'
 echo '{% endfor %}' >>nginx.j2
 eventually 'syntax error' "$solder" status

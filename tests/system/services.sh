@@ -11,11 +11,16 @@
 # as web.solder.internal on its DNS port, 8600. An instance must disappear when its server, its board or its network
 # fails, and return afterwards. machines.sh provides `on MACHINE COMMAND...` and `install`.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
+# /root/solder.deb there, which starts Solder. `install_from_debian` installs Debian's packages.
 source tests/system/machines.sh
 boards=(kitchen hall attic)
 
@@ -76,6 +81,7 @@ done
 took "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
 took "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
 
+# The packaged service must be able to serve DNS on port 53, so that the laptop can use attic as its name server.
 on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solder && systemctl restart solder' ||
     fail "the packaged unit cannot use port 53"
 on laptop sh -c 'rm -f /etc/resolv.conf && echo nameserver 10.88.0.3 >/etc/resolv.conf'
@@ -83,6 +89,8 @@ took "laptop resolves the name on port 53 of a board" on laptop getent hosts web
 # nss-mdns asks the DNS server about `.local` first, so it would wait for attic once attic is off.
 on laptop sh -c ': >/etc/resolv.conf'
 
+# Three failures follow: a stopped web server, a power cut and a cut cable. Each time, attic must list only the other
+# instance, and both instances after the repair.
 on kitchen systemctl stop web.socket
 took "a service has ended, and is no longer named" names attic "10.88.0.2:8080 "
 took "laptop opens the page of the other" page laptop hall
@@ -101,6 +109,7 @@ took "a board was cut off, and is no longer named" names attic "10.88.0.1:8080 "
 "$host" link hall up
 took "it is back" names attic "10.88.0.1:8080 10.88.0.2:8080 "
 
+# kitchen is left without a quorum, and must still publish its own instance.
 "$host" kill hall
 "$host" kill attic
 took "without the majority, laptop opens the page of the last" page laptop kitchen

@@ -3,10 +3,10 @@
 #
 # Usage: tests/system/singleton.sh PACKAGE.deb [FAILOVERS]
 #
-# The failovers (default: 5) take turns: power cut, cut cable, unit crash, a killed or frozen
-# singleton, a failed check, and a unit that ignores SIGTERM. Checks of settings, manual commands,
-# the previous release and authentication follow. The machines share one clock, so their timestamps
-# show whether two of them ever ran the unit or had the address at the same time.
+# The first five failovers (the default) are a power cut, a cut cable, a unit crash, a failed check, and a cut cable
+# while the unit ignores SIGTERM. Ten failovers also kill, freeze and stop the singleton. Checks of settings, manual
+# commands, the previous release and authentication follow. The machines share one clock, so their timestamps show
+# whether two of them ever ran the unit or had the address at the same time.
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
 #
@@ -17,24 +17,35 @@
 #   address.log   On each board. Records when an address is added or deleted.
 #   client.log    On the client. The time and the board of each response.
 #
-# machines.sh provides `on MACHINE COMMAND...`, `install`, and `soon TEXT MACHINE COMMAND...`, which waits for a text.
+# All tests share one cluster and depend on their order, which the end of this file explains. The expected behavior is
+# that of "Failures" in docs/use/failover.md.
 
 # shellcheck disable=SC2016 # the machines expand the variables in single quotes
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing. `cache_home` is the user's cache directory.
 source "$(dirname "$0")/../tools/common.sh"
 [[ $# -ge 1 && ${2:-5} =~ ^[0-9]+$ ]] || usage
 package=$(realpath "$1") failovers=${2:-5}
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `on MACHINE COMMAND...` runs a
+# command as root. `install MACHINE` installs /root/solder.deb there, which starts Solder. `soon TEXT MACHINE
+# COMMAND...` waits until a command prints the text, whatever its exit status.
 source tests/system/machines.sh
 boards=(sg1 sg2 sg3)
+# The host's directory with the machines' root file systems: $machines/sg1/root/unit.log is /root/unit.log on sg1. Each
+# machine's file /.id has the last byte of its address, 10.88.0.ID.
 machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
-# The unit's name has dashes and an at sign, to test escaping. As a service name, it becomes my-web-a-b.
+# The floating IP, and the unit's name. The name has dashes and an at sign, to test escaping. As a service name, it
+# becomes my-web-a-b.
 address=10.88.0.253 name=my-web@a-b
 singleton=solder-singleton@$name.service settings=/etc/solder/singleton/$name
 work=$(mktemp -d)
 
-# with_cgroup2 SCRIPT ARGUMENT...: boards use cgroup v2. In a container with v1, systemd can miss that a unit has no processes left.
+# with_cgroup2 SCRIPT ARGUMENT...: runs a shell script on the host, with cgroup v2 mounted and the arguments as $1, $2
+# and so on. Real boards use v2. In a container with v1, systemd can miss that a unit has no processes left.
 with_cgroup2() {
     unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
 }
@@ -50,13 +61,15 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# Each machine needs its own control group. Otherwise, units with the same name would share one.
+# boot MACHINE: a shell moves itself into a new control group, and then runs `$host up MACHINE`. Without a group for
+# each machine, units with the same name would share one.
 boot() {
     with_cgroup2 'group=$(mktemp -d "/sys/fs/cgroup/singleton-$2-XXXXXX")
         echo $$ >"$group/cgroup.procs"; exec "$1" up "$2"' "$host" "$1" >/dev/null
 }
 
-# write MACHINE PATH: copies standard input to a file on the machine.
+# write MACHINE PATH: copies standard input to a file on the machine. `command` selects the program `install`, and not
+# the function from machines.sh.
 write() { command install -D -m 644 /dev/stdin "$machines/$1$2"; }
 
 # wait_for DESCRIPTION COMMAND...: repeats the command until it succeeds, for up to a minute.
@@ -111,6 +124,7 @@ END
     on "$1" systemctl -q enable --now addresses
 }
 
+# Forms the cluster, starts the client, and enables the singleton on all boards. One board must then serve the client.
 set_up() {
     local machine url job jobs=()
     (cd "$work" && apt-get -qq -o APT::Sandbox::User=root download iputils-arping)
@@ -125,6 +139,8 @@ set_up() {
     for job in "${jobs[@]}"; do wait "$job"; done
     url=$(on sg1 solder invite 2>/dev/null | tail -n 1)
     for machine in sg2 sg3; do on "$machine" solder join - <<<"$url" >/dev/null 2>&1 || fail "$machine did not join"; done
+    # Nothing uses this token. Its existence makes every board serve HTTPS on the client port, on all its addresses, so
+    # the singletons are tested against a server in that state.
     on sg1 solder access new laptop >/dev/null 2>&1
     wait_for 'three voters' has_three_voters
     write sgclient /root/client <<END
@@ -143,7 +159,8 @@ END
 # The last column of `member list` says whether the member is a learner, which does not vote.
 has_three_voters() { [ "$(on sg1 solder member list | grep -c ', false')" = 3 ]; }
 
-# Succeeds if the client got a response after time $1 from a board other than $2. Sets `holder`.
+# is_served TIME [BOARD]: succeeds if the client's last response came after TIME, and not from BOARD. Even if it fails,
+# it sets `holder` to the board that sent that response.
 is_served() {
     local time
     read -r time holder < <(tail -n 1 "$machines/sgclient/root/client.log")
@@ -151,7 +168,8 @@ is_served() {
     [[ ${time/./} -gt ${1/./} && $holder != "${2:-}" ]]
 }
 
-# Succeeds if every board runs its singleton, and sees three keys in the lock's queue.
+# Succeeds if every board runs its singleton, and sees three keys in the lock's queue: the holder's and two that wait.
+# `root_user` is unset until test_authentication makes a login necessary.
 is_queued() {
     local board
     for board in "${boards[@]}"; do
@@ -197,7 +215,8 @@ address_intervals() {
     done
 }
 
-# Prints the intervals that begin before an earlier one has ended.
+# Reads "START END BOARD" lines, and prints the intervals that begin before an earlier one has ended. In awk, `end` is
+# the latest end so far, and `board` is the board of that interval.
 overlaps() { sort -n | awk '$1 <= end { print $3 " overlaps " board " at " $1 } $2 > end { end = $2; board = $3 }'; }
 
 check_overlaps() {
@@ -229,6 +248,7 @@ cut_power() {
     echo "[$(date -u +%FT%T.%6N)] Deleted by a power cut: $address/32" >>"$machines/$1/root/address.log"
 }
 
+# signal_main BOARD UNIT SIGNAL: signals only the unit's main process.
 signal_main() { on "$1" systemctl kill --kill-who=main --signal "$3" "$2"; }
 
 ignore_sigterm() { touch "$machines/$holder/root/ignore-sigterm"; }
@@ -253,6 +273,8 @@ recover() {
 # failover ROUND: causes the round's kind of failure, and repairs it. Every fifth round is a power cut.
 failover() {
     case $(($1 % 10)) in
+        # Another board must take over in every case. In round 3, the unit keeps running without its listener, so only
+        # the TCP check notices. In round 8, systemd's watchdog must kill the frozen singleton before its lease expires.
         0 | 5) moves 'power cut' cut_power "$holder" ;;
         1 | 6) moves 'cut cable' "$host" link "$holder" down ;;
         2) moves 'unit crash' signal_main "$holder" "$name" KILL ;;
@@ -266,13 +288,16 @@ failover() {
     recover
 }
 
-# stubborn DESCRIPTION COMMAND...: a failover of a unit that ignores SIGTERM.
+# stubborn DESCRIPTION COMMAND...: like `moves`, but the unit ignores SIGTERM, so it must be killed before another board
+# starts it. Repairs the old holder afterwards.
 stubborn() {
     ignore_sigterm
     moves "$@"
     recover
 }
 
+# Tests what an administrator can do to the holder by hand. Ending the singleton, the unit or Solder must move the unit,
+# but restarting the unit must not. Leaves STOP_TIMEOUT=2s in the settings, and the standby's singleton stopped.
 test_manual_commands() {
     local board
     for board in "${boards[@]}"; do
@@ -281,27 +306,36 @@ test_manual_commands() {
         on "$board" systemctl restart "$singleton"
     done
     settle
+    # The singleton dies, hangs or restarts. It loses the lock each time, and queues again behind the other boards.
     stubborn 'kill -9 of the singleton' signal_main "$holder" "$singleton" KILL
     stubborn 'frozen singleton' signal_main "$holder" "$singleton" STOP
     stubborn 'SIGTERM to the singleton' on "$holder" systemctl kill "$singleton"
     stubborn 'singleton restarted' on "$holder" systemctl restart "$singleton"
+    # The singleton keeps running. It must give up the lock if its unit stops or fails, and must stop the unit if it
+    # cannot renew the lock's lease through the local Solder.
     stubborn 'unit stopped' on "$holder" systemctl stop "$name"
     stubborn 'Solder stopped' on "$holder" systemctl stop solder
     moves 'unit keeps failing' touch "$machines/$holder/root/broken"
     recover
 
+    # A program's own updater may enable and restart its unit. The unit must stay on this board.
     old=$holder
     on "$holder" systemctl -q enable "$name"
     on "$holder" systemctl restart "$name"
     settle
     [ "$holder" = "$old" ] || fail 'an updater that enables and restarts the unit moves it'
+    # systemd now tries to start the unit at boot. The singleton has added a drop-in that lets the unit start only with
+    # the lock, so the boot must not cause an overlap.
     moves 'power cut with an enabled unit' cut_power "$holder"
     boot "$old"
     recover
     on "$old" systemctl -q disable "$name"
 
+    # After a quick restart of Solder, some board must serve the client, without an overlap. That the holder keeps the
+    # address is checked in test_advertised_addresses.
     on "$holder" systemctl restart solder
     settle
+    # On a board without the lock, starting the unit by hand must fail, whether or not the singleton runs there.
     ! on "$standby" systemctl start "$name" 2>/dev/null || fail 'the unit starts without the lock'
     on "$standby" systemctl stop "$singleton"
     ! on "$standby" systemctl restart "$name" 2>/dev/null || fail 'the unit starts while the singleton is stopped'
@@ -309,7 +343,8 @@ test_manual_commands() {
     say 'restarts cause no overlap, and the unit does not start without the lock'
 }
 
-# rejects TEXT INSTANCE [SETTING]: the singleton on the standby board must fail to start, and log the text.
+# rejects TEXT INSTANCE [SETTING]: replaces the settings of solder-singleton@INSTANCE on the standby board with SETTING.
+# That singleton must then fail to start, and log the text.
 rejects() {
     local unit=solder-singleton@$2.service since=$EPOCHREALTIME
     echo "${3:-}" | write "$standby" "/etc/solder/singleton/${2%.service}"
@@ -318,6 +353,8 @@ rejects() {
     on "$standby" systemctl stop "$unit"
 }
 
+# A missing unit or an invalid setting must keep the singleton from starting. This needs the standby's singleton to be
+# stopped, as test_manual_commands leaves it, and starts it again with the original settings.
 test_settings() {
     cp "$machines/$standby$settings" "$work/settings"
     rejects 'nothing.service is missing' nothing
@@ -325,6 +362,7 @@ test_settings() {
     rejects 'unknown setting FLOATING' "$name" FLOATING=1
     rejects 'Use 10 to 300 seconds' "$name" TTL=3
     rejects 'Write an IPv4 address' "$name" FLOATING_IP=10.88.0.256
+    # The LAN is 10.88.0.0/24. These addresses are outside the LAN, its broadcast address, and the board's own address.
     rejects 'not in a network of this board' "$name" FLOATING_IP=10.89.0.5
     rejects 'is reserved' "$name" FLOATING_IP=10.88.0.255
     rejects 'already has' "$name" "FLOATING_IP=10.88.0.$(cat "$machines/$standby/.id")"
@@ -334,7 +372,8 @@ test_settings() {
     say 'bad settings are rejected'
 }
 
-# Solder restarts while its board has the floating IP, so that it looks up its addresses again.
+# Solder restarts while its board has the floating IP, so that it looks up its addresses again. The member list, the
+# status, new URLs and mDNS must give the board's own address, because the floating IP can move to another board.
 test_advertised_addresses() {
     local own route
     for route in 'without a default route' 'with a default route'; do
@@ -351,14 +390,17 @@ test_advertised_addresses() {
     done
 }
 
-# The floating IP is on a second interface, which loses its link while the cluster stays reachable.
+# The floating IP is on a second interface, which loses its link while the cluster stays reachable. The unit must stop,
+# and the address must go. This uses a second singleton, on sg1 only, for the new unit idle.service.
 test_second_interface() {
+    # The suffix is doubled on purpose: the instance is `idle.service`, which must mean the same as `idle`.
     local unit=solder-singleton@idle.service.service
     printf '[Service]\nExecStart=/bin/sleep infinity\n' | write sg1 /etc/systemd/system/idle.service
     printf 'FLOATING_IP=10.90.0.5\nINTERFACE=second\n' | write sg1 /etc/solder/singleton/idle
     on sg1 sh -ec 'ip link add second up type veth peer name far; ip link set far up; ip address add 10.90.0.2/24 dev second'
     on sg1 systemctl start "$unit"
     wait_for 'idle.service to start' on sg1 systemctl is-active idle
+    # `far` is the other end of the virtual cable, so `second` loses its link.
     on sg1 ip link set far down
     wait_for 'idle.service to stop' on sg1 sh -c '! systemctl is-active idle && ! ip address | grep -F 10.90.0.5/'
     on sg1 systemctl stop "$unit"
@@ -377,6 +419,8 @@ idle_counters() {
     on "$holder" solder get nothing -w fields | grep Revision
 }
 
+# Other boards must see the service and its holder. While nothing fails, the holder must start no process and write
+# nothing to the store.
 test_idle_holder() {
     local before after
     soon "$address:8080" "$standby" solder service resolve my-web-a-b
@@ -398,6 +442,7 @@ is_check_running() { on sg1 sh -c 'grep -qsa "^/bin/sleep.777" /proc/[0-9]*/cmdl
 # and a check that never passes. Disabling the singleton must also end a check that hangs.
 test_down_everywhere() {
     local unit=solder-singleton@idle.service mac
+    # The client takes the address first. sg1 must report the client's MAC address, and never add the address itself.
     mac=$(on sgclient cat /sys/class/net/host0/address)
     on sgclient ip address add 10.88.0.252/24 dev host0
     echo FLOATING_IP=10.88.0.252 | write sg1 /etc/solder/singleton/idle
@@ -406,10 +451,12 @@ test_down_everywhere() {
     wait_for 'a pause' has_status sg1 "$unit" Pausing
     ! grep -F 10.88.0.252 "$machines/sg1/root/address.log" || fail "sg1 took another machine's address"
 
+    # idle.service only sleeps, so nothing answers the DNS check on port 53.
     printf 'CHECK=dns\nSTART_TIMEOUT=2s\n' | write sg1 /etc/solder/singleton/idle
     on sg1 systemctl restart "$unit"
     soon 'did not pass within START_TIMEOUT' sg2 solder status
 
+    # CHECK_INTERVAL is also the check's time limit, so only disabling the singleton can end this check in time.
     printf 'CHECK_COMMAND=/bin/sleep 777\nCHECK_INTERVAL=10m\n' | write sg1 /etc/solder/singleton/idle
     on sg1 systemctl restart "$unit"
     wait_for 'a check that hangs' is_check_running
@@ -426,9 +473,9 @@ downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downg
 test_previous_release() {
     local board=$holder warning
     "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
-    # The old version lacks these settings, so remove them from the singleton that must keep running. The next three
-    # commands each cause one warning: a health check of a singleton, a service with an ID, and a drained service.
+    # The old version lacks these settings, so remove them from the singleton that must keep running.
     sed -i '/^CHECK\|^PORT/d' "$machines/$board$settings"
+    # Each of these causes one warning: a health check of a singleton, a service with an ID, and a drained service.
     echo CHECK=dns | write "$board" /etc/solder/singleton/unused
     on "$board" solder service add camera --port 81 --id second --check off >/dev/null
     on "$board" solder service drain second >/dev/null
@@ -446,12 +493,14 @@ test_previous_release() {
     # The old version does not publish its board's name.
     soon '"holder":null,"is_running":true' "$standby" curl -s localhost:2379/singletons
 
+    # An upgrade must leave the old script running as the holder. When that script is killed, the unit must still move.
     on "$board" dpkg --force-unsafe-io -i /root/solder.deb >/dev/null
     settle
     [ "$holder" = "$board" ] || fail 'the upgrade moved the unit'
     stubborn 'kill -9 of the old script after the upgrade' signal_main "$board" "$singleton" KILL
 }
 
+# With authentication enabled, a failover must work for a user that may only read and write the keys under singleton/.
 test_authentication() {
     local board command
     for command in 'user add root:secret' 'user grant-role root root' 'role add singleton' 'user add singleton:secret' \
@@ -480,11 +529,17 @@ test_overlap_check() {
     say "the check detects a second holder that started at $begun: $(unit_intervals | overlaps)"
 }
 
+# The order matters:
+# - test_manual_commands stops the standby's singleton, and test_settings starts it again.
+# - test_down_everywhere uses the idle.service that test_second_interface creates.
+# - test_authentication leaves authentication enabled, and the tests before it run `solder` without a login.
+# - test_overlap_check leaves an overlap in the logs, so it comes after the last check_overlaps.
 set_up
 test_idle_holder
 for ((round = 0; round < failovers; round++)); do failover "$round"; done
 if [ "$failovers" -gt 0 ]; then
     say "$failovers failovers, $(unit_intervals | wc -l) runs of the unit, $(address_intervals | wc -l) of the address, no overlap"
+    # Print one line for each kind of failure, with all its gaps in seconds.
     sort -n "$work/gaps" | awk '{ gap = $1; $1 = ""; gaps[$0] = gaps[$0] " " gap } END { for (kind in gaps) print kind ":" gaps[kind] }'
 fi
 test_advertised_addresses

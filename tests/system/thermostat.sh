@@ -12,6 +12,8 @@
 # 20 degrees, off at 21, and off while the sensor's board is offline. A schedule keeps cellar's lamp (GPIO7) on all day,
 # but only if Solder trusts the clock. `board-vm gpio` drives and reads the lines in a board's kernel.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
+# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")
@@ -32,6 +34,7 @@ fail() {
 }
 trap '"$vm" rm "${boards[@]}" >/dev/null 2>&1 || true' EXIT
 
+# on BOARD COMMAND...: runs a command on a board.
 on() {
     local board=$1
     shift
@@ -107,6 +110,7 @@ soon 3 hall sh -c "solder member list | grep -c ', false'"
 soon "Sensors found on hall: lm75/temperature" shed solder gpio list
 soon "hall/temp switches" hall solder gpio wire hall/temp cellar/heater --below 20 --until 21
 on hall solder gpio schedule cellar/lamp --from 00:00 --to 24:00
+# The sensor starts at 19 degrees, so the heater must be on. It must go off at 22, and on again at 19.
 heater_is 1
 set_warm 1
 heater_is 0
@@ -115,6 +119,7 @@ heater_is 1
 say "hall's sensor switches cellar's heater"
 
 for seed in $(seq "${CUTS:-3}"); do
+    # Without its sensor, the heater must go off. It must come on again when hall is back, with another hwmon number.
     "$vm" powercut hall --lose-unflushed --seed "$seed"
     cut=$SECONDS
     heater_is 0
@@ -147,6 +152,7 @@ on shed killall -CONT solder
 soon '"presses":3,"changes":6' shed solder get devices/shed/button/info
 say "shed has read every edge of a bouncing button"
 
+# The counter must miss no pulse, and a count that another board has seen must survive a power cut.
 pulse 5 3000
 soon '"state":"3000"' hall solder gpio get shed/meter -w json
 "$vm" powercut shed --lose-unflushed --seed 1

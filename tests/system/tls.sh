@@ -10,6 +10,8 @@
 # secret, which `solder access new` prints as a URL. `solder login URL` prints NAME:SECRET, and saves the token and the
 # cluster's CA in ~/.config/solder.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
+# prerequisite is missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 2 ] || usage
@@ -112,9 +114,12 @@ openssl req -x509 $key -subj /CN=stranger -addext basicConstraints=CA:FALSE -key
 get=(curl -sS --cacert ca.crt https://10.0.0.5:2379/kv/lamp)
 certified=(--cacert ca.crt --cert laptop.crt --key laptop.key)
 
+# The sections run in order, and share the certificates. With the recipe's own CA, a remote client must have a
+# certificate from that CA or an access token.
 serve own "$(recipe 'Serve clients')"
 ready http://127.0.0.1:2379
 check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe 'Serve clients' 2)"
+# --no-steps skips the runner's comparison of Kubernetes' behavior with a recorded run on etcd.
 check "the recipe for Kubernetes" 'RESULT: PASS' \
     "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe 'Connect an API server')"
 check "TLS 1.2" '^on$' "${get[@]}" "${certified[@]}" --tls-max 1.2
@@ -129,6 +134,7 @@ check "advice for a rejected certificate" 'Check --cert and --key' \
     solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert stranger.crt --key stranger.key get lamp
 stop_servers
 
+# This server must reject TLS 1.2 and X.509 v1 certificates. It has the data of the last server, with `lamp` on.
 serve modern "$(recipe 'Serve clients') --tls-min-version TLS1.3"
 ready http://127.0.0.1:2379
 # Newer versions of OpenSSL always create version 3.
@@ -140,6 +146,7 @@ check "TLS 1.2 is turned off" 'protocol version' "${get[@]}" "${certified[@]}" -
 check "TLS 1.3" '^on$' "${get[@]}" "${certified[@]}"
 stop_servers
 
+# Two members with certificates must form a new cluster, and reject TLS 1.2 on the peer port.
 rm -r kitchen.data
 ip address add 10.0.0.6/24 dev board0
 NAME=kitchen ADDRESS=10.0.0.5 serve kitchen "$(recipe 'Connect members')"
@@ -151,6 +158,7 @@ check "TLS 1.2 between members" 'protocol version' curl -sS "${certified[@]}" --
 stop_servers
 ip address del 10.0.0.6/24 dev board0
 
+# With --client-cert-auth, etcdctl must work with a certificate, and fail without one.
 rm -r kitchen.data
 serve required "$(recipe 'Serve clients') --client-cert-auth"
 ready http://127.0.0.1:2379

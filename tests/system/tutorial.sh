@@ -5,22 +5,30 @@
 #
 # Requires root. The machines are containers run by tests/tools/debian-host. TRACE=1 prints the output of each command.
 #
-# The script replaces Raspberry Pi Imager and the PC: it creates the user `pi` and copies the package to /tmp. It then runs every
-# command in the page's shell-session blocks as that user, in a terminal, on the machine that the prompt names. In the page's output,
-# `...` matches any text. If the page shows no output, the command only has to succeed.
+# The page's reader first writes SD cards and copies the package from a PC. Instead, the script creates the user `pi` and
+# copies the package to /tmp. It then runs every command in the page's shell-session blocks as that user, in a terminal,
+# on the machine that the prompt names. In the page's output, `...` matches any text. If the page shows no output, the
+# command only has to succeed.
 set -euo pipefail
+# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
+# missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 [[ $# -eq 1 && $1 != -* ]] || usage
 package=$(realpath -e "$1")
 cd "$(dirname "$0")/../.."
 require_root
+# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
+# `say` prints progress, and `fail` exits with a message that describes what went wrong. `on MACHINE COMMAND...` runs a
+# command as root. `expect TEXT MACHINE COMMAND...` requires a command to succeed and print the text.
 source tests/system/machines.sh
 boards=(kitchen hall attic)
 page=docs/getting-started.md
+# `run_step` saves the URLs that `solder invite` and `solder access new` print, and counts the commands.
 invite_url='' login_link='' passed=0
 
 # The LAN has no route to a Debian mirror, so each machine gets a local mirror with the packages that the tutorial needs.
 create_mirror() (
+    # From common.sh: points apt at the host's Debian release for this subshell, with its own package lists.
     use_suite "$work/apt" "$(debian_mirror)" "$(debian_codename)" "$(dpkg --print-architecture)"
     mkdir "$work/mirror"
     cd "$work/mirror"
@@ -45,7 +53,9 @@ echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi
 END
 }
 
-# type_command MACHINE COMMAND: prints what the terminal shows, without colors and with the page's addresses.
+# type_command MACHINE COMMAND: runs the command as `pi`, in a terminal that `script` provides. Prints what the terminal
+# shows, without colors and carriage returns. The machines are at 10.88.0.N, but the page shows 192.168.1.N, so the
+# addresses are rewritten too.
 type_command() {
     local input=''
     # `solder join` prompts for the URL that the last `solder invite` has printed.
@@ -60,6 +70,7 @@ normalize() { sed -E 's/ +/ /g; s/ $//' <<<"$1"; }
 # matches OUTPUT EXPECTED: compares them as a glob in which only `...` is a wildcard. An empty EXPECTED always matches.
 matches() {
     local pattern
+    # Escape the characters that are special in a glob, and then turn `...` into `*`.
     pattern=$(normalize "$2" | sed 's/[][\\*?()]/\\&/g; s/\.\.\./*/g')
     # shellcheck disable=SC2053 # the right side is a pattern
     [[ -z $2 || $(normalize "$1") == $pattern ]]
@@ -74,7 +85,8 @@ run_step() {
     while true; do
         status=0
         output=$(type_command "$1" "$2") || status=$?
-        # `solder status` exits with 1 when it reports a warning.
+        # `solder status` exits with 1 when it reports a warning. That counts as success if the page shows a warning
+        # too.
         [[ $status != 1 || $3 != *'warning ['* ]] || status=0
         if [ "$status" -eq 0 ] && matches "$output" "$3"; then
             break
@@ -84,6 +96,7 @@ run_step() {
         fi
         sleep 0.5
     done
+    # Later steps connect to the saved URLs, so restore the real addresses.
     output=${output//192.168.1./10.88.0.}
     case $2 in
         'solder invite') invite_url=$(grep -om 1 'https://[^ ]*/join/[^ ]*' <<<"$output") ;;
@@ -137,6 +150,7 @@ trap '"$host" rm "${boards[@]}"; rm -rf "$work"' EXIT
 "$host" rm "${boards[@]}"
 create_mirror
 for index in "${!boards[@]}"; do
+    # The page shows the boards at addresses that end with 21, 22 and so on.
     prepare_machine "${boards[index]}" "$((21 + index))"
 done
 say "the machines are ready"

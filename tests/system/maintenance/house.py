@@ -5,6 +5,10 @@ outputs, the devices that Solder switches, are programs that append each level t
 
 The attributes of `Board` and `House` are the model. The steps in steps.py act on the boards and update the model, and
 invariants.py compares the two. The cluster has authentication enabled, with the users `root` and `guest`.
+
+`Board` inherits from `Machine` (machine.py), whose disk, the "card", is an image that loses unsynced writes in a power
+cut. `sync` makes the card's files durable. `run` runs a shell script on the board and raises `Failure` if it fails,
+while `attempt` returns the result. `hardware` is the host's path of HARDWARE_DIR, which is not on the card.
 """
 
 import json
@@ -17,7 +21,8 @@ from machine import HARDWARE_DIR, SHARED_DIR, Failure, Lab, Machine
 
 CONFIG_FILE = "/etc/solder/solder.toml"
 SOLDER = "solder --user root:secret"
-# A board's reports stay valid for a minute after it falls silent.
+# How long `eventually` retries. A board publishes the states of its devices under a lease of 60 seconds, so other
+# boards can see those states for a minute after the board fails. A check must be able to wait longer than that.
 TIMEOUT_S = 120
 
 # The relay records every level, so that the checks also see an output that was on only for a moment.
@@ -72,18 +77,24 @@ def require(condition: object, problem: str) -> None:
 
 
 class Board(Machine):
+    """`number` is the last byte of the board's address. `has_data_partition` gives /var/lib/solder its own image."""
+
     def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool = False) -> None:
         super().__init__(lab, name, number, has_data_partition)
-        # Whether the board runs the previous release, is in the member list, and should respond to requests.
+        # Whether the board runs the previous release.
         self.is_downgraded = False
+        # Whether `solder status` should list the board, even if it is offline.
         self.is_member = True
+        # Whether the board's server should respond to requests.
         self.is_serving = False
         # The last valid config file, while the file on the card has a typo.
         self.config_before_typo: str | None = None
-        # The outputs that someone has asked for since they last had to go off.
+        # An output is in one of three states, which `check_outputs` in invariants.py tests:
+        #   - In `requested`: it may be on. `request` puts it there.
+        #   - In neither collection: a step has removed it from `requested`, and it must go off soon.
+        #   - In `off_since`: `check_outputs` has seen it off, and it must stay off until the next `request`.
         self.requested: set[str] = set()
-        # For each output that must stay off, the number of levels that it had recorded when it went off.
-        # `check_outputs` adds an entry when it sees an unrequested output off, and fails on any later "on".
+        # The value is not a time, but a position in `levels(output)`. No "on" may appear from that position onwards.
         self.off_since = dict.fromkeys(OUTPUTS, 0)
 
         for output in OUTPUTS:
@@ -120,6 +131,7 @@ class Board(Machine):
     def install(self, package: str) -> None:
         """Installs the package "current" or "previous", which also starts or restarts the service."""
         self.run(f"dpkg --force-unsafe-io --install {SHARED_DIR}/{package}.deb")
+        # A later power cut must not lose the installed files.
         self.sync()
         self.is_downgraded = package == "previous"
 
@@ -139,6 +151,7 @@ class Board(Machine):
     def shut_down(self) -> None:
         self.attempt("systemctl poweroff")
         eventually(lambda: require(self.attempt("true").returncode != 0, f"{self.name} does not shut down"))
+        # The container does not flush the image, which the host has mounted. A real shutdown would flush the card.
         self.sync()
 
     def join(self, member: "Board", flags: str = "") -> None:
@@ -164,6 +177,7 @@ class House:
         self.backups: list[Backup] = []
         # The URL of an access token, which must keep working through all steps.
         self.token_url = ""
+        # Whether the sensors read 15 degrees, at which the boilers must run, or 45.
         self.is_cold = False
 
     def set_up(self) -> None:
@@ -209,6 +223,6 @@ class House:
             reading.replace(board.hardware / "temperature")
 
     def count(self, board: Board) -> None:
-        """Increments the key `counter` through this board. The checks use that key to detect lost writes."""
+        """Writes the next value of the key `counter` through this board. The checks read it to detect lost writes."""
         self.counter += 1
         eventually(lambda: board.solder(f"put counter {self.counter}"))
