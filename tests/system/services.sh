@@ -50,6 +50,7 @@ for board in "${boards[@]}"; do
 done
 install_from_debian laptop python3-requests
 install_from_debian attic bind9-dnsutils
+install_from_debian kitchen bind9-dnsutils
 url=$(on kitchen solder invite 2>/dev/null | tail -n 1)
 for board in hall attic; do
     on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
@@ -113,8 +114,6 @@ took "it is back" names attic "10.88.0.1:8080 10.88.0.2:8080 "
 "$host" kill hall
 "$host" kill attic
 took "without the majority, laptop opens the page of the last" page laptop kitchen
-if on kitchen which dig >/dev/null 2>&1; then
-    # shellcheck disable=SC2016 # the machine's shell expands this
-    took "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
-fi
+# shellcheck disable=SC2016 # the machine's shell expands this
+took "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
 say "passed"
