@@ -13,7 +13,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use fastrand::Rng;
-use solder_base::types::{Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId};
+use solder_base::types::{
+    ClusterId, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId,
+};
 use solder_core::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
 use solder_core::store::{StoreError, TransferBase};
 use solder_core::wal::{Record, StoreCheckpoint, Wal, WalDirectory};
@@ -81,6 +83,20 @@ fn rejects_a_missing_directory() {
     assert!(!output.exists());
 }
 
+#[test]
+fn rejects_the_wal_of_another_cluster() {
+    let server = CrashedServer::with_other_voters(&[]);
+    let applied = open_store(&server.data_dir).store.applied();
+    let wal_dir = server.data_dir.join("wal");
+    fs::remove_dir_all(&wal_dir).unwrap();
+    write_wal(&wal_dir, ClusterId(0xbad), applied, Vec::new());
+
+    let error = server.save().unwrap_err();
+
+    assert!(matches!(&error, SnapshotError::NoStore { path, .. } if *path == wal_dir), "{error}");
+    assert!(!server.output.exists());
+}
+
 /// `receive_begin` starts to copy another member's store, and marks the database as incomplete
 /// until the copy ends. Index 1000 only has to be ahead of this store.
 #[test]
@@ -129,7 +145,7 @@ impl CrashedServer {
             fixture.store.apply_fully(&entry).unwrap();
             entries.push(entry);
         }
-        write_wal(&data_dir.join("wal"), fixture.store.flushed(), entries);
+        write_wal(&data_dir.join("wal"), OLD_CLUSTER, fixture.store.flushed(), entries);
         let snapshot_with_wal = snapshot_bytes(&fixture.store);
 
         let output = dir.path().join("snapshot");
@@ -156,10 +172,10 @@ impl CrashedServer {
 }
 
 /// Creates a WAL that holds `entries`, which follow the entry `start`.
-fn write_wal(dir: &Path, start: EntryId, entries: Vec<Entry>) {
+fn write_wal(dir: &Path, cluster: ClusterId, start: EntryId, entries: Vec<Entry>) {
     let members = Membership::from_voters([OLD_MEMBER]);
     let checkpoint = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
-    let options = wal_options(OLD_CLUSTER, OLD_MEMBER);
+    let options = wal_options(cluster, OLD_MEMBER);
     let disk = WalDirectory::open(dir).unwrap();
     let (mut wal, _) = Wal::open(disk, options, checkpoint, Rng::with_seed(1)).unwrap();
 
