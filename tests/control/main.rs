@@ -14,6 +14,9 @@
 //! | [`calendar`] | The times at which schedules change |
 //! | [`syntax`] | The text form of automations |
 //!
+//! An *invariant* is a rule that the simulator checks in every run, such as "`on for 5s` ends on
+//! time" or "interlocked outputs are never on together". `sim/invariants/mod.rs` lists them all.
+//!
 //! ```text
 //! cargo test --test control
 //! TRACE=1 SEED=17 cargo test --test control under_random_faults -- --nocapture   # print each event
@@ -46,24 +49,32 @@ const SEEDS: Range<u64> = 0..500;
 /// A pass means little unless the seeds have produced each of these events often enough.
 /// The names are those that the simulator passes to `World::count`.
 const REQUIRED_EVENTS: [&str; 19] = [
+    // The store rejects writes: it is over its quota, is corrupt, or has no space for its WAL.
     "full stores",
     "corrupt alarms",
     "full WALs",
+    // A pump could not read its remote input, and had to go to its `if-unknown` level.
     "fallbacks in a full store",
+    // A client switched a heater off, which must work even over the quota.
     "safe commands in a full store",
     "power cuts",
     "crashes",
     "clean stops",
+    // A partition cuts off one board. In an outage, the whole cluster has no quorum.
     "partitions",
     "outages",
+    // A call to switch an output has failed, or a board could not write a file to its full disk.
     "failed drives",
     "failed saves",
+    // What a client was told. After "unknown", the command may or may not take effect.
     "commands done",
     "commands failed",
     "commands unknown",
+    // A client tried to take back a command that it had written to the store.
     "withdrawals",
     "pulses",
     "hung sensors",
+    // A device changed so often that its board limited the writes of its state.
     "throttled devices",
 ];
 
@@ -72,7 +83,9 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
         world.run_faults_and_recovery();
+        // Commands and inputs must now take effect within a second, even beside noisy inputs.
         world.probe_latency();
+        // While the store rejects writes, outputs must stay safe. Afterwards, they must recover.
         world.probe_full_store();
     })
 }
@@ -90,18 +103,27 @@ fn invariants_hold_under_random_faults() {
 
 /// Enables one deliberate bug in the controller at a time. Each bug must violate a particular
 /// invariant, which proves that the check of that invariant works.
+///
+/// `FinalLevel` requires that, after all faults, each output matches its last command, its safety
+/// settings or its *wire*, the rule that links it to an input.
 #[test]
 fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
+        // All devices share one budget for writes, so a noisy input delays commands.
         (Bug::SharedBudget, Invariant::Latency),
+        // An output that switches too often is stopped forever, and keeps a wrong level.
         (Bug::ThrottleLatches, Invariant::FinalLevel),
         (Bug::TimedSavedAsOn, Invariant::TimedCommandEnds),
+        // A wire ignores that its input has changed while the board was down.
         (Bug::WireForgets, Invariant::FinalLevel),
         (Bug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),
+        // An output goes on before the other output of its interlock is confirmed off.
         (Bug::InterlockTrustsIntent, Invariant::Interlock),
         (Bug::FailedCommandStays, Invariant::FailedCommandHasNoEffect),
+        // A board pulses without first marking the command as taken, so a restart can repeat it.
         (Bug::ActsWithoutClaim, Invariant::OnePulsePerCommand),
         (Bug::StopLeavesOn, Invariant::SafeAfterStop),
+        // No output is switched while a file is being written, so a slow disk delays the "off".
         (Bug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
         (Bug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
         (Bug::StateWrittenTwice, Invariant::OneWritePerChange),

@@ -7,7 +7,9 @@
 # Requires root, because the test runs in its own namespaces.
 #
 # `solder render TEMPLATE FILE` writes FILE from keys, and again whenever the keys change. --check validates the new
-# file, --reload makes the program load it, and `solder status` reports failures. After any failure, the programs must
+# text. A check with `{}` gets the path of a temporary file, before FILE is replaced. A check without `{}` runs after
+# FILE is replaced, and Solder restores the old file if the check fails. --strict rejects stored values with several lines.
+# --reload makes the program load the file, and `solder status` reports failures. After any failure, the programs must
 # keep running with their last good files. nginx (port 8000) and HAProxy (port 8100) forward to the instances under
 # services/web/, which respond with "hall" or "shed". dnsmasq serves the names under hosts/.
 set -euo pipefail
@@ -25,7 +27,8 @@ manual=$(realpath "$(dirname "$0")/../../docs/use/templates.md")
 work=$(mktemp -d)
 passed=0
 export SOLDER_ENDPOINTS=127.0.0.1:2379
-# A command that fails in this trap would set the exit status, and the card is mounted only if a step has failed.
+# `etc` is a small file system for the rendered files. `card` is where the power cuts mount a disk image, so it is
+# normally unmounted by now. `|| true` keeps that error of umount from becoming the script's exit status.
 trap 'umount -l "$work/etc" "$work/card" 2>/dev/null || true; rm -rf "$work"' EXIT
 ip link set lo up
 cd "$work"
@@ -46,6 +49,7 @@ put() { eventually OK "$solder" put "$@"; }
 page() { curl -sS -m 5 --noproxy '*' "http://127.0.0.1:$1/"; }
 address() { dig +short +time=1 @127.0.0.1 "$1"; }
 
+# Copy each template from the manual: from its first line, such as `{# nginx.j2 #}`, to the end of its code block.
 for program in nginx haproxy dnsmasq; do
     awk -v first="{# $program.j2 #}" '$0 == first { on = 1 } /^```$/ { on = 0 } on' "$manual" >"$program.j2"
 done
@@ -69,6 +73,8 @@ put hosts/printer 10.0.0.9
 # shellcheck disable=SC2016 # for the shell of the reload
 "$solder" render haproxy.j2 etc/haproxy.cfg --strict --check 'haproxy -c -f {}' \
     --reload 'haproxy -D -f etc/haproxy.cfg -p haproxy.pid -sf $(cat haproxy.pid 2>/dev/null)' 2>haproxy.log &
+# dnsmasq reads its config only at a start. So this reload stops it, if it is running, waits up to 5 s, and starts it
+# again without upstream servers (-R) and without /etc/hosts (-h).
 "$solder" render dnsmasq.j2 etc/dnsmasq.conf --strict --check 'dnsmasq --test -C {}' \
     --reload "start-stop-daemon -K -o -R 5 -n dnsmasq; dnsmasq -R -h -x $work/dnsmasq.pid -C $work/etc/dnsmasq.conf" 2>dnsmasq.log &
 for port in 8000 8100; do eventually hall page "$port"; done
@@ -81,7 +87,9 @@ eventually 502 page 8000
 put services/web/shed 127.0.0.1:9002
 for port in 8000 8100; do eventually shed page "$port"; done
 
-# `solder status` must report all three failures, while the programs keep serving with their old files.
+# The checks of nginx and HAProxy reject the port. The bad address never reaches dnsmasq's check, because the template's
+# `address` filter rejects it. `solder status` must report these failures, also in JSON, while the programs keep serving
+# with their old files.
 echo 'values that the checks refuse'
 put site/port 99999
 put balancer/port 99999
@@ -94,7 +102,8 @@ eventually 10.0.0.9 address printer.lan
 
 # The old file must stay intact. Once there is space, the new values must apply without another change of the keys.
 echo 'a full disk'
-# Holding the directory's lock keeps a renderer from freeing space while the disk fills.
+# The renderers are still retrying the rejected ports. Each attempt locks the directory, writes temporary files and
+# deletes them again. Holding that lock ensures that no such file exists now, whose deletion would free space later.
 flock etc cat /dev/zero >etc/filler 2>/dev/null || true
 put site/port 8001
 put balancer/port 8101
@@ -112,8 +121,10 @@ eventually 'syntax error' "$solder" status
 eventually shed page 8001
 
 # To simulate a power cut, strace kills the renderer at the Nth use of a system call, and the mounted image is copied.
-# The copy has what has reached the disk, and nothing of the kernel's cache. The file must then be complete. Another run
-# must end with "new" in the file, or with "old" if the text is "bad", which the check rejects.
+# The copy has what has reached the disk, and nothing of the kernel's cache. The file must then be complete. It may even
+# contain "bad", because this check has no `{}` and so runs after the file is replaced. Hidden files next to it record the
+# unfinished change, which the next run must undo. That run must end with "new" in the file and in the program, or with
+# "old" if the text is "bad", which the check rejects.
 echo 'power cuts'
 truncate -s 8M blank.img
 mkdir seed && echo old >seed/file && mkfs.ext4 -q -d seed blank.img
@@ -125,16 +136,20 @@ else
     skip "the power cuts need a loop device"
     calls=()
 fi
-# copy FROM TO: into a new file, because the loop device of the last one may not be detached yet, and would be used again with its cache.
+# copy FROM TO: replaces TO with a new file. The old TO may still be attached to a loop device. If it were overwritten in
+# place, `mount` would reuse that device, with cached blocks of the old image.
 copy() { cp --remove-destination "$@"; }
 once=("$solder" render cut.j2 card/file --once --check '! grep bad card/file' --reload 'cp card/file loaded')
 for text in new bad; do
     echo "$text" >cut.j2
     for call in "${calls[@]}"; do
         for step in {1..20}; do
+            # The renderer works on before.img until the cut. after.img is the disk as the next boot finds it.
             copy blank.img before.img
             mount -o loop before.img card
             status=0
+            # The shell that waits for a killed command prints "Killed". `exit` keeps bash from replacing the subshell
+            # with strace, so the subshell prints that message, to cut.log.
             (
                 strace -o /dev/null -e "inject=$call:signal=KILL:when=$step" "${once[@]}"
                 exit
@@ -147,6 +162,7 @@ for text in new bad; do
             # loads whatever the cut has left.
             cp card/file loaded
             "${once[@]}" 2>cut.log || [ "$text" = bad ]
+            # The expected text is "old" if $text is "bad", and otherwise $text.
             for file in card/file loaded; do eventually "${text/bad/old}" cat "$file"; done
             umount card
             # If the renderer was not killed, it makes fewer than `step` such calls, and all have been tried.

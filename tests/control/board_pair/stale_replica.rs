@@ -26,9 +26,12 @@ fn setup() -> BoardPair {
     pair
 }
 
+/// A command counts as newer than the first result of a rule that has not read its input yet. That
+/// must no longer hold once the command has expired. The replica is up to date in this test.
 #[test]
 fn threshold_takes_over_from_an_override_that_ended_before_the_first_reading() {
     let mut pair = setup();
+    // The threshold is added while the hall is off, so the hall has no saved result for it.
     pair.cut_power(HALL);
     pair.put("hall/heater/wire/shed/air", "below 20 until 21");
     pair.wait(secs(5));
@@ -44,7 +47,8 @@ fn threshold_takes_over_from_an_override_that_ended_before_the_first_reading() {
 
 #[test]
 fn stale_on_override_ends_when_the_board_reconnects() {
-    // The schedule is closed, so the rules want the heater off.
+    // The schedule is closed, so with `all` the rules want the heater off, whatever the switch
+    // does. The wire lets the test cause a change of a rule that does not end the override.
     let mut pair = setup();
     pair.put("hall/heater/combine", "all");
     pair.put("hall/heater/schedule", "18:00 to 19:00");
@@ -56,8 +60,12 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     pair.command(HALL, "heater", "off");
     pair.wait(secs(5));
 
-    // Each change increases the version of an output's saved state. Moving the switch gives the
-    // stale state a higher version than the cluster's state has, but the cluster's must still win.
+    // A board saves each output's level and the results of its rules in the store, with a version.
+    // After a restart, the state with the higher version normally wins. The first command or change
+    // of a rule before the board reconnects makes the version jump above all versions of earlier
+    // starts (`next_epoch`). So moving the switch makes the stale "on" outrank the cluster's "off".
+    // The override must end anyway, because the cluster's state is newer than the state that the
+    // board restored at its start (`sync_guard`).
     pair.cut_power(HALL);
     pair.start_offline(HALL, &stale_replica);
     pair.set_input(HALL, "switch", Level::ON);
@@ -68,8 +76,8 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     assert!(!pair.is_on("heater"));
 }
 
-/// A board also records a lasting "off" in a file that is always synced to its disk. That file
-/// shows that `auto` has ended the override, whatever the stale replica says.
+/// A board also records `off keep` and `off for` in a file that is always synced to its disk. That
+/// file shows that `auto` has ended the override, whatever the stale replica says.
 #[test]
 fn stale_off_override_is_not_restored() {
     for command in ["off keep", "off for 1h"] {

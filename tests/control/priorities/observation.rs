@@ -38,8 +38,8 @@ use crate::time::secs;
 
 /// After this time without a quorum, the devices of other boards are unknown.
 const REMOTES_UNKNOWN_AFTER: Duration = secs(10);
-/// A healthy sensor delivers its next value within this time: an interval of 4 s, plus a simulated
-/// read of up to 0.8 s.
+/// A healthy sensor delivers its next value within this time: `SENSOR_INTERVAL` (4 s) plus a
+/// simulated read of up to 0.8 s, rounded up.
 const READING_GAP_MAX: Duration = secs(5);
 
 /// Something that happens to a board.
@@ -87,7 +87,8 @@ impl World {
             Observation::Syncing => {
                 observer.syncing_since.get_or_insert(now);
             }
-            // A stopping board neither applies nor confirms new settings.
+            // `is_serving` is false once the board has been told to stop. The view then keeps its
+            // settings, and any doubt about them that a restart has left (`is_limit_in_doubt`).
             Observation::Synced(_) | Observation::KeysChanged(_) if !is_serving => {}
             Observation::Synced(rows) => observer.synced(rows),
             Observation::KeysChanged(rows) => observer.keys_changed(rows),
@@ -105,6 +106,8 @@ impl World {
             }
             Observation::CommandSent(id) => self.observe_command(board_id, id),
             Observation::CommandFinished(id, outcome) => {
+                // "Done" removes the candidates that this command supersedes. A failure removes
+                // the command itself. An unknown outcome changes nothing.
                 observer.model.overrides.finish(now, id, outcome);
             }
         }
@@ -144,6 +147,8 @@ impl World {
         }
 
         match name {
+            // The view records when the boiler went on or off. `safety` is the boiler's config,
+            // from which the view computes whether a pause must follow its maximum on time.
             BOILER => observer.view.drive_finished(&observer.model.safety, level, is_ok),
             MODE_OUTPUT if is_ok => observer.set_local_reading(name, Reading::Level(level.is_on())),
             // A failed driver call may or may not have switched the output.
@@ -184,9 +189,12 @@ impl World {
         let view = &mut self.observers[board_id].view;
         view.now = self.now;
 
-        // The process rounds its start time and its uptime to milliseconds separately.
+        // Schedules read `view.clock`, the seconds since noon. The controller gets its start time
+        // in whole milliseconds, and adds its uptime. Rounding `self.now` as a whole could give one
+        // millisecond more, so the model would see a schedule change before the controller does.
         let Some(process) = &self.boards[board_id].process else { return };
         let now_ms = process.started_at.as_millis() + (self.now - process.started_at).as_millis();
+        // The offset is the clock's value at time zero, or `None` if the clock is not trusted.
         view.clock = match self.clock_offset_s {
             Some(offset_s) => Reading::Number(offset_s + now_ms as i64 / 1000),
             None => Reading::Unknown,
@@ -223,9 +231,11 @@ impl World {
         let outputs = &self.boards[board_id].outputs;
         let observer = &mut self.observers[board_id];
 
-        // A rule with a minimum on or off time may hold back a switch for that long after
-        // `driven_at`, so the model allows both levels then. While the driver is running or
-        // failing, the moment of the switch is still open, so keep moving `driven_at` forward.
+        // A threshold rule can keep the boiler at its level for a minimum time after each change.
+        // So `rules.rs` answers `Maybe` for such a rule until `MINIMUM_TIME` after `driven_at`.
+        // While the driver is running or failing, the change may still be ahead, so `driven_at`
+        // keeps moving. `finished_call` is the level of the last call, or `None` while a call is
+        // running or before the first call.
         let is_boiler_idle = outputs[BOILER].finished_call().is_some();
         if !is_boiler_idle || observer.failing_outputs.contains(BOILER) {
             observer.view.driven_at = now;
@@ -237,8 +247,11 @@ impl World {
         // - The rival may be on. A failed "off" may leave it on, so its last call must also have
         //   succeeded. A failure of any other output counts too, which only makes the model more
         //   lenient.
-        // - The boiler's own driver is still running before the deadline, so the boiler may not
-        //   have finished reacting to the rival.
+        // - The deadline has not passed, and the boiler's driver is busy, for example with the
+        //   "off" that made way for the rival. Calls to one driver never overlap, so the next "on"
+        //   must wait for that call.
+        //
+        // Each command for the rival and each result of its driver also restarts the deadline.
         //
         // `ON_DELAY_MAX` (1 s) is the usual allowance for a late "on". It also covers the
         // interlock's pause of 300 ms between one output going off and the other going on.
@@ -266,7 +279,8 @@ impl World {
             // it, so it was settled from the start.
             let Some(id) = candidate.id else { continue };
             // `any_until` is the end of the latest fault. Two timeouts leave room for the two
-            // requests that a remote command needs: the client writes it, and the board claims it.
+            // requests that a remote command can need. The client writes the command to a key. The
+            // board then *claims* it by rewriting that key, so that the client cannot withdraw it.
             let healthy_since = self.commands[id].sent_at.max(self.faults.any_until);
             if self.now > healthy_since + 2 * REQUEST_TIMEOUT {
                 candidate.settled_at.get_or_insert(self.now);

@@ -1,11 +1,12 @@
 //! Tests of the `solder wal` commands that only read: `dump`, `verify`, and `salvage` without
-//! `--give-up`. `fixture.rs` shows the layout of the sample WAL.
+//! `--give-up`. With that flag, `salvage` discards a damaged record and everything after it.
+//! Without the flag, it only shows what would be lost. `fixture.rs` shows the sample's layout.
 //!
 //! The sample write-ahead log (WAL) has the files `00.seg` to `04.seg`. Each has two header blocks
 //! of 4096 bytes, and then *batches*: records that were synced together. `03.seg` holds only the
 //! last batch, and `04.seg` is unused. `cli` runs `solder` in the data directory.
-//! `golden::assert_message` compares a text with the section of that name in the `.golden` file
-//! next to this one.
+//! `golden::assert_message` compares a text with a section of `inspect.golden`. The running test's
+//! name and the given label select the section, so each test has its own expected messages.
 
 use std::{fs, thread};
 
@@ -77,11 +78,15 @@ fn verify_does_not_mistake_concurrent_writes_for_damage() {
     // The writer appends entries of varying sizes, and keeps reusing its files.
     let writer = thread::spawn(move || {
         for index in 1..=ENTRIES {
+            // The sizes are scattered below 7000 bytes, so a batch takes one or two blocks. All
+            // entries have term 1.
             let bytes = index as usize * 997 % 7000;
             write_and_sync(&mut wal, &[entry(1, index, bytes)]).unwrap();
-            // Also record the commit index without a sync, as version 0.1 did. Then let the WAL
-            // reuse the files of all but the last eight entries.
+            // A mark is a record of the commit index. Version 0.1 wrote it without a sync, where
+            // the next batch then overwrites it. So `verify` also meets blocks that change.
             wal.write_unsynced_mark(EntryId::new(1, index)).unwrap();
+            // Let the WAL reuse the files of all but the last eight entries, and have an unused
+            // file ready for its next switch.
             wal.release(Index(index.saturating_sub(8)));
             wal.ensure_spare().unwrap();
         }
@@ -99,7 +104,8 @@ fn commands_succeed_on_an_undamaged_wal() {
     check_commands_succeed(&WalFiles::sample());
 }
 
-/// Without its first file, the rest looks like a WAL whose oldest entries were already released.
+/// A file of a valid size with neither a header nor batches counts as unused. The other files then
+/// look like a WAL whose oldest entries were already released.
 #[test]
 fn commands_succeed_if_the_oldest_file_is_garbage() {
     let files = WalFiles::sample();
@@ -127,11 +133,14 @@ fn commands_report_a_missing_file() {
 #[test]
 fn commands_report_a_truncated_file() {
     let files = WalFiles::sample();
+    // This cuts the file inside the block of its first batch, which starts at offset 8192.
     files.truncate("02.seg", 9000);
 
     check_commands_fail(&files);
 }
 
+/// Unlike garbage, an empty file cannot pass as unused. Even an unused file must have a minimum
+/// size and consist of whole blocks, so a wrong size is always damage.
 #[test]
 fn commands_report_an_empty_file() {
     let files = WalFiles::sample();
@@ -166,7 +175,8 @@ fn check_commands_succeed(files: &WalFiles) {
     assert!(files.contents() == before, "a command changed the WAL");
 }
 
-/// Checks that each command fails with a one-line error and changes no file.
+/// Checks that each command fails with a one-line error and changes no file. The golden file has
+/// the exact error for each calling test and command.
 fn check_commands_fail(files: &WalFiles) {
     let before = files.contents();
 
