@@ -198,6 +198,7 @@ class House:
 
     def add_thermostats(self) -> None:
         """Adds a rule (a wire) for each boiler: on below 20 degrees at the neighbour's sensor, and off at 21."""
+
         def add_all() -> None:
             for index, board in enumerate(self.boards):
                 neighbour = self.boards[index - 1]
