@@ -7,6 +7,7 @@ use test_support::{Cli, assert_contains, repo_path, skip};
 
 const UNITS: [&str; 5] = [
     "solder.service",
+    // An example for users, which makes an LED follow the key `lamp`.
     "lamp.service",
     "solder-command.socket",
     "solder-command@.service",

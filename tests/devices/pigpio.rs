@@ -45,6 +45,7 @@ const ARM: u32 = 12;
 const UNUSED_LINE: u32 = 5;
 
 /// Starts a board with [`CONFIG`], and returns its pigpio address.
+/// Returns `None` if the test is skipped, because the suite runs against a real etcd.
 fn start_board() -> Option<(Cluster, SocketAddr)> {
     let address = free_address();
     let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{CONFIG}"))?;
@@ -55,8 +56,10 @@ fn start_board() -> Option<(Cluster, SocketAddr)> {
 fn start_with_remote_client() -> Option<(Cluster, PigpioClient)> {
     let local = free_address();
     let remote = free_address();
+    // `m0` serves its own lines at `local`, and the lines of `m1` at `remote`.
     let config = format!("gpio = 'simulated'\npigpio = '{local},{remote}=m1'");
     let mut cluster = start_cluster(3, &config)?;
+    // `start_cluster` configures only `m0`, but `m1` needs simulated lines too.
     restart_with_config(&mut cluster, 1, "gpio = 'simulated'");
     Some((cluster, PigpioClient::connect(remote)))
 }

@@ -162,6 +162,7 @@ named -g -c "$work/named.conf" >"$work/BIND.log" 2>&1 &
 try BIND
 stop $!
 
+# systemd-resolved uses fixed paths. Empty file systems hide the host's settings, state and D-Bus socket from it.
 mount -t tmpfs none /etc/systemd
 mkdir /etc/systemd/resolved.conf.d
 cat >/etc/systemd/resolved.conf.d/solder.conf <<END
@@ -174,6 +175,7 @@ END
 mkdir -p /run/systemd /run/dbus
 mount -t tmpfs none /run/systemd
 mount -t tmpfs none /run/dbus
+# systemd-resolved switches to its own user. The package was only unpacked, so that user may not exist.
 if ! getent passwd systemd-resolve >/dev/null; then
     {
         cat /etc/passwd
@@ -186,6 +188,7 @@ if ! getent passwd systemd-resolve >/dev/null; then
     mount --bind "$work/passwd" /etc/passwd
     mount --bind "$work/group" /etc/group
 fi
+# systemd-resolved listens on this address. The file is still mounted at /etc/resolv.conf.
 echo 'nameserver 127.0.0.53' >"$work/resolv.conf"
 "$resolved" >"$work/systemd-resolved.log" 2>&1 &
 try systemd-resolved
@@ -209,6 +212,7 @@ assert context.verify_flags & ssl.VERIFY_X509_STRICT
 request = urllib.request.Request("https://10.0.0.5:2379/kv/lamp", headers={"Authorization": sys.argv[2]})
 print(urllib.request.urlopen(request, context=context, timeout=5).read().decode())
 END
+# The last argument is the access token, NAME.SECRET, without the fingerprint.
 strict=("$python" "$work/strict.py" "$work/.config/solder/ca.crt" "laptop.${secret%%.*}")
 if within 20 "${strict[@]}"; then
     say "$("$python" --version) reads a key by https: $("${strict[@]}")"

@@ -8,6 +8,7 @@ use test_support::Server;
 
 use super::json_cli;
 
+/// A job is an item in a work queue. `queue put` reads the job's content from standard input.
 #[test]
 fn a_taken_job_keeps_its_exact_content() {
     let server = Server::new().started();
@@ -35,6 +36,7 @@ fn check_config_gives_typed_settings_and_their_origins() {
     let config = "name = 'a # b'\nmax-txn-ops = 200\n[service.web]\nport = 80\n";
     fs::write(dir.path().join("a.toml"), config).unwrap();
 
+    // `json_cli` selects JSON output through the environment. This command needs no server.
     let report = json_cli().current_dir(&dir).json("check-config a.toml");
 
     assert_eq!(report["settings"]["name"], "a # b");

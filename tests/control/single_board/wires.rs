@@ -49,6 +49,8 @@ fn toggle_wire_switches_at_each_press() {
 
 #[test]
 fn hold_wire_stays_on_after_the_last_release() {
+    // `hold 1s` keeps the lamp on during a press, and for a second after its release. The second
+    // press, at 900 ms, comes within that second.
     assert_eq!(lamp_timeline("hold 1s", &[100, 200, 900, 1000]), "on at 100, off at 2000");
 }
 

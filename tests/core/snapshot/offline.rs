@@ -173,6 +173,8 @@ impl CrashedServer {
 
 /// Creates a WAL that holds `entries`, which follow the entry `start`.
 fn write_wal(dir: &Path, cluster: ClusterId, start: EntryId, entries: Vec<Entry>) {
+    // The WAL is new, so there is nothing to recover. `members` goes into its segment header.
+    // `OLD_MEMBER` is the member that owns the sample store.
     let members = Membership::from_voters([OLD_MEMBER]);
     let checkpoint = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     let options = wal_options(cluster, OLD_MEMBER);

@@ -85,6 +85,8 @@ fn fetch_over_tls_needs_a_certificate() {
         let keys = ClusterKeys::new();
         let node = keys.start(1);
 
+        // The client uses board 2's certificate. Its clock is that of a board that has just booted
+        // without a real-time clock, which must not make certificates look too new.
         let client = MemberListClient::new(Some(Tls::Board(keys.dir(2))), clock_in_1970).unwrap();
         let list = client.fetch(slice::from_ref(&node.url), TIMEOUT).await.unwrap();
         assert_eq!(list.member, node.id);
@@ -167,6 +169,7 @@ fn reports_a_member_with_a_newer_version() {
             let (mut connection, greeting) = listener.accept_without_reply().await;
             let reply = Greeting { min_version: 2, max_version: 3, ..greeting };
             connection.write(&reply.encode()).await;
+            // Keep the connection open until the client closes it.
             connection.close_reason().await;
         };
 

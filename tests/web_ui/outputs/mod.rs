@@ -48,6 +48,7 @@ impl DeviceDialog {
     /// Returns `None` if the test is skipped, because there is no browser.
     fn open_heater() -> Option<DeviceDialog> {
         let browser = Browser::start()?;
+        // `--trust-clock` lets schedules run even if NTP has not confirmed the time.
         let server = Server::new().args("--name=house --gpio=simulated --trust-clock");
         let config = DEVICES.to_owned() + &thermometer_config(&server, "room", "19");
         let server = server.config(&config).started();
@@ -78,6 +79,7 @@ impl DeviceDialog {
     /// Taps the visible button or label that starts with this text, once no command is running.
     #[track_caller]
     fn tap(&mut self, text: &str) {
+        // A hidden element has an `offsetWidth` of 0.
         // One evaluation finds and taps the target, so that the page cannot change in between.
         self.browser.wait_until(&format!(
             "(() => {{

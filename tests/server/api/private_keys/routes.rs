@@ -63,6 +63,7 @@ fn requests_for(path: &str) -> Vec<(Value, u16)> {
         | "/v3/election/campaign"
         | "/v3/election/leader"
         | "/v3/election/observe" => vec![
+            // A lock or election uses the keys below `NAME/`, so this name means private keys.
             (json!({"name": b64(b"/_solder")}), 500),
             (json!({"name": b64(b"/_solder/join/a"), "lease": INVITATION_LEASE.0}), 500),
         ],
@@ -174,6 +175,7 @@ fn watches_omit_past_and_new_events_of_private_keys() {
     assert_eq!(event_count, public_put_count);
 
     // Deleting the invitation causes no event, so the next event is the put.
+    // This ID is the last part of `INVITATION_KEY`.
     server.call("/v3/cluster/invite/revoke", json!({"id": "0123456789abcdef"}));
     assert!(!invitation_is_intact(&server));
     server.put("c", "last");
