@@ -48,6 +48,7 @@ fn start_server() -> Option<Server> {
     if skip_on_etcd() {
         return None;
     }
+    // With `--trust-clock`, schedules run even if NTP has not confirmed the time.
     let server = Server::new().args("--name=hall --trust-clock");
     fs::write(server.path("temp"), "21.5").unwrap();
     write_script(&server.path("pump"), "#!/bin/sh\necho \"switched $1\"\n");
@@ -173,6 +174,7 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
 
     for input in ["hall/temp", "schedule"] {
         let removed = cli.json(format!("gpio automations remove {input} hall/lamp"));
+        // `does` describes the action of a rule, and is null once the rule is removed.
         assert_fields(&removed, &json!({"input": input, "does": null, "removed": true}));
     }
     assert_eq!(cli.json("gpio automations"), json!([]));
@@ -249,6 +251,8 @@ fn commands_for_systemd_work_in_any_format() {
 
     // Other programs parse these two outputs, so the format has no effect on them.
     for format in ["-wjson", "-wyaml"] {
+        // `--list-guards` switches nothing. It lists the outputs that have a limit or are kept off
+        // by a command.
         assert_eq!(run_fail_safe(&server, &format!("--list-guards {format}")), "limit lamp\n");
 
         // With `-`, `run-device` reads its requests from the standard input.

@@ -69,6 +69,7 @@ fn exits_with_the_status_of_the_command() {
         ("lock door /no/program", 1),
         ("lock", EXIT_BAD_ARGUMENTS),
     ] {
+        // The expected error is the section of `lock.golden` that has the command as its label.
         assert_message(command, &cli.fails_with(status, command));
     }
 

@@ -205,6 +205,7 @@ fn reads_all_keys_at_one_revision() {
 
     let reader = thread::spawn(move || {
         for _ in 0..5 {
+            // `with_template` has written the file `in.j2`. `-` selects standard output.
             let text = cli.ok("render in.j2 -");
             let (a, b) = text.split_once(' ').unwrap();
             assert_eq!(a, b);

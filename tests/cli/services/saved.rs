@@ -50,6 +50,7 @@ fn names_tags_and_metadata_survive_a_restart_and_a_reload_unchanged() {
     reload_config(&server, &config);
 
     for id in ["configured", "saved"] {
+        // The key has the name in lower case, but the JSON keeps the original spelling.
         let instance = wait_until_healthy(&server, &format!("node_exporter/hall/{id}"));
         assert_eq!(instance["name"], "Node_Exporter");
         assert_eq!(instance["tags"], tags);
@@ -127,6 +128,7 @@ fn a_file_of_a_newer_version_is_never_replaced() {
 fn a_damaged_file_is_backed_up_before_it_is_replaced() {
     let damaged = b"format = 1\n\xff";
     let server = restart_with_services_file(damaged);
+    // This condition means that the server could not load the file at all.
     server.wait_for_condition("services-missing");
 
     http_put(&server, "/services/web", "");

@@ -69,6 +69,8 @@ fn puts_and_reads_continue_during_the_copy() {
 
     let job = fixture.store.start_defragment().unwrap();
     assert!(fixture.store.start_defragment().is_none());
+    // `ALL_SYNCED` says that the WAL has synced every entry, so only the defragmentation can
+    // prevent this flush.
     assert!(fixture.store.start_flush(ALL_SYNCED).is_none());
     let backend = fixture.backend.clone();
     let copy_thread = thread::spawn(move || job.run(&*backend));

@@ -30,6 +30,8 @@ fn write_backup(keys: &ClusterKeys) -> PathBuf {
 #[test]
 fn backup_is_private_even_if_a_readable_temporary_file_exists() {
     let keys = ClusterKeys::new();
+    // The backup is written to `backup.new` and then renamed. It must not inherit the permissions
+    // of a file that an earlier attempt has left there.
     let leftover = keys.path("backup.new");
     fs::write(&leftover, "x").unwrap();
     fs::set_permissions(&leftover, Permissions::from_mode(0o644)).unwrap();

@@ -168,6 +168,7 @@ pub fn name(position: usize) -> String {
     format!("n{}", position + 1)
 }
 
+/// Parses an ID from etcd's JSON, which encodes 64-bit numbers as decimal strings.
 pub fn id(value: &Value) -> u64 {
     value.as_str().expect("an id in a string").parse().expect("a number")
 }

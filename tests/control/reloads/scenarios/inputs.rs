@@ -20,6 +20,7 @@ use crate::time::secs;
 fn removed_inputs_are_unknown_on_all_boards() {
     let mut pair = setup(plain_output());
     // Both conditions are true until their devices are removed.
+    // The first becomes true below 20 degrees, and stays true until the sensor reaches 21.
     pair.put("shed/pump/limit", "shed/temp below 20 until 21");
     pair.put("hall/lamp/limit", "shed/float off");
     pair.command(SHED, "pump", "on");
@@ -55,6 +56,7 @@ fn limit_follows_repeated_renames_without_a_quorum() {
     pair.disconnect(SHED);
 
     // Rename the limit's input.
+    // `reload_renamed` passes the old and the new name to the controller.
     pair.reload_renamed("float", "dry");
     assert!(pair.is_on("pump"));
 

@@ -68,12 +68,15 @@ fn member_greeting() -> Greeting {
     Greeting {
         min_version: 1,
         max_version: 1,
+        // An urgent connection carries votes, heartbeats and ordinary appends. A bulk connection
+        // carries large entries, and the data for a member that is catching up.
         purpose: Purpose::Urgent,
         refusal: None,
         cluster: ClusterId(5),
         from: SENDER,
         to: RECEIVER,
         frame_bytes_max: 4 << 20,
+        // An incarnation is the random ID of a member's data directory.
         incarnation: 9,
         your_incarnation: 7,
         has_leader: true,
@@ -86,6 +89,7 @@ fn member_greeting() -> Greeting {
 }
 
 fn frames() -> Vec<(&'static str, Frame)> {
+    // With `Want`, the receiver of a snapshot requests the next chunk.
     let want = PeerMessage::Transfer {
         from: SENDER,
         to: RECEIVER,
@@ -134,6 +138,7 @@ fn join_frames() -> Vec<(&'static str, JoinFrame)> {
         peer_urls: vec!["https://10.0.0.2:2380".into()],
         client_urls: vec!["http://10.0.0.2:2379".into()],
         board: b"serial".into(),
+        // The highest feature level that the new board's version supports.
         level: 2,
     };
     let welcome = JoinResponse::Welcome {

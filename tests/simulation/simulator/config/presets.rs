@@ -60,6 +60,7 @@ impl Config {
     /// a member other than the leader.
     pub fn with_relays(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
+        // `mixed` chooses a random cluster size and a random mix of faults.
         let mut config = Config::mixed(rng);
         // With the learners that exist for autopilot, there are 3 to 5 learners in total.
         let spare_learners = config.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
@@ -73,9 +74,12 @@ impl Config {
         // A learner only gets a relay if it keeps up with the leader.
         config.clock_slowdown_percent_max = config.clock_slowdown_percent_max.min(100);
         config.disk.sync_max = config.disk.sync_max.min(200 * MILLI);
+        // The window limits the unacknowledged entries in flight to one follower.
         config.limits.window_bytes = config.limits.window_bytes.max(8_000);
 
         // Each election resets the relays, so elections must be less frequent.
+        // A straggler is a message that is delayed by up to three more seconds. A brownout isolates
+        // the leader and slows its disk, and later crashes all nodes.
         config.network.loss_per_mille /= 3;
         config.network.straggler_per_mille /= 3;
         let FaultIntervals { partition, crash, leader_transfer, brownout, .. } = &mut config.faults;
@@ -110,6 +114,7 @@ impl Config {
 
         // A node whose disk stays full for long falls so far behind that it needs a snapshot.
         config.workload.value_bytes_max = 2_000;
+        // `tail_bytes` limits the log that Raft keeps in memory for followers that lag.
         config.limits.tail_bytes = 64_000;
         config
     }
