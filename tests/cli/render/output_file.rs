@@ -66,6 +66,7 @@ fn a_failed_reload_is_rolled_back_reported_and_retried() {
     wait::until("the condition has ended", || status_condition(&cli, "task-failed").is_none());
 
     assert!(render.terminate().is_success());
+    // The command has left no temporary files in the directory.
     assert_eq!(fixture.file_names(), ["in.j2", "loaded", "out"]);
 }
 
@@ -132,7 +133,8 @@ fn keeps_the_link_the_mode_and_the_owner() {
     }
     let before = fs::metadata(&real).unwrap();
 
-    // Neither a rollback nor an update may change them. `@FILE` reads the arguments from a file.
+    // Neither a rollback nor an update may change the link, the mode or the owner. `@FILE` reads
+    // the arguments from a file, and ignores a leading `solder render` there.
     fixture.cli().fails("render in.j2 out --once --check false");
     fixture.write("arguments", "solder render in.j2 out\n--once --check 'true'\n");
     fixture.cli().ok("render @arguments");

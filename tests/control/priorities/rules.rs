@@ -57,8 +57,9 @@ impl Rules {
         only.rule.kind == RuleKind::Threshold { has_minimum: true }
     }
 
-    /// In the mode `latest`, a threshold takes over an hour after another rule has acted. This
-    /// allows a threshold that wants "on" to do so now.
+    /// In the mode `latest`, thresholds decide again one hour after another rule has acted, which
+    /// is called a *takeover*. This method allows for a takeover now: if a threshold may want "on",
+    /// the model no longer requires the output to be off.
     pub(crate) fn allow_takeover(&mut self) {
         let has_waiting_threshold = self.states.iter().any(|state| {
             matches!(state.rule.kind, RuleKind::Threshold { .. }) && state.wants_on != No
@@ -92,7 +93,8 @@ impl Rules {
     }
 
     /// Updates the level. Returns whether the rules have changed in a way that ends a plain
-    /// command.
+    /// command. A plain command is a manual "on" or "off" without a duration, which overrides the
+    /// rules until they change.
     pub(crate) fn update(&mut self, view: &View) -> Fact {
         let mut actions = Vec::new();
         for state in &mut self.states {

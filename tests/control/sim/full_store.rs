@@ -49,6 +49,7 @@ impl World {
         }
 
         self.run_until(end);
+        // The fault has ended. Tell the controllers that the alarm has changed.
         self.notify_cluster_health();
         // This is long enough for the boards to retry their writes.
         self.run_for(secs(10));
@@ -59,6 +60,8 @@ impl World {
 
     /// Injects one of the faults that make the store reject writes.
     fn reject_writes_until(&mut self, end: Duration) {
+        // Each field is the time at which a fault ends. In the last case, the store is over its
+        // quota, and has also used up the reserve for device reports.
         match self.rng.u8(..4) {
             0 => self.faults.corrupt_until = end,
             1 => self.faults.full_wal_until = end,

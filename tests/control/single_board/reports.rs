@@ -47,6 +47,7 @@ fn repairs_keys_that_another_writer_has_changed() {
 #[test]
 fn publishes_a_press_that_ended_before_it_was_reported() {
     let mut hall = SingleBoard::started(OutputRules::default());
+    // `history` has one element per revision, which lists the rows that the revision changed.
     let old_revision = hall.store.history.len();
 
     // The driver reports two edges in one event: on, and off again.
@@ -74,6 +75,7 @@ fn marks_a_press_as_late_if_it_could_not_be_published_in_time() {
 
     let report = hall.report("button");
     assert_eq!(report.presses, 1);
+    // `late` counts the reports whose presses were already old when they were published.
     assert_eq!(report.late, 1);
 }
 

@@ -22,6 +22,8 @@ fn small_record_costs_one_block_and_one_sync() {
     let before = fixture.disk.counts();
 
     fixture.append(&[entry(1, 1, 200)]);
+    // The WAL's user is meant to call this after a sync. A spare file is already available, so the
+    // call must add no write or sync.
     fixture.wal.ensure_spare().unwrap();
 
     let after = fixture.disk.counts();
@@ -79,6 +81,7 @@ fn large_write_is_split_into_batches() {
 #[test]
 #[should_panic(expected = "batch 2 is written before the one before is durable")]
 fn second_write_without_a_sync_panics() {
+    // The argument is the number of blocks per segment.
     let mut fixture = WalFixture::new(options(5));
     fixture.write(&[entry(1, 1, 10)]).unwrap();
 

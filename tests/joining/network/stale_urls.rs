@@ -51,7 +51,8 @@ fn joins_through_avahi_when_another_cluster_has_the_address() {
     lan.wait_for_log(0, LOG_ANNOUNCED);
 
     renumber(&mut lan, &[2, 1]);
-    // The board must search for the usual time, because avahi does not run faster in tests.
+    // Test servers normally shorten their long timeouts, but avahi responds at its usual speed. So
+    // the new board needs the real timeouts for its search.
     lan.server_mut(2).use_real_time();
     lan.join(2, &url);
 

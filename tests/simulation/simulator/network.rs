@@ -106,7 +106,8 @@ impl Simulation {
     }
 
     pub fn receive_message(&mut self, message: PeerMessage) -> SimResult {
-        // On a real connection, the handshake precedes all messages.
+        // On a real connection, the handshake precedes all messages. The simulator has no
+        // connections, so it checks before each message whether a handshake is still outstanding.
         let (from, to) = message.endpoints();
         self.exchange_handshakes(from, to)?;
         self.step_replica(to, Event::Received(message))

@@ -74,6 +74,7 @@ def check_data(house: House, board: Board) -> None:
     # The server is known to respond now, so a rejection cannot be a failed connection.
     check_login_required(board)
     require(board.solder("user list").split() == ["guest", "root"], f"{board.name} has lost a user")
+    # `token_url` is the URL of an access token from the start of the test. It must keep working through all steps.
     if all(other.is_serving for other in house.boards):
         board.run(f"solder --endpoints '{house.token_url}' get counter")
 

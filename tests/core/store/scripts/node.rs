@@ -42,6 +42,8 @@ impl ScriptNode {
             "compact" => self.write(compact(Revision(args.required()?))),
             "lease_grant" => self.write(grant_lease(LeaseId(args.required()?), args.required()?)),
             "lease_revoke" => {
+                // `only_in` makes the revocation valid only in that Raft term, so that a deposed
+                // leader cannot expire a lease.
                 let id = LeaseId(args.required()?);
                 self.write(Command::LeaseRevoke { id, only_in: args.named("only_in")?.map(Term) })
             }
@@ -69,6 +71,7 @@ impl ScriptNode {
             "flush" => self.flush(args.named("durable")?.map_or(ALL_SYNCED, Index)),
             "crash" => Ok(self.crash()),
             "set_pending_limit" => {
+                // The store reads its options when it opens, so `crash` must reopen it.
                 self.fixture.options.pending_bytes_max = args.required()?;
                 Ok(self.crash())
             }
@@ -140,6 +143,7 @@ impl ScriptNode {
         log.get(applied_count..).unwrap_or_default()
     }
 
+    /// Runs one flush job. `durable` is the last entry that the WAL has synced.
     fn flush(&mut self, durable: Index) -> ScriptResult {
         let store = &mut self.fixture.store;
         let Some(job) = store.start_flush(durable) else { return Ok("nothing to flush\n".into()) };

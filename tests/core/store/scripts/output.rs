@@ -149,12 +149,15 @@ pub(super) fn status(store: &Store) -> String {
     if let Some((entry, changes)) = store.partly_applied() {
         text += &format!("partly applied entry={entry} changes={changes}\n");
     }
+    // The mark exists while the store has begun to receive a transfer, and has not finished.
     if let Some(mark) = store.receive_mark() {
         text += &format!("catching up cursor={}\n", position(mark.cursor));
     }
     text
 }
 
+/// Counts the rows of two database tables, and lists the records. `Revs` has one row per record,
+/// and `LeaseKeys` has one row per key that is attached to a lease.
 pub(super) fn dump(fixture: &StoreFixture) -> ScriptResult {
     let revs = fixture.count_rows(Table::Revs);
     let lease_keys = fixture.count_rows(Table::LeaseKeys);

@@ -9,6 +9,11 @@
 //! `faults` is the mean virtual time between two faults of that kind, or `None` to disable the
 //! kind. A `Scenario` is a scripted sequence of faults. A rollback replaces a node's storage with
 //! an older backup. Autopilot is the part of Solder that chooses which members are voters.
+//!
+//! In `Limits`, `append_bytes` limits the entries in one Append message, and `window_bytes` limits
+//! the unacknowledged entries in flight to one follower. `tail_bytes` is how much log Raft keeps in
+//! memory, so a follower that lags further needs a snapshot. The workload rarely reaches the limits
+//! of `Limits::GENEROUS`.
 
 use fastrand::Rng;
 use solder_base::types::Bug;
