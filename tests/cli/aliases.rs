@@ -2,6 +2,10 @@
 //!
 //! They work in every command group that has such an operation, whatever the group calls it. For
 //! example, `lease add` is an alias of `lease grant`.
+//!
+//! `Help::of(COMMAND)` runs `solder COMMAND -h`. An alias prints the help of the command that it
+//! stands for, so equal help texts show that two names are one command. `assert_message` compares a
+//! message with the labelled section of this file's `.golden` file.
 
 use tempfile::TempDir;
 use test_support::golden::assert_message;

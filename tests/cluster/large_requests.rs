@@ -110,6 +110,7 @@ fn large_value_survives_a_crash_a_transfer_and_a_restore() {
     cluster.kill(0);
     cluster.start_all();
 
+    // The transfer: a new learner (a member without a vote) must receive the value from the leader.
     let (learner, _) = cluster.join_learner();
     let request = json!({"key": b64(b"large"), "serializable": true, "keys_only": true});
     wait::until("the learner has the key", || {
@@ -127,8 +128,10 @@ fn large_value_survives_a_crash_a_transfer_and_a_restore() {
     wait::until("a downgrade is ruled out", || forbids_downgrade(&restored));
 }
 
-/// A leader of version 0.2 that removes itself adopts the lowest level that the others published.
-/// Version 0.2 supports feature levels up to 4.
+/// A leader of version 0.2 raises the cluster's level to the lowest level that the members have
+/// published, but ignores its own level while it removes itself. It supports only levels up to 4,
+/// so it could then choose a level that it does not support. Newer members therefore publish level
+/// 4 until some member has higher request limits.
 #[test]
 fn members_with_default_limits_publish_a_level_that_older_versions_support() {
     if skip_on_etcd() {

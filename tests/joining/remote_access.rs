@@ -185,7 +185,8 @@ fn the_web_ui_fails_over_with_one_time_login_codes() {
     assert_contains(&browser.get(&format!("{fallback}/page/board")), "\"version\"");
     assert_contains(&browser.login(fallback, code), INVALID_CODE);
 
-    // Only a board may request such a code.
+    // Only a board may request such a code. The server checks the caller first, so the token in the
+    // body is just a placeholder.
     let response = browser.post(&format!("{fallback}/page/keep"), &json!({"token": "x.00"}));
     assert_contains(&response, NOT_A_BOARD);
 }

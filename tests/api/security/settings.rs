@@ -15,20 +15,26 @@ fn rejects_settings_that_it_cannot_enforce() {
     let pki = Pki::new(&[]);
 
     for flags in [
-        // Clients.
+        // Checks of client certificates need a server certificate and a CA.
         "--client-crl-file=x",
         "--auto-tls --client-cert-allowed-hostname=a",
+        // A certificate is not a valid certificate revocation list (CRL).
         "--auto-tls --trusted-ca-file=DIR/ca.crt --client-crl-file=DIR/ca.crt \
          --listen-client-http-urls=unixs://DIR/socket",
+        // The server listens on `http://`, where clients present no certificate.
         "--auto-tls --trusted-ca-file=x --client-crl-file=x",
         "--auto-tls --trusted-ca-file=x --client-cert-allowed-hostname=a",
-        // Peers.
+        // Checks of peer certificates need `--peer-cert-file`, even with `--peer-auto-tls`.
         "--peer-auto-tls --peer-client-cert-auth",
         "--peer-auto-tls --peer-cert-allowed-cn=a",
+        // The key file is missing.
         "--peer-client-cert-file=x",
+        // These two flags are mutually exclusive.
         "--peer-cert-allowed-cn=a --peer-cert-allowed-hostname=a",
+        // The peer URL is also `http://`.
         "--peer-cert-file=x --peer-key-file=x --peer-trusted-ca-file=x --peer-crl-file=x",
-        // TLS versions and cipher suites.
+        // An unknown cipher suite, an unsupported suite, a suite that needs TLS 1.3, and an empty
+        // range of versions.
         "--cipher-suites=AES",
         "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA",
         "--cipher-suites=TLS_AES_128_GCM_SHA256 --tls-max-version=TLS1.2",

@@ -10,7 +10,9 @@
 //!
 //! Each board is a real server under a simulated systemd. `restore` runs `solder restore`, and
 //! returns the notes on its standard error. `erase_data` stops a board and empties its data
-//! directory. `replace_sd_card` also restarts it, as a new cluster with the same cluster ID.
+//! directory. `replace_sd_card` also restarts it, as a new cluster with the same cluster ID,
+//! because that ID is derived from the settings. A restore still tells the two clusters apart, by a
+//! random number that each new data directory gets.
 
 use std::fs;
 

@@ -84,6 +84,8 @@ fn reports_a_full_map_while_there_is_still_space_to_delete() {
         fixture.apply_ok(&delete_range(KeyRange::prefix(format!("key-{prefix}").as_bytes())));
         fixture.flush();
     }
+    // A compaction keeps the changes of its own revision. This put moves that revision past the
+    // last delete.
     fixture.put("last", "1");
     fixture.compact_all();
     fixture.flush();

@@ -58,6 +58,8 @@ pub(super) struct Mosquitto {
 impl Mosquitto {
     pub(super) fn start() -> Mosquitto {
         let dir = TempDir::new().unwrap();
+        // If the variable `HOME_ASSISTANT` is set, the run includes a real Home Assistant, and
+        // shares its broker. That broker may still have messages from earlier runs.
         if home_assistant::is_enabled() {
             let broker = Mosquitto { address: home_assistant::BROKER, process: None, dir };
             broker.wait_until_ready();
@@ -66,6 +68,8 @@ impl Mosquitto {
         }
 
         let address = free_address();
+        // Mosquitto switches to its own user if root starts it. `user root` prevents that, so that
+        // it can still save its messages in the temporary directory.
         let config = format!(
             "listener {} {}\nallow_anonymous true\npersistence true\npersistence_location {}/\nuser root\n",
             address.port(),
@@ -100,12 +104,14 @@ impl Mosquitto {
     }
 
     /// Returns the view while a board is publishing.
+    /// `Scope::Devices` means that the view must show every device, but need not show the wires.
     pub(super) fn view(&self) -> View {
         let states = self.retained().and_then(|retained| parse_states(&retained));
         View::new(VIEW_NAME, Scope::Devices, states)
     }
 
     /// Returns an empty view. It has an error unless the broker shows that no board is publishing.
+    /// `Scope::Partial` allows any device to be missing from the view.
     pub(super) fn view_without_publisher(&self) -> View {
         let states = self.retained().and_then(|retained| {
             match retained.get("solder/bridge").map(String::as_str) {
@@ -160,6 +166,7 @@ impl Mosquitto {
     fn delete_messages_of_earlier_runs(&self) -> io::Result<()> {
         for topic in self.retained()?.keys() {
             if topic.starts_with("solder") || topic.starts_with("homeassistant/device/solder") {
+                // In MQTT, an empty payload deletes the retained message.
                 self.publish_retained(topic, "")?;
             }
         }

@@ -98,6 +98,7 @@ impl Cluster {
     /// A stopped server on the machine at this position of the network.
     pub fn machine(&self, position: usize, host: &str) -> Server {
         let net = self.net();
+        // The machine gets its own `/etc/hosts` with only `localhost`, and no DNS server.
         net.set_hosts_file(position, "");
         let dir = self.scratch.path().join(position.to_string());
         fs::create_dir(&dir).expect("a directory");
@@ -114,6 +115,7 @@ impl Cluster {
         let position = self.boards.len();
         let dir = self.scratch.path().join(name);
         fs::create_dir(&dir).expect("a directory");
+        // The wrapper is a command prefix that runs the server in its network namespace.
         let (peer, client, wrapper) = match &self.net {
             Some(net) => (
                 net.address(position, PEER_PORT),

@@ -260,6 +260,11 @@ impl Generator {
     /// Returns a command that edits the row of a member, of the cluster's settings, or of the
     /// users. Most field values are arbitrary, because the store only records them. `Autopilot`
     /// sets how voters are chosen automatically.
+    ///
+    /// `Publish` announces a member's name, URLs, feature level (the set of commands that it
+    /// supports) and incarnation (the random ID of its data directory). `Identify` records the hash
+    /// of its public key and its hardware ID (`board`). `Amend` adds a hardware ID, or the time at
+    /// which their role began, to existing members.
     fn cluster_command(&mut self) -> Command {
         let member = self.member_id();
         match self.rng.u8(..9) {

@@ -71,7 +71,8 @@ fn finds_bug_applied_twice() {
     });
 }
 
-/// The bug: GC deletes records that a transfer has yet to send.
+/// The bug: GC deletes records that a transfer has yet to send. A transfer copies the records of
+/// one store to a store that has fallen behind.
 #[test]
 fn finds_bug_compact_past_transfer() {
     assert_some_seed_fails(|seed| catch_up::run(seed, Bugs::only(Bug::CompactPastTransfer)));

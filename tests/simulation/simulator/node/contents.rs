@@ -28,6 +28,8 @@ pub struct StoreContents {
 
 impl StoreContents {
     /// `include_lease_keys` selects whether the keys that are attached to each lease are read.
+    /// The caller turns it off if a store has applied only a part of a command, because that part
+    /// may already have attached or detached keys.
     pub fn read(store: &Store, include_lease_keys: bool) -> ReadResult<StoreContents> {
         let lease_keys_max = if include_lease_keys { 1000 } else { 0 };
         let mut leases = Vec::new();
