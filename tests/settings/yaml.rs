@@ -36,11 +36,15 @@ fn reads_documents_lists_block_scalars_and_nulls() {
 
 #[test]
 fn reads_sections_and_aliases() {
+    // Solder accepts etcd's socket options but ignores them, so they equal no flags at all.
     assert_same_as_flags("socket-options:\n  reuse-port: true\n  reuse-address: true", "");
+    // `&url` names a value, and `*url` repeats it. The advertised URLs default to the listen URLs,
+    // so they need no flag.
     assert_same_as_flags(
         "listen-client-urls: &url http://127.0.0.1:1\nadvertise-client-urls: *url",
         "--listen-client-urls http://127.0.0.1:1",
     );
+    // `<<: *tls` merges the client section into the peer section, whose own `cert-file` wins.
     assert_same_as_flags(
         "client-transport-security: &tls {cert-file: /c, key-file: /k, trusted-ca-file: /ca}\n\
          peer-transport-security:\n  cert-file: /p\n  <<: *tls\n  allowed-cn: [a, b]\n\

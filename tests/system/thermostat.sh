@@ -80,6 +80,7 @@ configure() { on "$1" sh -c "printf '%s\n' '$2' >/var/lib/solder.toml; sync"; }
 
 "$vm" rm "${boards[@]}" >/dev/null 2>&1 || true
 for board in "${boards[@]}"; do
+    # --write-log records the disk's writes, which `powercut --lose-unflushed` needs. --clock sets the board's time.
     "$vm" up "$board" --write-log --clock now --bin "$binary:solder" >/dev/null
 done
 # hwmon values are thousandths of a degree, so this scale makes the level 1 count as 3 degrees.

@@ -7,7 +7,8 @@
 //! part or entirely, as in a power cut. `options(n)` selects WAL files (*segments*) of n blocks of
 //! 4096 bytes, of which two are headers. `entry(term, index, bytes)` is a log entry with that much
 //! data. The fixture's `write` does not sync. `recover(0)` opens the same disk as a new process
-//! with an empty store would.
+//! with an empty store would. `Model::from` extracts the logical content of the recovered WAL, so
+//! that a test can compare two recoveries. `ensure_spare` prepares an unused segment in advance.
 
 use fastrand::Rng;
 use solder_base::types::EntryId;

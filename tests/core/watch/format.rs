@@ -42,6 +42,8 @@ fn event(event: &Event) -> String {
     }
 }
 
+/// `scan=KEYS from=POSITION` is the history that the store must read, and is omitted if there is
+/// none. `watched=KEYS` are the keys whose new changes the store must pass on from now on.
 pub(super) fn scan(scan: &Scan) -> String {
     let mut text = String::new();
     if scan.read.events.is_some() {
@@ -56,6 +58,8 @@ pub(super) fn scan(scan: &Scan) -> String {
     text
 }
 
+/// `slice.next` is the position at which reading continues. A slice that ends with a whole revision
+/// shows that revision as `through`. A slice that ends inside a revision shows `next`.
 pub(super) fn slice(slice: &ScanSlice<Event>) -> String {
     let count = slice.events.len();
     if slice.next.sub == 0 {
@@ -65,6 +69,7 @@ pub(super) fn slice(slice: &ScanSlice<Event>) -> String {
     }
 }
 
+/// Formats the watched keys, and after `prev_kv=` the keys whose previous values are needed too.
 fn interest(interest: &KeyInterest) -> String {
     match (&interest.events, &interest.prev) {
         (None, _) => "none".to_owned(),

@@ -44,6 +44,7 @@ fn the_first_invite_url_has_the_current_address_on_each_network() {
     let Some(mut lan) = LanFixture::new(2) else { return };
     lan.net().add_isolated_interface(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
     lan.net().add_isolated_interface(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
+    // The route leads to the shared LAN. A board prefers the address of its default route.
     lan.net().add_default_route(0);
     lan.start_first_board(&[]);
 
@@ -85,6 +86,7 @@ fn boards_with_many_interfaces_have_a_certificate_for_the_cluster_address() {
     let ca = lan.tls_dir(0).join("ca.crt");
     for board in lan.all() {
         let address = lan.net().address(board, CLIENT_PORT);
+        // The fixture's curl skips certificate checks by default. `--no-insecure` turns them on.
         lan.curl(0).retry(format!("--no-insecure --cacert {ca:?} https://{address}/version"));
     }
 }

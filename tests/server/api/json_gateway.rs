@@ -155,6 +155,7 @@ fn metrics_count_requests_keys_and_watches() {
         json!({"create_request": {"key": b64(b"a")}}),
         json!({"create_request": {"key": b64(b"b")}}),
     ]);
+    // Wait for the confirmation of each watch, so that the metrics count both watches.
     stream.message();
     stream.message();
 

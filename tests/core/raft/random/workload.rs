@@ -88,6 +88,7 @@ impl Workload {
 }
 
 /// Returns options with limits so small that a short run reaches them. The caller sets the node id.
+/// `bugs` selects deliberate faults in Raft, which show that the tests detect them.
 pub(super) fn random_options(rng: &mut Rng, bugs: Bugs) -> Options {
     Options {
         id: NodeId(0),
@@ -95,12 +96,19 @@ pub(super) fn random_options(rng: &mut Rng, bugs: Bugs) -> Options {
         heartbeat_ticks: 1,
         // An Append carries either a single entry or a few.
         append_bytes_max: if rng.bool() { 1 } else { 500 },
+        // The limit for unacknowledged bytes to one peer.
         window_bytes: 1_500,
         uncommitted_bytes_max: 4_000,
+        // A node keeps this many bytes of old entries for lagging peers. A peer that needs older
+        // entries gets a copy of the store.
         tail_bytes_max: 2_000,
+        // The leader keeps these extra bytes for a voter that is still receiving entries.
         lag_bytes_max: 1_000,
         apply_bytes_max: 1_000,
         reads_max: 8,
+        // A relay is a member that forwards entries to learners (non-voting members). These options
+        // set the learners per relay, how often the leader asks such a learner for its position,
+        // and the commits per tick at which a large cluster relays only once per tick.
         relay_fanout: 2,
         relay_check_ticks: 40,
         relay_busy_entries: 2,

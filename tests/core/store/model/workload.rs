@@ -17,8 +17,11 @@ use super::pinned_reads::PinnedReads;
 
 /// Runs one seed for at least `length` operations, and returns their number. An operation is an
 /// applied entry or a checked read. Panics if a store disagrees with the model.
+///
+/// `bugs` selects deliberate faults in the stores, which show that the test detects them.
 pub(super) fn run(seed: u64, bugs: Bugs, length: u64) -> u64 {
     let mut driver = Driver::new(seed);
+    // For one seed in 16, the first store uses LMDB. Otherwise, the databases are simulated.
     let mut nodes = [
         FaultyStore::new(&mut driver.generator, BackendKind::for_seed(seed), bugs),
         FaultyStore::new(&mut driver.generator, BackendKind::Sim, bugs),
@@ -82,6 +85,8 @@ fn advance_pinned_reads(
     match in_progress {
         Some(reads) => reads.advance(&driver.model, reader.store_mut()),
         None if driver.generator.one_in(20) => {
+            // One of the reads is a snapshot. The other store has applied the same entries, so it
+            // provides the expected snapshot.
             PinnedReads::start(driver, reader.store_mut(), other.store())
         }
         None => None,

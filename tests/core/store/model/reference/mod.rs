@@ -152,6 +152,7 @@ impl Model {
             if put.ignore_lease {
                 record.lease = old.lease;
             }
+            // The outcome holds only the position of the previous version, not its value.
             prev = put.prev_kv.then_some(old.rev);
         } else {
             assert!(!needs_existing_key(put), "the model should have rejected {put:?}");
@@ -290,6 +291,9 @@ fn needs_existing_key(put: &PutRequest) -> bool {
 }
 
 /// Rejects a command that is only valid in another term.
+///
+/// For example, a leader's proposal to revoke an expired lease must not take effect after that
+/// leader was deposed. `term` is the Raft term of the entry that holds the command.
 fn check_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
     if only_in.is_none_or(|only_in| only_in == term) { Ok(()) } else { Err(Error::LeaderChanged) }
 }
