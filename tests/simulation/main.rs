@@ -64,6 +64,7 @@ fn guarantees_hold_when_members_relay_entries() {
         assert!(total.entries_relayed_by_learners > 2_000, "{total:?}");
         // These are requests by learners to get their entries from the leader again.
         assert!(total.returns_to_leader > 1_000, "{total:?}");
+        // A rollback replaces a node's storage with an older backup.
         assert!(total.rollbacks > 50, "{total:?}");
         assert!(total.autopilot_changes > 100, "{total:?}");
     }
@@ -131,6 +132,7 @@ fn finds_every_deliberate_bug() {
 
 /// Real bugs get no config that is tuned for them, so random configs must find rare bugs too. This
 /// bug needs a storage backup, a rollback and a heartbeat within a few round trips.
+/// A rollback is a fault that replaces a node's storage with the older backup.
 /// `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]

@@ -76,6 +76,8 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
         &large_value,
     ] {
         let file = valid.replace("[end]", &format!("{entry}\n[end]"));
+        // The device `hall/lamp` does not exist. The flag allows that, so that only the invalid
+        // value can cause the error.
         let result = import(&cli, file, "--allow-missing-devices");
         assert_contains(result.assert_error("invalid-input"), "line 204: ");
     }

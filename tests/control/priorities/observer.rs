@@ -202,6 +202,7 @@ impl Observer {
         is_saved
     }
 
+    /// A *rest* is a pause that an output must take after its `longest-on` time has expired.
     /// An output with a rest time rests after a start, unless nothing shows that it has run before.
     fn rests_after_start(&self, board: &SimBoard, rows: &[KeyRow]) -> Fact {
         let saved_key = format!("devices/b{}/{BOILER}/saved", self.board_id);
@@ -305,7 +306,8 @@ impl Observer {
 
         let was_limit_in_doubt = mem::take(&mut self.view.is_limit_in_doubt);
         if was_limit_in_doubt || self.view.limit() != old_limit.as_ref() {
-            // `Maybe`: a comparison between its two bounds may or may not keep its earlier result.
+            // A condition such as `below 28 until 30` keeps its earlier result while the value is
+            // between the two bounds. `Maybe` says that the model does not know that result.
             self.model.load_limit(&self.view, Maybe);
         }
         if self.view.combine_mode() != old_mode || !self.view.rules().into_iter().eq(&old_rules) {
@@ -398,6 +400,8 @@ impl Observer {
         remote.lease = row.lease;
         remote.presses = report.presses;
 
+        // A report is uncertain if the output's driver has failed. Such a level does not satisfy a
+        // limit.
         let has_certainty_changed = if report.uncertain {
             self.view.uncertain.insert(remote.source)
         } else {

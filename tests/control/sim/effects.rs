@@ -80,6 +80,7 @@ impl World {
 
     /// Reads the board's own keys, and the reports of the other boards' devices that they mention.
     fn read_snapshot(&mut self, board_id: BoardId) -> Result<Snapshot, Error> {
+        // After a rename, some keys may still have the old name. Move them to the new name first.
         self.move_renamed_keys(board_id)?;
 
         let board_name = format!("b{board_id}");
@@ -98,6 +99,7 @@ impl World {
         self.trace(|| format!("b{board_id} has synced at revision {}", snapshot.revision));
         self.observe(board_id, Observation::Synced(&snapshot.rows));
         self.with_controller(board_id, |controller, now| controller.synced(now, &snapshot.rows));
+        // Deliver the changes that were committed while the snapshot was on its way.
         self.catch_up(board_id);
     }
 

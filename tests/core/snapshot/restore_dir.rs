@@ -135,7 +135,8 @@ fn interrupted_restore_can_be_repeated() {
     fs::create_dir_all(file.data_dir.join("db")).unwrap();
     fs::write(staging_dir.join("RESTORING"), MARKER_CONTENT).unwrap();
 
-    // `clean_up_unfinished` returns false if the restore has to be run again.
+    // The server calls `clean_up_unfinished` when it opens a data directory, and passes whether it
+    // found its data there. The function returns false if the restore has to be run again.
     let is_complete = false;
     assert!(!clean_up_unfinished(&file.data_dir, is_complete));
 

@@ -24,6 +24,8 @@ pub(crate) fn server_certificate(
         client_authorities,
         policy,
     };
+    // The slot has a lock so that another thread can replace the certificate, and `None` would turn
+    // TLS off. `FIXED_CLOCK` always returns the Unix epoch, so no certificate expires.
     Arc::new(RwLock::new(Some(settings.config(FIXED_CLOCK).unwrap())))
 }
 

@@ -114,6 +114,7 @@ impl Simulation {
     fn dump_replicas(&self) -> String {
         let mut dump = String::new();
         for process in self.processes() {
+            // The receive mark is set while the store has an unfinished snapshot transfer.
             dump += &format!("{:?}\n{:?}\n", process.replica, process.store.receive_mark());
         }
         dump
@@ -122,6 +123,7 @@ impl Simulation {
     fn check_stores_are_equal(&self, members: &[MemberStatus]) -> SimResult {
         let Some((first, others)) = members.split_first() else { return Ok(()) };
 
+        // The store applies a large command in several parts, and may be between two of them.
         // A partly applied command may already have changed which keys are attached to a lease.
         let compare_lease_keys =
             self.processes().all(|process| process.store.partly_applied().is_none());

@@ -60,6 +60,8 @@ pub(super) fn options(args: &mut Args) -> ScriptResult<Options> {
         lag_bytes_max: args.named_or("lag_bytes", 0)?,
         apply_bytes_max: args.named_or("apply_bytes", UNLIMITED_BYTES)?,
         reads_max: args.named_or("reads", 100)?,
+        // In a large cluster, members relay entries to learners. Scripts cannot change these three
+        // settings for that.
         relay_fanout: 2,
         relay_check_ticks: 40,
         relay_busy_entries: 2,
@@ -117,6 +119,7 @@ pub(super) fn peer_memory(args: &mut Args) -> ScriptResult<PeerMemory> {
         last,
         term: Term(args.named_or("term", 0)?),
         index: Index(args.named_or("index", 0)?),
+        // The flag says that the entry at `index` is from `term`, and not from an earlier term.
         is_entry_of_term: args.flag("entry_of_term"),
         last_candidacy: Term(args.named_or("candidacy", 0)?),
         ..PeerMemory::NONE

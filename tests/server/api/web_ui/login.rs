@@ -82,6 +82,8 @@ fn a_login_code_works_once_and_only_from_the_same_origin() {
     assert_eq!(foreign.status, 403);
 
     log_in(&server, &code);
+    // An unused code is stored with a lease, which makes it expire. The login must revoke that
+    // lease, or clients would see a lease without keys.
     assert!(server.lease_ids().is_empty(), "the code's lease was not revoked");
 
     let repeated = server.send_https("POST", "/page/login", &[], &request);

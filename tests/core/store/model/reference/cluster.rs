@@ -19,6 +19,8 @@ use super::Model;
 const CLUSTER_ROW: NodeId = NodeId(0);
 
 impl Model {
+    /// When a member is added, `info` is its encoded row. For a promotion or a demotion, `info` may
+    /// be an encoded `RoleChange`, which has the time of the change.
     pub(super) fn change_membership(&mut self, change: MembershipChange, info: &Bytes) {
         self.membership = self.membership.with_change(change).unwrap();
         match change {
