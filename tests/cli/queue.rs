@@ -6,6 +6,9 @@
 //!
 //! `queue take` is the worker. It holds its job with a lease whose duration is `--ttl`, and
 //! `--tries` is the number of attempts that a job gets. `queue retry` puts the failed jobs back.
+//!
+//! The value of a `tries` key is the number of attempts, a space, and the reason why the last
+//! attempt failed.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -9,6 +9,7 @@ use test_support::Server;
 use super::helpers::wait_for_stderr;
 
 /// Starts a command with SIGHUP and SIGINT ignored, and with all of its output on standard error.
+/// The `-` becomes the shell's `$0`, so that `"$@"` is the whole command that follows.
 const IGNORE_SIGNALS: [&str; 4] = ["sh", "-c", r#"trap '' HUP INT; exec "$@" >&2"#, "-"];
 
 /// Asks the kernel whether a process ignores a signal.
@@ -28,6 +29,7 @@ fn an_ignored_signal_stays_ignored() {
     let mirror_source = Server::new().started();
     fs::write(server.path("template.j2"), "x").unwrap();
     server.cli().ok("queue put q job");
+    // `elect --listen observed` prints its marker, the leader's key, only if there is a leader.
     let _leader = server.cli().spawn("elect observed v");
 
     let cli = server.cli().current_dir(server.dir()).wrapper(IGNORE_SIGNALS);

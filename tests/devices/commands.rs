@@ -199,6 +199,7 @@ fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
     command_through_cluster(&cluster, 1, "on");
 
     cluster.spawn(0);
+    // A report has a lease that expires while its board is offline. A missing report reads as null.
     wait::until("the lamp is reported again", || !read_report(&cluster, LAMP)["changes"].is_null());
     wait_for_state(&cluster, LAMP, "on");
     assert_eq!(read_key(&cluster, LAMP_COMMAND_KEY), "on");

@@ -77,6 +77,7 @@ define_sensor() {
 
 set_up() {
     "$host" rm $shed
+    # The machine gets the address 10.88.0.211.
     "$host" up $shed 211 >/dev/null
     "$host" push $shed "$package" /root/solder.deb
     run "groupadd -fr i2c; install -d -m 777 $relays; mkdir -m 755 /etc/solder"
@@ -196,6 +197,8 @@ pause_reload() {
     run "mkfifo $runtime_copy.new; systemctl reload --no-block solder"
     wait_until "grep '\"next\"' $durable_copy"
     if [ "$1" = after-commit ]; then
+        # Root is blocked in opening the first pipe. After SIGSTOP and SIGCONT, the kernel restarts that call, which now
+        # creates a regular file. Root then commits, and blocks at the second pipe.
         freeze_root
         run "rm $runtime_copy.new; mkfifo $durable_copy.new"
         signal CONT control

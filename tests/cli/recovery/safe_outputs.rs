@@ -129,7 +129,8 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     assert_only_the_lamp_resumes(&shed, &relays);
 
     // Under systemd, `devices.live` is outside the data directory and survives a restore. The
-    // board must ignore the levels in it.
+    // board must ignore the levels in it. Here the file is in the data directory, which
+    // `restore_offline` erases, so the test writes the file back.
     restore_offline(&shed, &backup);
     fs::write(shed.path("data/devices.live"), latest_levels).unwrap();
     relays.clear_history();

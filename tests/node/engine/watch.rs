@@ -103,6 +103,7 @@ fn slow_watcher_misses_nothing_and_does_not_delay_others() {
 #[test]
 fn watch_resumes_without_a_gap_after_a_crash() {
     let dir = tempdir().unwrap();
+    // When the closure returns, `with_member` drops the member without a shutdown, as in a crash.
     let last_seen = with_member(options(&dir), async |member| {
         let mut stream = start_watch(&member, from_now(KeyRange::all()));
         for number in 0..10 {

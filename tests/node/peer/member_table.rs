@@ -7,6 +7,10 @@
 //! `connect_on_demand_to` replace its table with the given nodes. `assert_reaches` sends heartbeats
 //! until one arrives, and `lost_peers` lists the peers whose processes seem to have ended.
 //!
+//! Two peers use an *urgent* connection for small messages, and a *bulk* connection for large
+//! messages. `connections_made` counts all connections ever made with a peer, from either side. The
+//! *greeting* is the handshake at the start of a connection.
+//!
 //! The Raft status (`PeerMemory`) lets a member detect that its storage was rolled back, for
 //! example to an old SD card image. It says what the sender remembers about the receiver, whether
 //! the receiver is one of only two voters, and whether the sender itself was rolled back.

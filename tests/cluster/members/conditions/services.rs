@@ -4,6 +4,7 @@
 //! `ConditionFixture::start(code, subject)` starts the members `m0` to `m2`, with `m1` as the
 //! leader, and names the condition that the test is about. `expect_reported` waits until the status
 //! and the metrics of `m0` show that condition, and `expect_cleared` waits until they do not.
+//! `start` returns `None` to skip the test if the suite runs against a real etcd.
 //!
 //! A *service* is a named program, such as `web`, that `solder service add` registers on a board.
 //! Each registration is an *instance*. The board publishes an instance as the key

@@ -8,6 +8,9 @@
 //! degrees). The hall has the output `lamp` and the input `switch` (off). `put` writes a key below
 //! `devices/`, and `on_count` is how often an output has gone on.
 //!
+//! In `setup_pumping_for_40s`, the pump follows `float`, which has been on for 40 seconds. `add`
+//! changes only a board's config, and does not notify the running controller.
+//!
 //! `longest_on` switches an output off after a time, and `rest` then keeps it off for a time. With
 //! `follows_rules`, the output resumes following its input after an interruption. A *failsafe*
 //! forces a level while the board has no quorum. That level is also the output's safe state. A

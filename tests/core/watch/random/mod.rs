@@ -84,6 +84,7 @@ impl WatchSimulation {
             window_bytes_max: [30, 100, 1000][rng.usize(..3)],
             message_events_max: [1, 3, 1000][rng.usize(..3)],
             message_bytes_max: [1, 50, 10_000][rng.usize(..3)],
+            // The hub discards a scan result if no watcher reads from it for this long.
             slice_timeout: Duration::from_millis(100),
         };
         let mut fixture = HubFixture::new(options);
@@ -239,6 +240,8 @@ impl WatchSimulation {
         }
     }
 
+    /// Simulates a client that cancels its read. A stream *waits* after it has asked for a message
+    /// and received none. The hub scans history only for streams that wait.
     fn stop_waiting(&mut self) {
         let Some(stream) = self.random_stream() else { return };
         self.fixture.hub.stop_waiting(stream);

@@ -251,6 +251,7 @@ fn each_call_enforces_the_permission_that_it_declares() {
             "nothing more" => ALL_TOKENS,
             "write something" => WRITERS,
             "read all keys" => GLOBAL_READERS,
+            // Unlike "read all keys", "read everything" includes secrets. A snapshot needs it.
             "write all keys" | "manage" | "read everything" => FULL_ONLY,
             _ => continue,
         };
