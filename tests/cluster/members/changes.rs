@@ -137,6 +137,8 @@ fn rejects_a_removal_that_would_lose_the_quorum() {
 
     cluster.kill(dead);
     // Removing the live follower would leave two voters, one of them dead, and so no quorum.
+    // The leader rejects the removal only once it has lost its connection to the killed member, so
+    // this test relies on the leader noticing the kill before the request arrives.
     wait::until("the leader rejects removing the live follower", || {
         change(&cluster, leader, "remove", &remove_alive).error() == errors::UNHEALTHY
     });

@@ -108,9 +108,9 @@ fn rate_limits_wrong_passwords() {
         server.send("POST", "/v3/auth/authenticate", &[], request.to_string())
     };
 
-    // The limit depends on time, so a few of the later guesses may get through.
     // The first five wrong passwords are checked and get status 400. After that, the server
-    // responds with 429.
+    // responds with 429. It allows one more attempt every 10 s, so the test tolerates a few later
+    // guesses that get through.
     let statuses: Vec<u16> = (0..50).map(|number| guess(&number.to_string()).status).collect();
     assert_eq!(statuses[..5], [400; 5]);
     assert!(statuses[6..].iter().filter(|&&status| status == 429).count() >= 40, "{statuses:?}");
