@@ -160,6 +160,8 @@ fn ignores_blank_environment_variables() {
 fn rejects_invalid_numbers_and_durations() {
     let cli = Cli::new().endpoint(free_address());
 
+    // `EXIT_PARSE_ERROR` means that the argument parser rejects the value. `EXIT_BAD_ARGUMENTS`
+    // means that the parser accepts the value, but the command then rejects it.
     for (command, status) in [
         ("lease grant -5", EXIT_BAD_ARGUMENTS),
         ("put k v --ttl 1,5h", EXIT_PARSE_ERROR),
@@ -234,6 +236,7 @@ fn join_without_an_invite_url_suggests_discovery() {
     let cli = Cli::new().endpoint(free_address());
     let advice = "\n  solder serve --discovery 'URL'\n";
 
+    // The URL is in angle brackets, as it may be when it is pasted from an email.
     let discovery_url =
         format!("<http://{}/0123456789abcdef0123456789abcdef#short>", free_address());
     assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, ["join", &discovery_url]), advice);

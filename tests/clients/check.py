@@ -36,6 +36,7 @@ def read_report(path: Path) -> dict[str, str]:
     for case in root.iter("testcase"):
         name = f"{case.get('classname', '').split('.')[-1]}.{case.get('name')}"
         tags = {child.tag for child in case}
+        # A name can occur several times, for example because it omits the module. One failure fails the name.
         if tags & {"failure", "error"} or states.get(name) == "failed":
             states[name] = "failed"
         else:

@@ -122,6 +122,7 @@ impl Cli {
         let words = self.program.iter().map(String::as_str);
         let solder = shlex::try_join(words).expect("a path without NUL");
         let script = format!("solder() {{ {solder} \"$@\"; }}; eval \"$1\"");
+        // The second "sh" becomes `$0`, so the first argument of a command becomes `$1`.
         self.program = ["sh", "-c", &script, "sh"].into_words();
         self
     }

@@ -14,7 +14,8 @@ use test_support::{Cli, Server};
 
 type Keys = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Builds an export file. Its first entry is on line 4.
+/// Builds an export file. Its first entry is on line 4. The last line, `[end]`, shows that the file
+/// is complete.
 fn export_file<K: AsRef<str>>(prefix: &str, entries: &[(K, &str)]) -> String {
     let mut text = format!("format = 1\nprefix = {prefix:?}\n[keys]\n");
     for (key, value) in entries {
@@ -61,7 +62,7 @@ fn import(cli: &Cli, file: impl AsRef<[u8]>, flags: &str) -> ImportResult {
 
 /// The JSON that an import has printed. An import that fails halfway has a report and an error.
 struct ImportResult {
-    /// Null if the import was rejected before it had a plan.
+    /// Null if the import was rejected before it had worked out which keys to change.
     report: Value,
     /// Null if the import has succeeded.
     error: Value,

@@ -199,6 +199,8 @@ fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
     }
 
     // The user repeats a crashed restore, and that crashes too while it moves the old files back.
+    // The `swap-in-*` crash points follow every move into the data directory, of old or new files.
+    // So the second restore aborts before its own swap begins, and keeps no copy of the old data.
     service.cli().ok("put key current");
     crash_restore(&service, &backup, "swap-out-db");
     crash_restore(&service, &backup, "swap-in-db");

@@ -86,7 +86,8 @@ def after(prefix: bytes) -> bytes:
 class Stress:
     def __init__(self, processes: Processes, addresses: list[str], proxy: str) -> None:
         self.processes, self.addresses = processes, addresses
-        # Half of the connections go to the first member, where the probe measures.
+        # Half of the connections go to the first member. There, the probe (probe.py) measures the latency of small
+        # gets.
         self.channels = [connect(address) for address in [*addresses, addresses[0]] * 2]
         self.proxy = connect(proxy)
         self.ids = itertools.count()
@@ -241,6 +242,7 @@ class Stress:
                 channel = self.channels[len(tasks) % len(self.channels)]
                 tasks.append(asyncio.create_task(self.watch(self.watchers[-1], channel, pause)))
         # This client never reads, so the server may end its streams. The others must not notice.
+        # `0` is the byte after `/`, so the range covers all keys below `w/`.
         stalled = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"w/", range_end=b"w0"))
         self.unread = [rpc.WatchStub(connect(self.addresses[0])).Watch(iter([stalled])) for _ in range(3)]
         return tasks

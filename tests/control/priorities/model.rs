@@ -237,7 +237,9 @@ impl Model {
             safety_cancels_on = safety_cancels_on.or(self.is_in_failsafe.at_most_maybe());
         }
 
-        // A safety setting that cancels a manual "on" reports a waiting threshold as blocked.
+        // In the mode `latest`, a threshold that wants "on" waits for an hour after another rule
+        // has acted. If a safety setting cancels a manual "on", the controller reports that
+        // threshold as blocked. So the model must allow that the rules already want "on".
         if self.ignores_old_on() && self.overrides.may_be_on() && safety_cancels_on != No {
             self.rules.allow_takeover();
         }

@@ -32,8 +32,10 @@ const SEEDS: Range<u64> = 0..200;
 const REQUIRED_EVENTS: [&str; 7] = [
     "applied reloads",
     "renaming reloads",
+    // The server rejected the config file, so the controller never learned of the reload.
     "invalid reloads",
     "cancelled reloads",
+    // The process was killed during the reload.
     "interrupted reloads",
     "reloads while cut off",
     "reloads in a full store",
@@ -44,9 +46,12 @@ const REQUIRED_EVENTS: [&str; 7] = [
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
+        // Each board gets a fan and a pulse counter. A reload redefines random devices. It may also
+        // add or remove the fan, or rename the fan and the counter.
         world.schedule_reloads();
         world.run_faults_and_recovery();
 
+        // Each remaining fan must follow its input. An unused name must have no published state.
         world.check_final_fans();
         world.probe_latency();
         world.probe_full_store();
@@ -70,7 +75,9 @@ fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
         (Bug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
         (Bug::RetiredWhileOn, Invariant::OffBeforeRedefinition),
+        // A redefined counter loses the pulses that it has not yet published.
         (Bug::ReloadLosesCount, Invariant::ReloadKeepsCount),
+        // The published state of a removed device stays if the first attempt to delete it fails.
         (Bug::RemovedReportStays, Invariant::RemovedDeviceHasNoReport),
     ] {
         assert_bug_is_found(bug, invariant, simulate);

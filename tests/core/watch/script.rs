@@ -3,10 +3,10 @@
 //! A script is a series of blocks: commands, then `---`, then their expected output.
 //! `UPDATE_GOLDENFILES=1` records the output.
 //!
-//! A *stream* is a client's connection, and carries any number of watches. The hub keeps recent
-//! events in a *window* of 200 bytes. A watcher that needs older events gets them from a *scan* of
-//! the store's history. An event counts as 10 bytes plus its value, and a message is full at 4
-//! events.
+//! The *hub* tracks all watches of a member, and decides what to send to each client. A *stream* is
+//! a client's connection, and carries any number of watches. The hub keeps recent events in a
+//! *window* of 200 bytes. A watcher that needs older events gets them from a *scan* of the store's
+//! history. An event counts as 10 bytes plus its value, and a message is full at 4 events.
 //!
 //! # Output
 //!
@@ -194,6 +194,8 @@ impl WatchRunner {
         let Some(scan) = self.fixture.scans.pop_front() else { return };
         self.fixture.store.execute(&scan);
 
+        // A scan also tells the store which keys to report from now on, and which history to keep.
+        // A scan that does only that has an empty `read`, and no events to print.
         let reads_history = scan.read != KeyInterest::default();
         let result = match self.fixture.store.reports.back() {
             Some(Report::Scanned(Ok(slice))) if reads_history => format::slice(slice),

@@ -22,7 +22,8 @@ const TOKEN_BYTES: [u8; 16] = [0xab; 16];
 /// `TOKEN_BYTES` in hex, as it appears in the URL.
 pub(super) const TOKEN: &str = "abababababababababababababababab";
 
-/// The part of the discovery URL after the `#`. The boards know it, and the service does not.
+/// The part of the discovery URL after the `#`. The boards know it, and the service does not. A
+/// board uses it to verify the ID of each registration, and so to recognize foreign clients.
 pub(super) const SECRET: [u8; 16] = *b"0123456789abcdef";
 
 /// All keys of the token are attached to this lease.
@@ -65,6 +66,7 @@ impl DiscoveryService {
 
     /// Revokes the lease, which deletes the size and all registrations.
     pub(super) fn expire_token(&mut self) {
+        // `only_in` would restrict the command to one Raft term.
         self.apply(&Command::LeaseRevoke { id: TOKEN_LEASE, only_in: None });
     }
 

@@ -5,7 +5,8 @@
 # on a board named `board`. The kernel module i2c-stub provides plain memory as the registers of each chip, so a test
 # plays the chip by reading and writing the registers that the real driver uses.
 
-# Emulation on a busy host is slow. A counter also takes a minute to publish its value.
+# Emulation on a busy host is slow. A counter, the device that counts pulses on an input, also takes a minute to publish
+# its value.
 timeout_seconds=150
 export SOLDER_COMMAND_TIMEOUT=60s SOLDER_DIAL_TIMEOUT=60s
 

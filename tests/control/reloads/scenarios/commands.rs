@@ -77,13 +77,15 @@ fn reload_does_not_run_an_idle_door_opener() {
     pair.reload_with("door", Role::Program(rules));
     pair.reload_without("door");
 
+    // Any run of the program creates an entry in `on_counts`. A run with "off" leaves it at 0.
     assert!(!pair.hardware.on_counts.contains_key("door"), "the program has run");
 }
 
 #[test]
 fn off_override_survives_a_redefinition_and_a_removal() {
     let mut pair = setup_pumping_for_40s(&OutputRules::default());
-    // The float switch stays on, so its wire switches the pump on again when the override ends.
+    // The setup has wired the pump to follow the float switch, which is on. The switch stays on, so
+    // the wire switches the pump on again when the override ends.
     pair.command(SHED, "pump", "off for 100s");
 
     pair.reload_with("pump", plain_output());

@@ -174,7 +174,8 @@ fn learner_returns_to_the_leader_before_its_promotion() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 1 });
     let promotion = MembershipChange::Promote(NodeId(LEARNER));
 
-    // The first attempt is rejected, and makes the leader feed the learner directly.
+    // A learner must return from its source to the leader before it can be promoted. So the first
+    // attempt is rejected, and makes the leader feed the learner directly.
     cluster.change_members(promotion);
     cluster.tick(3 * ELECTION_TICKS);
     assert_eq!(cluster.node(LEARNER).membership().voters.len(), 3);
