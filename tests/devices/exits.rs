@@ -257,7 +257,8 @@ fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
     assert_contains(&cluster.exit_message(0), REMOVED_MARKER);
     assert_eq!(call_count(cluster.server(0)), calls_before);
 
-    // It remembers its removal even if no other board is online.
+    // The board remembers its removal even if no other board is online. No peer can confirm the
+    // removal now, so the board keeps running, but rejects requests and switches nothing.
     cluster.kill(1);
     cluster.kill(2);
     cluster.spawn(0);

@@ -148,6 +148,8 @@ impl Client {
             let mut next = all.kvs.last().expect("a page with `more` is not empty").key.clone();
             // Appending a zero byte gives the first possible key after the last key of the page.
             next.push(0);
+            // Read every page at the revision of the first page, so that concurrent writes cannot
+            // make the result inconsistent.
             let revision = all.revision.to_string();
             let page = self.range(
                 &json!({"key": b64(&next), "range_end": end, "limit": PAGE_KEYS, "revision": revision}),

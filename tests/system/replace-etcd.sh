@@ -93,6 +93,7 @@ say "-- Solder takes the place of etcd's binary"
 expect "Snapshot saved" "$machine" "${root[@]}" snapshot save etcd.db
 on "$machine" systemctl stop etcd
 "$host" push "$machine" "$binary" /usr/local/bin/solder
+# This renames Debian's binary to etcd.distrib, and keeps package upgrades from overwriting the link that replaces it.
 on "$machine" dpkg-divert --rename /usr/bin/etcd
 on "$machine" ln -s /usr/local/bin/solder /usr/bin/etcd
 
@@ -109,6 +110,7 @@ say "-- users keep their passwords and roles, and a watch resumes"
 expect OK "$machine" "${app[@]}" put app/lamp third
 soon "permission denied" "$machine" "${app[@]}" get private
 soon "authentication failed" "$machine" "${etcdctl[@]}" --user app:wrong get app/lamp
+# Revision 3 is the put of "second" on etcd. A watch never exits, so `timeout` ends it.
 soon $'second\nPUT\napp/lamp\nthird' "$machine" timeout 10 "${app[@]}" watch app/lamp --rev 3
 
 on "$machine" systemctl restart etcd

@@ -70,6 +70,7 @@ fn fastest_failover(
     fail: impl Fn(&mut Cluster, usize),
 ) -> Duration {
     let mut times = Vec::new();
+    // There are three rounds, with or without `THOROUGH=1`, unless `ROUNDS` sets the number.
     for _ in 0..random::rounds(3, 3) {
         let leader = cluster.newest_leader();
         let followers = cluster.addresses_but(leader);

@@ -204,6 +204,8 @@ fn client_sees_only_the_metrics_of_keys_that_it_may_read() {
     let limited = Metrics::scrape_with_headers(&cluster, 0, &headers);
     assert_eq!(limited.value(r#"solder_cluster_services{state="unhealthy"}"#), Some(1.0));
     assert!(!limited.text.contains("vault"));
+    // The token may not read the keys under `singleton/`, so even the counts of those units are
+    // omitted, instead of being reported as zero.
     assert_eq!(limited.lines_starting_with("solder_cluster_singletons"), Vec::<&str>::new());
 }
 

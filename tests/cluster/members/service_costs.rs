@@ -118,7 +118,8 @@ fn what_services_cost() {
     let mut connection = Connection::open(server.address()).unwrap();
     let mut dns = DnsClient::connect(dns_address);
 
-    // Let the server become idle, so that the growth of its memory is due to the queries.
+    // The server loads its cache only at the first query. Let it become idle before that, so that
+    // the growth of its memory is due to the cache and not to the puts.
     add_instances(&mut connection);
     thread::sleep(Duration::from_secs(10));
     let idle_kb = memory_kb();

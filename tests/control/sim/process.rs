@@ -113,7 +113,8 @@ impl World {
         let board = &self.boards[board_id];
         let config = Config {
             board: format!("b{board_id}"),
-            // As on a board whose data directory an older version may have used.
+            // A stamp identifies the data directory from which state was saved. Older versions
+            // wrote no stamp. With `false`, the controller accepts unstamped state as its own.
             has_always_stamped: false,
             start_number: board.epoch,
             list: BoardList::default(),

@@ -79,7 +79,10 @@ fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usi
 
     let events =
         (0..count).map(|n| Put::new(KeyRev { main: revision, sub: n as u32 }, range(n).key));
+    // The arguments are the last revision that the events cover, and the store's revision. They are
+    // equal, so no watcher has to read from history.
     hub.publish(events.collect(), revision, revision);
+    // `woken` returns the waiting streams that now have messages.
     for stream in hub.woken() {
         while hub.next_message(stream).is_some() {}
     }

@@ -114,6 +114,8 @@ fn exchanges_messages_and_reconnects_over_tls() {
         let ca = TestCa::new();
         let node1 = ca.start(1);
         let node2 = ca.start(2);
+        // Both calls set a node's list of peers. Node 1 keeps a connection open, as voters do. Node
+        // 2 connects only when it has a message to send.
         node1.keep_connected_to(&[&node2]);
         node2.connect_on_demand_to(&[&node1]);
         node1.assert_reaches(&node2).await;
@@ -172,6 +174,8 @@ fn rejects_a_client_without_a_certificate() {
     run(async {
         let ca = TestCa::new();
         let node = ca.start(1);
+        // Guests are members that are not in the list of peers. The node accepts them, so only the
+        // missing certificate can cause the rejection.
         node.accept_guests();
 
         // In TLS 1.3, the client's handshake succeeds before the server checks the certificate.

@@ -18,12 +18,14 @@ impl Connection {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
         );
+        // Record which operation of the OpenAPI description the response must match.
         self.expect_response(method, path);
         self.socket().write_all(head.as_bytes()).expect("the server reads");
         // A server that rejects a large body does not wait for all of it.
         let _ = self.socket().write_all(body);
     }
 
+    /// Sends a request and reads its response. The response to `HEAD` has no body to read.
     pub fn send(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) -> Response {
         self.request(method, path, headers, body);
         self.read_response(method == "HEAD").expect("a response")
@@ -38,6 +40,7 @@ impl Connection {
         self.read_head().expect("a status and headers")
     }
 
+    /// Returns the next chunk of a chunked body, or `None` at the end of the body.
     pub fn chunk(&mut self) -> Option<Vec<u8>> {
         self.read_chunk().expect("a chunk")
     }

@@ -35,6 +35,8 @@ impl Stream {
             chunks: 0,
             messages: 0,
         };
+        // A body with a `Content-Length` is not a stream but a single response, such as an error.
+        // Read all of it now.
         if let Framing::Length(bytes) = framing(&headers)? {
             stream.rest.resize(bytes, 0);
             stream.connection.reader.read_exact(&mut stream.rest)?;
@@ -64,6 +66,7 @@ impl Stream {
                 let line = line.trim_ascii();
                 if !line.is_empty() {
                     self.messages += 1;
+                    // This panics if the line does not match Solder's OpenAPI description.
                     self.connection.check_body(line);
                     return Ok(Some(line.to_vec()));
                 }

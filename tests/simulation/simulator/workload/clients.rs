@@ -19,7 +19,8 @@ use crate::simulator::simulation::{Phase, Simulation};
 use crate::simulator::{SECOND, SimResult};
 
 pub struct Client {
-    /// Selects the node that gets the client's requests.
+    /// Selects the node that gets the client's requests. `resolve_endpoint` takes this number
+    /// modulo the number of nodes, so it stays valid when members are added or removed.
     endpoint: usize,
     /// The number of calls so far. It identifies the timers of earlier calls.
     calls: u64,
@@ -145,6 +146,7 @@ impl Simulation {
     fn guess_mod_revision(&mut self, key: &Bytes) -> Revision {
         let mut recent_events = self.checkers.event_log.events().iter().rev().take(50);
         match recent_events.find(|event| event.key == *key) {
+            // An event without a value is a deletion. `at.main` is the revision of the event.
             Some(event) if event.value.is_some() && !self.rng.one_in(4) => event.at.main,
             _ => Revision(0),
         }
