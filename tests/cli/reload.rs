@@ -191,6 +191,8 @@ fn a_new_alert_program_continues_where_the_old_program_stopped() {
     // The script appends the state of each `config-invalid` alert to the file in its argument.
     let script =
         "#!/bin/sh\n[ $SOLDER_ALERT_CODE != config-invalid ] || echo $SOLDER_ALERT_STATE >>$1\n";
+    // `board.calls(NAME)` returns the lines of the file `$DIR/NAME`, so it can read these files
+    // too.
     write_script(&board.server().path("notify"), script);
 
     // Solder runs the `on-alert` program when a condition begins or ends. The invalid file that

@@ -72,7 +72,10 @@ fn key_commands_print_json() {
     source.cli().ok("put remote/k v");
 
     let mut script = Script::new(server.cli());
+    // As in etcdctl, a transaction has three sections that each end with an empty line: the
+    // comparisons, the requests on success, and the requests on failure. Only the second is used.
     script.write("transaction", "\nget k\n\n\n");
+    // This is the format of `solder export`. The line `[end]` shows that the file is complete.
     script.write("keys.toml", "format = 1\nprefix = ''\n[keys]\nimported = 'v'\n[end]\n");
     script.write("template", "{{ get('k') }}\n");
     script.set("$SOURCE", source.address());

@@ -5,6 +5,9 @@
 //! `start_hall` starts the board `hall`. `service resolve` prints `ADDRESS:PORT` for each healthy
 //! instance. A *drain* hides instances from `resolve` without removing them. An instance with a
 //! `heartbeat` check reports its own health with `service pass` and `service fail`.
+//!
+//! A *condition* is a problem that `solder status` reports. `status_condition` returns the details
+//! of the condition with a given code, or `None` if there is no such condition.
 
 use std::net::TcpListener;
 
@@ -68,6 +71,7 @@ fn a_service_stays_registered_across_a_restart_until_it_is_removed() {
 
 #[test]
 fn commands_report_a_stopped_server() {
+    // `Server::new` chooses a free port but starts no process, so nothing listens there.
     let cli = Server::new().cli();
 
     assert!(status_condition(&cli, "server-down").is_some());

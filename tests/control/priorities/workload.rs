@@ -51,13 +51,17 @@ impl World {
     }
 
     fn add_boiler_board(&mut self) {
+        // These are the boiler's settings from the config file, such as its longest time on and its
+        // interlock. They never change during a run.
         let safety = random_safety(&mut self.rng);
         let mut board = SimBoard::default();
         board.inputs.extend(INPUTS.map(|name| (name, SimInput::default())));
+        // The value is the time at which the sensor was last read.
         board.sensors.insert(SENSOR, Duration::ZERO);
         // The sensor starts cold (0) or warm (2).
         board.temperature = Some(pick(&mut self.rng, &[0, 2]));
 
+        // An external program, which takes time, may switch the boiler instead of a GPIO line.
         let is_program = one_in(&mut self.rng, 4);
         board.outputs.insert(BOILER, SimOutput { is_program, ..SimOutput::new(safety.clone()) });
         board.outputs.insert(MODE_OUTPUT, SimOutput::default());
@@ -124,6 +128,8 @@ impl World {
             self.send_command(board_id, board_id, RIVAL, timed, Delivery::Confirmed);
         } else {
             let rng = &mut self.rng;
+            // `Keep` holds the level until the next command, whatever the rules want. `Auto` ends
+            // any override, so that the rules decide again.
             let action =
                 pick(rng, &[plain, plain, timed, timed, Action::Keep(level), Action::Auto]);
             let client_board = pick(rng, &[board_id, board_id, other_board(board_id)]);

@@ -5,6 +5,10 @@
 //! `StoreFixture` applies each command directly as the next log entry, without Raft, and flushes
 //! only when the test tells it to. A flush also deletes compacted records. The *map* is LMDB's
 //! memory map of the file, which the store enlarges as needed.
+//!
+//! `ALL_SYNCED` tells `start_flush` that the write-ahead log has synced every entry, so all changes
+//! may be flushed. `headroom_bytes` is the disk space that the database preallocates beyond the
+//! pages in use.
 
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;

@@ -7,6 +7,9 @@
 //! copy of its key. Learners, the members that do not vote, must not get that key. The member table
 //! lists each member's ID, role and the hash of its public key. A node is the peer transport of one
 //! member, and `keys.start(N)` starts node N with a certificate from the CA.
+//!
+//! `set_members` replaces a node's member table. `on_demand_address` returns the table entry for a
+//! member to which the node connects only when necessary.
 
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
@@ -101,6 +104,8 @@ fn ca_key_is_requested_from_each_voter_in_turn() {
         let error = requester.peers.request_ca_key(None).await.unwrap_err();
         golden::assert_message("no voters", &error.to_string());
 
+        // This lists the requester in the tables of both voters. The next line then reduces the
+        // requester's own table to the voter that lacks the CA key.
         keys.connect_all(&[&founder, &other_voter, &requester]);
         requester.set_members([keys.on_demand_address(&other_voter)]);
         let error = requester.peers.request_ca_key(None).await.unwrap_err();

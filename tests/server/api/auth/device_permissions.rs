@@ -139,6 +139,9 @@ fn limited_tokens_can_control_devices_but_not_forge_their_state() {
     ];
 
     for rule in all_rules() {
+        // A `Rule` is one request and its allowed credentials. Without a valid token, the request
+        // must get status 401. `check_rule` then sends it with each token. The denied tokens go
+        // first, because an allowed request takes effect, and may for example revoke lease 9.
         check_requires_token(&server, &rule);
         check_rule(&server, &tokens, &rule);
     }

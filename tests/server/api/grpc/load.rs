@@ -56,6 +56,7 @@ fn all_watchers_receive_a_large_event() {
         let mut client = GrpcClient::connect(&server).await;
         let mut streams = Vec::new();
         for _ in 0..50 {
+            // Each stream has one watch on the key `a`, with the watch ID 1.
             streams.push(client.open_stream(WATCH, &watch_request("a", 1)).await);
         }
 

@@ -169,6 +169,8 @@ impl Simulation {
     /// Injects a fault into `target`, or into a random node if there is no target.
     fn inject(&mut self, fault: Fault, target: Option<NodeId>) -> SimResult {
         trace::log(self.now, || format!("fault {fault:?}, target {target:?}"));
+        // Until a node that was restored from a backup has caught up, all other nodes must stay
+        // running and connected, so most faults are skipped.
         if let Some(recovering) = self.node_recovering_from_rollback() {
             return self.inject_during_rollback(fault, target, recovering);
         }
