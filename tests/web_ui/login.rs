@@ -146,6 +146,7 @@ fn user_sees_only_the_tabs_that_their_permissions_allow() {
 
         // The status line notes that it is incomplete, unless the user may read everything.
         let is_partial = name != "viewer";
+        // `offsetParent` is null for a hidden element, so it tells whether the note is visible.
         let has_note = format!("Boolean({}?.offsetParent)", element("#status .partial"));
         assert_eq!(browser.eval(&has_note), is_partial, "{name}");
         let overview = browser.eval("fetch('/page/overview').then(response => response.json())");

@@ -163,6 +163,7 @@ fn devices_and_lines_are_listed_in_the_natural_order_of_their_boards() {
         cli.ok(["put", &format!("devices/{board}"), &record.to_string()]);
     }
 
+    // `board_of_each_row` keeps only the rows of the fake boards, so `kitchen` does not appear.
     // The three devices come first, and then the three free lines.
     let expected = ["n1", "n2", "n10", "n1", "n2", "n10"];
     cli.wait_for("gpio list --all", |list| board_of_each_row(list) == expected);

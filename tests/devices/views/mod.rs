@@ -54,6 +54,8 @@ fn all_views_agree() {
             run(seed).unwrap_or_else(|error| panic!("{error}"));
         }
     } else {
+        // The seeds run in parallel. The last argument would collect their results, which are
+        // empty.
         random::run_seeds(random::seed_range(0..3), run, |()| {});
     }
 }
@@ -73,6 +75,7 @@ fn detects_a_wrong_message_at_the_broker() {
     // Every dimmer starts off. Make the broker show another state.
     run.broker.publish_retained("solder/m0/dimmer", "on").unwrap();
 
+    // The report gives the allowed state, and then one line `STATE: VIEWS` for each state shown.
     let differences = run.compare_views().unwrap_err();
     assert!(differences.starts_with("m0/dimmer must be off\n"), "{differences}");
     assert_contains(&differences, ": the broker\n");

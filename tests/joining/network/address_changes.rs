@@ -115,7 +115,8 @@ fn members_without_host_names_find_each_other_with_mdns() {
     lan.join(2, &url);
     lan.assert_one_cluster(Voters(3));
 
-    // They move while running. Only one board gets a default route.
+    // They move while running. Unlike `move_board`, `change_address` leaves a board without a
+    // default route. Only board 1 gets a new route, so mDNS must work both with and without it.
     for board in lan.all() {
         lan.net_mut().change_address(board, address(78, 70 - board));
     }

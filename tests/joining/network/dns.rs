@@ -38,6 +38,7 @@ fn a_wildcard_socket_responds_from_the_queried_address() {
     lan.start_with(0, &["--dns", "0.0.0.0:8600,[::]:8601"]);
 
     // The query is from 127.0.0.1, so by default the kernel would also respond from 127.0.0.1.
+    // The client's socket is connected to `server`, so it would never receive such a response.
     for server in ["127.0.0.2:8600", "127.0.0.2:8601"] {
         assert!(lan.dns_query(0, server, ZONE_QUESTION).no_error(), "{server}");
     }

@@ -1,6 +1,7 @@
 //! Formats the Markdown of the reference pages. A block is a paragraph, heading, table or piece of
 //! code, without the empty lines around it.
 
+/// Formats a table for one of the generated pages in `docs/reference/`, and escapes `|` in cells.
 pub(super) fn table<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,

@@ -27,6 +27,7 @@ fn validates_the_grpc_timeout_header() {
         server.send("POST", "/v3/kv/range", &[&format!("Grpc-Timeout: {timeout}")], RANGE)
     };
 
+    // A timeout of zero means no timeout.
     for valid in ["5S", "20000m", "1H", "0S"] {
         assert_eq!(range(valid).status, 200, "{valid}");
     }

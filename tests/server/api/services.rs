@@ -103,6 +103,8 @@ fn merges_the_definition_from_the_query_and_the_body() {
     assert_eq!(server.get("/self/services/web/port").text(), "4711\n");
 }
 
+/// `solder service run` registers a temporary service, and removes it with `?temporary` when its
+/// command exits. A permanent service of the same name must not be lost in that way.
 #[test]
 fn a_temporary_registration_cannot_replace_or_delete_a_permanent_service() {
     let server = ApiFixture::start();
@@ -132,6 +134,7 @@ const INVALID_REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("PUT", "/drains/nowhere", "", 404),
     ("PUT", "/services/web", "prot=80", 400),
     ("PUT", "/services/web", "port=x", 400),
+    // Only the board's config file may name a program to run.
     ("PUT", "/services/web", "check-command=/bin/true", 400),
     ("PUT", "/services/web", "{", 400),
     ("PUT", "/services/web", "port: 80", 400),

@@ -44,6 +44,7 @@ fn one_token_creates_at_most_one_cluster() {
 
     eprintln!("{seed_count} seeds: {total:?}");
     if seed_count >= SEEDS_FOR_COVERAGE {
+        // Check that each kind of event, such as a crash or a lost message, occurred often enough.
         total.assert_coverage();
     }
 }
@@ -57,6 +58,9 @@ fn same_seed_gives_the_same_run() {
 
 #[test]
 fn finds_every_deliberate_bug() {
+    // Each bug breaks the boards' logic in one way. A board founds the cluster itself after three
+    // failed attempts to join. The board with the lowest ID founds the cluster. A registration that
+    // was made without the cluster's secret counts as a board.
     for bug in [Bug::FoundAfterTimeout, Bug::OrderById, Bug::TrustForeignRegistrations] {
         let Some((seed, error)) = first_failure(bug) else { panic!("{bug:?} was not found") };
         eprintln!("{bug:?}: seed {seed}: {error}");

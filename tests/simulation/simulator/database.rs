@@ -110,6 +110,8 @@ impl<B: Backend> Backend for FaultyBackend<B> {
         self.inner.usage()
     }
 
+    /// Writes a copy without unused pages next to the database, which needs free space.
+    /// `adopt_copy` then only replaces the database with that copy.
     fn make_copy(&self) -> Result<(), StoreError> {
         self.check_space()?;
         self.inner.make_copy()

@@ -84,9 +84,11 @@ impl WalFiles {
 
     /// Opens the WAL as a server with an empty store would.
     pub(super) fn open(&self) -> Result<(Wal<WalDirectory>, Recovered), WalError> {
+        // The store has applied 0 entries, and 1 is the seed for the checksums of new segments.
         open(WalDirectory::open(self.wal_dir()).unwrap(), &self.options, 0, 1)
     }
 
+    /// Opens the WAL, and returns its logical content: the term, the vote and the entries.
     #[track_caller]
     pub(super) fn recover(&self) -> Model {
         let (_, recovered) = self.open().unwrap();
@@ -133,6 +135,7 @@ pub(super) fn write_sample(wal_dir: &Path, options: &Options, members: &Membersh
         }
         wal.write(&records, members).unwrap();
         wal.sync().unwrap();
+        // A spare is a file that is prepared in advance to hold the next segment.
         wal.ensure_spare().unwrap();
         model.append(&records);
     }

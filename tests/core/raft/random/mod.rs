@@ -29,6 +29,7 @@ const FIRST_BUG_SEED: u64 = 470;
 
 #[test]
 fn stays_safe_and_recovers_under_random_faults() {
+    // The seeds run in parallel. The last argument would collect their results, which are empty.
     random::run_seeds(random::seed_range(0..200), |seed| simulate(seed, Bugs::default()), |()| {});
 }
 
