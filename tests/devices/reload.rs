@@ -8,6 +8,7 @@
 //! waits for success, while `request_reload` does not wait. `PUMP` and `LAMP` are the configs of
 //! outputs whose program is a script called `relay`, which a test can block or break. A *limit*
 //! keeps an output off unless its condition holds. In a config, `$DIR` is the board's directory.
+//! `input(NAME, N)` and `output(NAME, N)` return the config of a device on the line `GPIO<N>`.
 
 use std::path::Path;
 

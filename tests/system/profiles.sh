@@ -43,6 +43,7 @@ upgrade_with() {
 has_setting() { expect "$1" profile solder check-config; }
 has_no_warning() { expect '' profile sh -c 'solder get key && ! solder status -w json | grep no-profile'; }
 
+# 210 is the last part of the machine's address, 10.88.0.210.
 "$host" up profile 210 >/dev/null
 "$host" push profile "$package" /root/solder.deb
 # Fake the memory size, from which `auto` chooses the profile. The scenarios below build on each other.
@@ -73,6 +74,7 @@ has_no_warning
 
 say "an upgrade reports a board with much data, unless its quota is explicit"
 # The data fits a profile only if it takes at most half of the profile's quota.
+# The quota of rpi-zero-2w is 256 MiB, so a database file of 200 MiB is too large.
 on profile sh -c 'systemctl stop solder && truncate -s 200M /var/lib/solder/db/data.mdb'
 upgrade_with ''
 has_setting 'board = "none"'

@@ -9,6 +9,8 @@
 #
 # Requires root. The server runs in a new network namespace, so that the programs can use the addresses on the page.
 set -euo pipefail
+# From common.sh: `$clients` is tests/clients, and `$cache_home` is the user's cache directory. `python_venv` creates a
+# cached virtual environment, and sets `$venv` to its path. `use_suite` points apt at one Debian release, in this shell only.
 source "$(dirname "$0")/../common.sh"
 page=$clients/../../docs/use/clients.md
 address=192.168.1.21

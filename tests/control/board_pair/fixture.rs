@@ -125,6 +125,7 @@ impl BoardPair {
             // As on a board whose data directory an older version may have used.
             has_always_stamped: false,
             start_number: member.start_count,
+            // The list of lines and devices that the board publishes in `devices/BOARD`.
             list: BoardList::default(),
             devices: member.devices.clone(),
             allows_free_lines: false,

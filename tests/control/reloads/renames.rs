@@ -95,6 +95,8 @@ impl World {
         reloads.count_min = 0;
 
         // The board's three state files may still have the names from before the last reload.
+        // The volatile file has the saved state of the outputs, and the durable file has the part
+        // that was synced to the disk. The guard file has the limits and overrides.
         reloads.names.rename_entries(&mut board.volatile_file);
         reloads.names.rename_entries(&mut board.durable_file);
         reloads.names.rename_entries(&mut board.guard_file);

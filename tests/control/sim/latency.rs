@@ -58,6 +58,7 @@ impl World {
     fn command_from_random_board(&mut self, board_id: BoardId, output: &'static str) {
         if self.boards[board_id].outputs.contains_key(output) {
             let client_board = self.random_board();
+            // The level identifies the command. With `Confirmed`, the client waits for the outcome.
             let action = Action::Level(self.unique_level());
             self.send_command(client_board, board_id, output, action, Delivery::Confirmed);
         }

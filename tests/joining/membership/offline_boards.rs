@@ -2,6 +2,7 @@
 //!
 //! With `REPLACE_AFTER_5S`, the leader replaces a voter that has been offline for 5 s. A board's
 //! hardware ID comes from its MAC address.
+//! `LISTEN_ON_LAN` is the flag that makes a board serve clients on other machines too.
 //!
 //! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
 //! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable

@@ -9,6 +9,10 @@
 //! them. `keys.address(node)` is a table entry with the real key for that node's ID.
 //! `authenticate(node, dir, id)` connects with the key in `dir`, claims to be member `id`, and
 //! returns the node's verdict. A greeting is the first message on a connection.
+//!
+//! `greeting(from, to)` builds a valid greeting. Its `purpose` says what the connection is for:
+//! `Urgent` and `Bulk` carry Raft messages. `wait_for_failed_dials(peer, count)` waits until a
+//! total of `count` attempts to connect to that peer have failed.
 
 use std::fs;
 use std::time::SystemTime;

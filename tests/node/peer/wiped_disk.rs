@@ -9,6 +9,9 @@
 //! on a connection, and `try_greeting` sends one and returns the node's verdict. A node reports
 //! events to its own member: `rejections` when a peer rejects it, and `incarnation_mismatches` when
 //! a peer expects another incarnation of it.
+//!
+//! `greeting(from, to)` builds a valid greeting. `wait_for_failed_dials(peer, count)` waits until a
+//! total of `count` attempts to connect to that peer have failed.
 
 use solder_base::types::NodeId;
 use solder_node::peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};

@@ -7,6 +7,9 @@
 //! (hex 1388) bytes. `/empty` returns 204, and `/split` puts line breaks into a header value.
 //! `/silent` never starts its response, and `/unfinished` never ends it. `/watch` sends `watching`,
 //! waits until the client disconnects, notifies `server.disconnects`, and sends `closed`.
+//!
+//! `round_trip` sends its bytes on a new connection, shuts down the sending side, and returns
+//! everything that the server sends. So it also returns after a keep-alive response.
 
 use std::net::Shutdown;
 use std::thread;

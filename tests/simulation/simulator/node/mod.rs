@@ -17,6 +17,9 @@
 //! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
 //! effects. A completion is an event in which a thread reports finished work to the replica. A
 //! rollback replaces a node's storage with an older backup.
+//!
+//! A flush writes the store's in-memory changes to the database. A commit marker is a record in the
+//! write-ahead log (WAL) that says that an entry is committed.
 
 mod connections;
 mod contents;
