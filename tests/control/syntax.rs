@@ -75,6 +75,7 @@ fn rejects_invalid_wires() {
         // The comma could be a decimal comma or a thousands separator.
         "below 1,000 until 2000",
         "below 1 until 2 while window",
+        // Only `toggle` and `set` wires may name an event with `on`.
         "hold 5s on long-press",
     ] {
         assert_rejected(&wire_key(), text);
@@ -94,6 +95,7 @@ fn rejects_invalid_schedules() {
         "sunset+7h to 03:00",
         "08:00 to 08:00",
         "sunset to sunset-1h",
+        // `on` takes days of the week, and `t` does not identify a day.
         "1 to 2 on t",
         &too_many_windows,
     ] {

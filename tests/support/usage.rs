@@ -35,6 +35,8 @@ impl Usage {
     /// Returns the exact number of bytes written to the WAL. `written_bytes` depends on the page
     /// cache, because the kernel adds a whole folio of up to 2 MB for one block.
     pub fn wal_bytes(&self) -> u64 {
+        // A folio is a group of pages that the kernel caches as one unit. `wchar` instead counts
+        // the bytes that a thread has passed to `write` and similar system calls.
         let is_wal =
             |thread: &PathBuf| fs::read(thread.join("comm")).is_ok_and(|name| name == b"wal\n");
         let wal_thread = self.threads().find(is_wal).expect("a WAL thread");

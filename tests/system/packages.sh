@@ -66,6 +66,7 @@ done
 
 require_root
 host=$tools/debian-host
+# `package` is the name of the container. Remove any container that an earlier run has left behind.
 "$host" rm package
 trap '"$host" rm package >/dev/null; rm -rf "$work"' EXIT
 if ! "$host" up package; then

@@ -12,6 +12,7 @@ use test_support::{Server, wait};
 /// Starts a server called `kitchen`, with simulated GPIO lines.
 pub(super) fn start_kitchen() -> Server {
     let server = Server::new().args("--name=kitchen --gpio=simulated").started();
+    // Wait until the board has published its devices in the key `devices/kitchen`.
     if cfg!(feature = "gpio") {
         server.cli().wait_for("get devices/kitchen", |lines| !lines.is_empty());
     }

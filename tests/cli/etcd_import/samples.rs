@@ -41,6 +41,7 @@ fn keeps_the_history_and_users_of_each_etcd_version() {
 
 #[test]
 fn status_prints_what_etcdutl_prints() {
+    // `offline_cli` runs `solder` without a running server. `etcdutl` is etcd's offline tool.
     let status = offline_cli().json(["snapshot", "status", sample("3.5").to_str().unwrap()]);
 
     // These are the values that `etcdutl snapshot status` prints for this file.

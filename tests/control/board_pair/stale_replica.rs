@@ -38,9 +38,12 @@ fn threshold_takes_over_from_an_override_that_ended_before_the_first_reading() {
 
     // Without a quorum, the hall cannot read the shed's sensor.
     pair.start_offline(HALL, &pair.store.snapshot());
+    // `is_on_after` waits for the given time, and then reads the output. After 2 s the command has
+    // expired, but the heater stays off because the threshold has no reading.
     pair.command(HALL, "heater", "off for 1s");
     assert!(!pair.is_on_after("heater", secs(2)));
 
+    // The first reading is 15 degrees, so the threshold must now switch the heater on.
     pair.connect(HALL);
     assert!(pair.is_on_after("heater", secs(1)));
 }

@@ -157,6 +157,7 @@ pub(super) fn restore_options() -> RestoreOptions {
 
 pub(super) fn wal_options(cluster: ClusterId, member: NodeId) -> wal::Options {
     let segment_bytes = wal::Options::SEGMENT_BYTES_MIN;
+    // `Bugs` lets a test switch on a deliberate bug. The default switches on none.
     wal::Options { segment_bytes, cluster, member, bugs: Bugs::default() }
 }
 

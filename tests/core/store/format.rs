@@ -121,6 +121,7 @@ fn sample_commands() -> Vec<Command> {
         put_with_lease("a", "2", max_lease),
         put(b"p/\x00\xff", [0x80; 300]),
         put_with_lease("p/12345678", "", min_lease),
+        // `touch` writes a new version of the key, with its current value and lease.
         touch("a"),
         put_with_lease("a", "no such lease", unknown_lease),
         checkpoint_lease(min_lease, 4_000_000_000),

@@ -65,6 +65,7 @@ fn time_to_form(lan: &mut LanFixture, url: &str) -> Duration {
 fn any_host_in_the_url_can_be_a_member() {
     let Some(mut lan) = LanFixture::new(6) else { return };
     let url = lan.new_discovery_url(2);
+    // Later URLs name board 1 as a host, so its client port must be reachable from other machines.
     for board in [0, 1] {
         lan.spawn_with(board, &["--discovery", &url, LISTEN_ON_LAN]);
     }
@@ -106,6 +107,7 @@ fn one_reachable_service_is_enough() {
     lan.wipe(0);
 
     // The unreachable service delays the board by one timeout at most.
+    // That timeout is 3 s. The bound doubles it and the baseline, to allow for a busy machine.
     let elapsed = time_to_form(&mut lan, &url);
     assert!(elapsed < Duration::from_secs(6) + 2 * baseline, "forming took {elapsed:?}");
     lan.assert_one_cluster(Voters(1));

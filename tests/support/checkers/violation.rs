@@ -113,9 +113,13 @@ pub enum Anomaly {
     AcknowledgedEntryNotApplied,
 
     // Durability and commit markers.
+    //
+    // A member must sync an entry, a term or a vote to its disk before it sends a message that
+    // depends on it. A commit marker is a WAL record that says that an entry is committed.
     EntryNotDurable,
     TermNotDurable,
     VoteNotDurable,
+    /// Two markers of one member name different entries at the same index.
     ConflictingCommitMarkers,
     /// A member restarted with a lower commit index than a marker in its WAL had recorded.
     CommitMarkerIgnored,
@@ -126,10 +130,14 @@ pub enum Anomaly {
     MemberLagging,
 
     // Roles: the automatic choice of which members are voters.
+    /// A quorum of the voters was available before a change of roles, but not after it.
     QuorumLost,
     EvenVoterCount,
+    /// There are more voters than the configured maximum.
     TooManyVoters,
+    /// Two learners could be promoted without exceeding the maximum number of voters.
     TooFewVoters,
+    /// A dead member is still a voter, although a learner could replace it.
     DeadVoterNotReplaced,
 }
 

@@ -75,6 +75,7 @@ fn reports_a_slow_disk() {
     let slow_syncs = delay_syncs(fixture.cluster.server(2), delay_ms);
 
     // Without member 1, each put waits for a separate sync of member 2.
+    // Member 1 is the leader, so hand over first. Killing it then causes no election.
     fixture.cluster.move_leader_to(0);
     fixture.cluster.kill(1);
     for _ in 0..8 {

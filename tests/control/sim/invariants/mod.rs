@@ -90,6 +90,8 @@ pub(crate) enum Invariant {
     /// Once the store accepts writes again, inputs are published and wires follow them.
     RecoversFromFullStore,
 
+    // The priority table (`Row` in `priorities/model.rs`) ranks everything that can decide an
+    // output's level, such as an interlock, a limit, a command and the rules.
     // Only the `priorities` tests check these.
     /// The output is off when this row of the model's priority table requires that.
     ModelRequiresOff(Row),
@@ -144,6 +146,7 @@ impl World {
         match self.boards[wire.input_board].inputs.get(wire.input) {
             Some(input) => input.is_on != wire.config.inverts,
             // Not every board has a meter, so a wire can refer to an input that does not exist.
+            // A meter is a noisy input that pulses ten times a second.
             None => wire.config.if_unknown == Some(IfUnknown::On),
         }
     }

@@ -45,6 +45,7 @@ fn rejects_oversized_frames() {
         board.assert_closed().await;
 
         // The real client does not send such a request.
+        // Unpinned credentials are valid, but have no fingerprint of the cluster's CA.
         let result =
             join_with(&fixture.member.url, &unpinned_credentials(), &oversized, TIMEOUT).await;
         golden::assert_message("client", &result.unwrap_err().to_string());
@@ -118,9 +119,13 @@ fn waiting_boards_have_their_own_limit_and_evict_no_connection() {
         for _ in 0..3 {
             golden::assert_message("reason", &retry_reason(join(&member.url, &credentials).await));
         }
+        // Start member 2 with a certificate of this cluster, and tell both members about each
+        // other.
         let other_member = keys.start(2);
         keys.connect_all(&[&other_member, &member]);
         other_member.assert_reaches(&member).await;
+        // `evicted` counts connections that newer connections displaced before they sent a
+        // greeting.
         assert_eq!(member.accept_metrics().evicted, 0);
         assert_eq!(handler.request_count(), WAITING_BOARDS_MAX);
 
