@@ -58,6 +58,7 @@ fn backup_requires_a_file_in_an_existing_directory() {
     // The error names the user's file, and not the temporary file next to it.
     // Status 5 is etcdctl's status for an interrupted operation.
     let stderr = cli.fails_with(5, "backup missing/x.db");
+    // The error reads "could not open PATH (REASON)", so " (" shows that the path has no suffix.
     assert_contains(&stderr, "/x.db (");
 }
 

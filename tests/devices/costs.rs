@@ -78,6 +78,8 @@ fn start_cluster(config: &str, pigpio: Option<SocketAddr>) -> Cluster {
 fn start_cluster_with_automations() -> Cluster {
     // Any file with a constant number will do as a sensor.
     let sensor = "[devices.temp]\nsensor = '/proc/sys/kernel/pid_max'\n";
+    // The schedules need a location to compute the sunset. `trust-clock` lets them run even if
+    // neither NTP nor a real-time clock confirms the time.
     let config = format!("location = '51, 0'\ntrust-clock = true\n{}{sensor}", outputs_config());
     let cluster = start_cluster(&config, Some(free_address()));
 

@@ -144,6 +144,8 @@ fn matches_template(template: &str, item: &Value, path: &str) -> bool {
 impl ExpectedBody {
     /// Checks a whole body, or whole lines of a stream.
     pub fn check(self, body: &[u8]) -> Result<(), String> {
+        // A body can be JSON despite its content type, as that of `/health` is. Its schema is then
+        // a string whose `contentSchema` describes the JSON. Without one, the body is not checked.
         let schema = if self.is_json {
             self.media.get("schema")
         } else {

@@ -57,6 +57,7 @@ on "$kitchen" solder access revoke lost >/dev/null
 # The restore must bring back the key, the token `phone` and the service, but not the revoked token.
 say "-- all keys are deleted by mistake, and restored"
 on "$kitchen" solder del '' --prefix >/dev/null
+# --accesses chooses which of the backup's access tokens stay valid. Even `all` must leave out the revoked one.
 expect "restored: " "$kitchen" solder restore "$file" --accesses all
 expect on "$kitchen" solder get lamp
 expect phone "$kitchen" solder access list

@@ -202,6 +202,7 @@ test_text_editor() {
     status_says fbhand 'has no settings'
     has_no_data fbhand
 
+    # Wait until the two-second invitation is no longer listed. Its ID is the last part of the URL's path.
     soon expired fbhub sh -c "solder invite list | grep -q $(basename "${expired%#*}") || echo expired"
     write_on_windows fbhand "discovery = \"$expired\""
     power_cycle fbhand
@@ -233,6 +234,7 @@ test_existing_data() {
     soon 'is read-only' fbhand journalctl -u solder-import
     on fbhand sh -c 'mount -t tmpfs tmpfs /etc/solder && systemctl restart solder && umount --lazy /etc/solder'
     status_says fbhand 'RAM overlay'
+    # The server is already running, but every `systemctl start solder` also runs solder-import.service.
     on fbhand systemctl start solder
     [ -e "$(card fbhand)/solder.toml" ] || fail "solder.toml was imported without a restart"
 

@@ -64,6 +64,8 @@ fn a_file_without_a_hash_needs_a_flag() {
 fn create_cycles(database: &mut [u8]) {
     // A page begins with its ID (8 bytes) and its type (2 bytes).
     const BRANCH_TYPE: [u8; 2] = [1, 0];
+    // After the page's 16-byte header, the first element has its key's position and length (4 bytes
+    // each), and then the page ID of its child.
     const FIRST_CHILD_OFFSET: usize = 24;
 
     for page in database.chunks_exact_mut(PAGE_BYTES) {

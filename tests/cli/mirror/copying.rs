@@ -32,6 +32,7 @@ fn write_many_keys(server: &Server) {
     for batch in 0..3 {
         put_batch(&mut client, &format!("s/many/{batch}"), 128, "x", NO_LEASE).unwrap();
     }
+    // By default, a request may have 1,572,864 bytes (1.5 MiB).
     client.put(b"s/many/largest", &vec![b'x'; 1_572_000]).unwrap();
 }
 
@@ -161,7 +162,8 @@ fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     assert_eq!(contents(&local), "s/in/b=2 s/out/a=1");
     assert_eq!(contents(&remote), "s/in/b=2 s/out/a=1");
 
-    // The token can also read the remote checkpoints, which reveal a cycle.
+    // The first run above mirrored `s/out/` to `remote`, so mirroring it back would form a cycle.
+    // The mirror detects that from the checkpoint on `remote`, which the token can also read.
     let stderr = cli.fails(["mirror", &token, "--once", "--prefix=s/out/", "--overwrite"]);
     golden::assert_message("cycle", &stderr);
 

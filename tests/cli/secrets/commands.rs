@@ -83,6 +83,8 @@ fn help_omits_the_values_of_variables() {
 fn man_pages_omit_the_values_of_variables() {
     let dir = TempDir::new().unwrap();
 
+    // `solder man` writes the man pages into the given directory, here `pages`. The secret is in
+    // the login URL that serves as the endpoint.
     Cli::new().endpoint(login_url()).current_dir(&dir).ok("man pages");
 
     for page in fs::read_dir(dir.path().join("pages")).unwrap() {
@@ -117,6 +119,8 @@ fn errors_hide_secrets_in_queries_encoded_tokens_and_argument_files() {
     assert_prints_no_secret(&cli, format!("service add web --check '/?t=a {PASSWORD}'"));
     assert_prints_no_secret(&cli, format!("lease revoke laptop%3A{TOKEN_SECRET}"));
 
+    // `mirror @FILE` reads its arguments from a file. This file wrongly holds a whole shell
+    // command, so the variable with the password becomes an argument.
     let arguments = format!("SOLDER_REMOTE_USER=al:{PASSWORD} solder mirror {}", free_address());
     fs::write(dir.path().join("arguments"), arguments).unwrap();
     assert_prints_no_secret(&cli, "mirror @arguments");

@@ -161,7 +161,8 @@ fn renewal_after_a_checkpoint_must_reset_the_stored_time() {
     lessor.apply(&checkpointed(&reset), secs(303));
     assert_eq!(lessor.keep_alive(A, secs(304)), Renewal::Renewed(1000));
 
-    // A rejected checkpoint is retried, and needs no reset.
+    // A rejected checkpoint is retried, and needs no reset. `on_rejected` takes the time of the
+    // retry, not the current time, so the renewal comes while the second retry is still waiting.
     assert_eq!(lessor.take_due(secs(604)), std::slice::from_ref(&reduced));
     lessor.on_rejected(&reduced, millis(604_100));
     assert_eq!(lessor.take_due(millis(604_100)), std::slice::from_ref(&reduced));

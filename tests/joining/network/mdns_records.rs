@@ -201,7 +201,9 @@ fn check_two_networks(responder: Responder) {
         let Some(avahi) = Avahi::start(&mut lan, 0) else { return };
         _avahi = avahi;
     }
-    // With a shortened lease, a busy machine can lose all the names and start over.
+    // Test servers normally divide their long waits by three, which shortens a lease too. On a busy
+    // machine that lease can expire, so that the board loses all the names and starts over.
+    // `use_real_time` restores the normal durations.
     lan.server_mut(0).use_real_time();
     lan.start_with(0, &[]);
 

@@ -7,6 +7,10 @@
 //! flight until they are delivered. Writes are synced and entries are applied immediately, unless
 //! the script slows down the disk or the store.
 //!
+//! Each start of a node has a sequence number and a *mark*, which is a random number on a real
+//! node. If a peer remembers a start that the node's own list lacks, the node's disk was rolled
+//! back to an older state.
+//!
 //! # Output
 //!
 //! | Example | Meaning |
