@@ -6,7 +6,7 @@
 //! The script is `relay NAME LEVEL`, which appends to the file `relay.NAME`. An output is *timed*
 //! after `on --for`, or if its config has `longest-on`, as the valve's does. The door only sends
 //! pulses. `run_fail_safe` runs `solder fail-safe`, with which systemd switches outputs to their
-//! safe level after the server has exited.
+//! safe level after the server has exited. Its second argument holds extra flags.
 
 use std::fs;
 
@@ -132,6 +132,8 @@ fn a_clean_stop_switches_off_only_timed_outputs() {
 fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
     let Some(mut cluster) = start_cluster() else { return };
     switch_outputs_on(&cluster);
+    // `fail-safe` learns of the pump's timer from a state file, so the server must have written
+    // that file before the crash. The valve's maximum on time is in the config.
     wait_until_timer_is_recorded(cluster.server(0), "pump");
 
     cluster.kill(0);

@@ -153,6 +153,7 @@ END
 }
 
 # has_srv_records COUNT: checks the number of SRV records of the service `worker`.
+# Each record's target is HEX.addr.solder.internal, which encodes an IP address.
 has_srv_records() { [ "$(on board dig +short @127.0.0.1 -p 8600 worker.solder.internal SRV | grep -c addr)" = "$1" ]; }
 
 for machine in board laptop container; do create_machine "$machine"; done

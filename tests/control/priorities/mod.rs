@@ -49,6 +49,10 @@ const COVERAGE_SEEDS_MIN: u64 = 500;
 const RUN_TIME: Duration = secs(90);
 
 /// The rows that can require a level. The other rows only make the model allow both levels.
+///
+/// The highest row that applies decides the level. `Rest` is the pause after the maximum on time,
+/// and `LastingOff` is the command `off for` or `off keep`. `AnyRule`, `AllRules` and `LatestRule`
+/// stand for the three modes in which several rules combine: `any`, `all` and `latest`.
 const REQUIRED_ROWS: [Row; 10] = [
     Row::Rest,
     Row::Limit,
@@ -62,6 +66,8 @@ const REQUIRED_ROWS: [Row; 10] = [
     Row::NoRules,
 ];
 
+/// The situations that the seeds must reach. An *explained block* is a boiler that is off although
+/// the model wants "on", and whose report says that it is blocked.
 const REQUIRED_EVENTS: [&str; 9] = [
     "explained blocks",
     "required in a full store",

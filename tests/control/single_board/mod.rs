@@ -97,6 +97,7 @@ impl SingleBoard {
             allows_free_lines: true,
             report_bytes_per_day: 20_000_000,
             lease_ttl: LEASE_TTL,
+            // The guard file, which holds what keeps outputs off, is empty. `None` means damaged.
             guards: Some(Guards::new()),
             bugs: Bugs::default(),
         };

@@ -1,6 +1,9 @@
 //! Generates commands for property tests. `u` is arbtest's source of random bytes.
 //!
 //! Every field takes any value of its type, so most commands are ones that the store would reject.
+//! That does not matter to a test that encodes a command and decodes it again.
+//!
+//! `only_in` restricts a leader's own proposal to the Raft term in which the leader made it.
 
 use arbtest::arbitrary::{Arbitrary, Result, Unstructured};
 use solder_base::types::{

@@ -97,7 +97,8 @@ fn join_with_invite_url(boards: usize, mut rng: Rng) {
     FaultRun { lan, rng, url, size: 1, schedule, injects_faults: true, started, writes: 0 }.run();
 }
 
-/// Half of the networks have a router.
+/// In half of the networks, each machine has a default route, as on a LAN with a router. The route
+/// leads to the simulated hub, which forwards nothing.
 fn random_network(boards: usize, rng: &mut Rng) -> Option<LanFixture> {
     let lan = LanFixture::new(boards)?;
     if rng.bool() {

@@ -99,6 +99,8 @@ async fn put_keys_concurrently(member: &Member, count: u64) {
 }
 
 /// The outcome of a transaction holds references into the store's history, not copies of values.
+/// While the result `applied` exists, it pins that history, which stays readable after a
+/// compaction.
 #[test]
 fn txn_outcome_stays_readable_after_a_compaction() {
     with_new_member(async |member| {

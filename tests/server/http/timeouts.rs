@@ -120,6 +120,8 @@ fn a_steady_upload_may_take_longer_than_the_body_timeout() {
 /// pace that passes in the previous test.
 #[test]
 fn a_steady_upload_times_out_if_another_upload_waits_for_its_memory() {
+    // Each body exceeds this memory limit. The server admits such a body only while no other body
+    // holds memory, so the second upload must wait for the first.
     let limits = Limits { bodies_bytes_max: 100_000, body_timeout: MEDIUM, ..long_timeouts() };
     let server = HttpFixture::with_limits(limits);
 

@@ -39,6 +39,7 @@ fn history_is_linearizable_across_crashes() {
         }
         crash_repeatedly(&mut server, seed);
     });
+    // Read every key once more, so that the checker also sees the final state.
     // `CLIENTS` is the first client id that is still unused.
     HistoryClient::new(CLIENTS, &addresses, seed, &recorder).read_all_keys();
 
@@ -58,6 +59,7 @@ fn history_is_linearizable_across_crashes() {
 
 fn run_client(mut client: HistoryClient<'_>, watch: &ResumingWatch, stop: &StopFlag) {
     while !stop.is_set() {
+        // The call may be a compaction. It must not pass the watch, which it would cancel.
         client.make_random_call(watch.last_revision());
     }
 }

@@ -19,6 +19,8 @@ use crate::time::secs;
 
 /// The shed has this pump, a float switch and a sensor at 15 degrees. The hall has a lamp and a
 /// switch. Both have been running for so long that no rest or pause is left from their start.
+/// A *rest* is the time for which an output must stay off after a start or after its maximum on
+/// time. A *pause* separates two outputs that must never be on together.
 fn setup(pump: Role) -> BoardPair {
     let mut pair = BoardPair::new();
     pair.add(SHED, "pump", pump);

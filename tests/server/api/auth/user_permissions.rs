@@ -181,6 +181,8 @@ fn each_call_enforces_the_permission_that_it_declares() {
         }
 
         // A declaration has the form "FOR TOKENS; users: FOR USERS". The second part is optional.
+        // Without it, the first part also applies to users. "nothing more" requires only a login,
+        // and so does "write something", such as granting a lease: roles restrict only keys.
         let allowed = match call.needs.split_once("; users: ") {
             Some((_, "no login")) => ANYONE,
             Some((_, "a login")) => ANY_USER,

@@ -73,6 +73,7 @@ impl Stage {
 
 fn request_transfer(sim: &mut Simulation) -> SimResult<Option<Stage>> {
     let Some(leader) = sim.leader() else { return Ok(None) };
+    // The simulator requires a response to this request, but ignores its result.
     let request = sim.register_unchecked_request(leader);
     sim.step_replica(leader, Event::TransferLeader { request, to: Some(SLOW_NODE) })?;
     Ok(Some(Stage::TransferRequested))
