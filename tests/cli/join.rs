@@ -159,6 +159,7 @@ fn replace_applies_to_one_join_only() {
     assert_contains(&fixture.config(), "\nreplace = \"attic\"\n");
 
     fixture.join();
+    // The command clears the setting by writing an empty name, which counts as unset.
     assert_contains(&fixture.config(), "\nreplace = \"\"\n");
 }
 

@@ -32,7 +32,8 @@ work=$(mktemp -d)
 trap '"$host" rm $porch >/dev/null 2>&1; rm -rf "$work"' EXIT
 
 # With this library, the kernel seems synchronized once /run/chrony-synchronized exists.
-# Only systemd-timedated loads the library.
+# Only systemd-timedated loads the library. `maxerror` is the kernel's estimate of the clock's error in microseconds,
+# which is 16 seconds while nothing synchronizes the clock.
 gcc -shared -fPIC -o "$work/kernel.so" -x c - <<'C'
 #include <sys/timex.h>
 #include <unistd.h>
@@ -46,6 +47,8 @@ C
 "$host" up $porch >/dev/null
 "$host" push $porch "$package" /root/solder.deb
 "$host" push $porch "$work/kernel.so" /usr/local/lib/kernel.so
+# The empty tmpfs hides the host's RTC. fake-hwclock.data is the saved time that a board without an RTC restores at boot.
+# It holds the correct time here, but Solder must not trust the clock because of it.
 on $porch sh -e <<'SETUP'
 chmod 644 /usr/local/lib/kernel.so
 mkdir -p /etc/systemd/system/systemd-timedated.service.d

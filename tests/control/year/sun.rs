@@ -29,9 +29,13 @@ pub(crate) fn is_night(unix_s: i64, location: Location) -> Option<bool> {
 }
 
 fn altitude_degrees(unix_s: i64, location: Location) -> f64 {
+    // The series take the time of year as an angle from January 1. `START_S` is 2026-01-01 in UTC.
+    // The declination is the latitude at which the sun passes directly overhead.
     let year_angle = TAU * (unix_s - START_S) as f64 / (DAYS_PER_YEAR * SECONDS_PER_DAY as f64);
     let declination = fourier_sum(&DECLINATION, year_angle);
 
+    // The hour angle is how far the earth has turned since local solar noon. The equation of time
+    // corrects for the seasonal difference between solar time and clock time.
     let day_fraction = (unix_s % SECONDS_PER_DAY) as f64 / SECONDS_PER_DAY as f64;
     let hour_angle = TAU * (day_fraction - 0.5)
         + location.longitude.to_radians()

@@ -7,7 +7,7 @@
 //! non-voting member) and an active NOSPACE alarm. Its entries have term 3. It ends at revision 11,
 //! and its key `a` has version 3, from revision 8. `SnapshotFile::of` saves a store to a temporary
 //! file. `restore` creates `file.data_dir` for the sole voter `NEW_MEMBER`, and adds a dummy
-//! `member.toml`.
+//! `member.toml`. `writable_sample_store` is the sample without its alarm, which rejects puts.
 
 use std::fs;
 
@@ -277,6 +277,7 @@ fn restores_a_large_store() {
         }
     }
     let mut cursor = SnapshotCursor::begin(&original.store, SnapshotScope::Full).unwrap();
+    // Read all chunks, of at most 32 KiB each. A snapshot file is this stream and its SHA-256.
     let stream = read_chunks(&original.store, &mut cursor, usize::MAX, 32 << 10);
     let file = SnapshotFile::with_bytes(&with_sha256(stream));
 

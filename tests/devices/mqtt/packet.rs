@@ -102,7 +102,8 @@ impl Packet {
         filters
     }
 
-    /// Returns the content of a PUBLISH packet.
+    /// Returns the content of a PUBLISH packet. This assumes quality of service 0 (no
+    /// acknowledgement), because higher levels put a packet ID between the topic and the payload.
     pub(crate) fn message(&self) -> Message {
         let mut rest = &self.body[..];
         let topic = take_string(&mut rest);

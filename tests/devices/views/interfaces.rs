@@ -108,6 +108,8 @@ fn parse_table(table: &str) -> States {
             continue;
         }
 
+        // Translate the row into the model's states. "cut off" means that a board has lost contact
+        // with the cluster, so the state may be outdated. `FAILED` is a sensor without a reading.
         let state = match state {
             _ if row.contains(" is offline") || row.contains("cut off") => OFFLINE,
             "unknown" => FAILED,

@@ -87,6 +87,7 @@ fn dns_follows_the_health_of_instances_and_boards() {
         assert!(output.starts_with("web is served by "), "{output}");
     }
     wait_for_instances(&lan, &[0, 1]);
+    // The fourth machine sends each query, and waits for the response of board 0 or board 1.
     mdns::wait_for_record(&lan, 0, &[("web.local", Rtype::A)], "web.local A 10.77.0.1");
     mdns::wait_for_record(&lan, 1, &[("web.local", Rtype::A)], "web.local A 10.77.0.2");
 

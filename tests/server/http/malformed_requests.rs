@@ -3,6 +3,9 @@
 //! Each test sends a valid request right after the malformed one. The server must close the
 //! connection without serving it. The cases are grouped by defect, and the golden file has the
 //! error message for each defect.
+//!
+//! `HttpFixture` runs the HTTP server with a test handler in place of Solder's API. The path
+//! `/echo` reads the request's body, and `/ignore` responds without reading it.
 
 use test_support::{assert_contains, golden};
 

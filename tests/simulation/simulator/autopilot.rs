@@ -7,8 +7,11 @@
 //! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
 //! learner is a member that receives the log, but does not vote. A step is one promotion of a
 //! learner, or one demotion of a voter. The view says which members the leader believes to be
-//! reachable and caught up. A relay is a member that forwards entries to learners (members without
-//! a vote) in place of the leader.
+//! reachable and caught up. A relay is a member that forwards entries to learners in place of the
+//! leader.
+//!
+//! A learner is *better connected* than a voter if that voter cannot reach all other voters, but
+//! the learner can. The *recovery phase* is the last part of a run, after the faults have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -134,7 +137,8 @@ impl Simulation {
                 is_caught_up: id == leader || (is_reachable_follower && raft.is_caught_up(id)),
                 unreachable_peers,
                 // The simulator does not model the remaining conditions for becoming a voter, so
-                // every member meets them.
+                // every member meets them. A replica only holds data and never votes. `is_tested`
+                // means that the member has tested its connections to the other members.
                 is_replica: false,
                 hardware_id: Bytes::new(),
                 has_ca_key: true,

@@ -105,6 +105,7 @@ fn rejects_the_wal_of_one_of_several_voters() {
 #[test]
 fn counts_a_voter_that_was_added_after_the_damage() {
     let mut files = WalFiles::empty();
+    // Each segment (one WAL file) has eight blocks here, instead of the usual five.
     files.options = options(8);
     write_sample(&files.wal_dir(), &files.options, &members());
 

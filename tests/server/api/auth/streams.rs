@@ -56,6 +56,7 @@ fn a_renewal_checks_the_last_of_many_keys() {
     server.call_as(&root, "/v3/auth/role/grant", json!({"name": "limited", "perm": permission}));
     server.call_as(&root, "/v3/lease/grant", json!({"ID": 7, "TTL": 600}));
     // Attach 1100 keys that alice may write. The forbidden key `z` below sorts after all of them.
+    // The server reads a lease's keys in pages of 1000, so it finds `z` only on the second page.
     for batch in 0..11 {
         let keys = (0..100).map(|index| b64(format!("k/{batch}/{index}").as_bytes()));
         let puts: Value =
