@@ -1,19 +1,12 @@
 //! The metrics that show the cluster's status, and those that etcd's alerts depend on.
 //!
-//! Every voter exports the status of the whole cluster as `solder_cluster_*`. The tests in
-//! `conditions` check that each fault has a series while it lasts.
+//! Every voter exports the status of the whole cluster as `solder_cluster_*`. A *condition* is a
+//! problem that `solder status` reports. `solder_cluster_condition` has a series for each, and
+//! `solder_cluster_conditions` (plural) counts them by severity.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
-//! adds and starts a learner, a member that replicates but does not vote. `wait_for_metric` waits
-//! until a member's `/metrics` has a series with the given value. The suite can also run against a
-//! real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
-//!
-//! A *condition* is a problem that a board reports in `solder status`, identified by a code.
-//! `solder_cluster_spare_voters` is how many more voters may fail before writes stop. The tests
-//! fake the status of a board by writing the keys that it would write. `services/SERVICE/BOARD`
-//! describes an instance of a service. `TASK_ERRORS_PREFIX` holds the errors of long-running
-//! commands, by host and task. `singleton/.boards/UNIT/BOARD` holds the last error of a systemd
-//! unit that should run on exactly one board.
+//! The members are real server processes, with indexes 0, 1, ... and names `m0`, `m1`, ... Some
+//! tests fake a board's status by writing the keys that the board would write. The suite can also
+//! run against a real etcd, where `skip_on_etcd` skips these tests.
 
 use serde_json::json;
 use solder_node::access::AccessUrl;
@@ -25,11 +18,13 @@ use test_support::wait::until;
 use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 use crate::cluster::helpers::requests::{elements, get, post};
 
+/// Returns how often the member with index `member` has failed to send to the member with ID `to`.
 fn send_failures(cluster: &Cluster, member: usize, to: u64) -> f64 {
     let series = format!("etcd_network_peer_sent_failures_total{{To=\"{to:x}\"}}");
     Metrics::scrape(cluster, member).value(&series).unwrap()
 }
 
+/// Waits for two more failures, which shows that the counter keeps rising.
 #[track_caller]
 fn wait_for_send_failures(cluster: &Cluster, member: usize, to: u64) {
     let before = send_failures(cluster, member, to);
@@ -62,7 +57,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
         let metrics = wait_for_metric(&cluster, voter, offline, 1.0);
         assert_eq!(metrics.value(&state), Some(1.0), "{metrics:?}");
     }
-    // A learner does not count for the quorum, so one of the three voters may still fail.
+    // Spare voters are those that may still fail before writes stop. A learner does not count.
     wait_for_metric(&cluster, 0, "solder_cluster_spare_voters", 1.0);
     wait_for_send_failures(&cluster, cluster.leader_among(&[0, 1, 2]), id);
 
@@ -78,6 +73,7 @@ fn a_follower_counts_send_failures_to_a_dead_voter() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
+    // Member 1 is then a follower, and killing member 2 causes no election.
     cluster.move_leader_to(0);
     let id = cluster.id(2);
 
@@ -93,6 +89,7 @@ fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
         return;
     }
     let mut cluster = Cluster::with_voters(3);
+    // Member 0 is then a follower that loses its leader.
     cluster.move_leader_to(1);
 
     cluster.pause(1);
@@ -118,7 +115,9 @@ fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
     }
     let cluster = Cluster::single_member(&[]);
 
-    // Report five errors. Two have the same subject, and all include the secret "hunter2".
+    // Report five errors that all include the secret "hunter2": three of long-running commands (by
+    // host and task), one of a service, and one of a singleton, a systemd unit that runs on one
+    // board. The first two have the same host, and must share one series.
     let prefix = solder_edge::services::TASK_ERRORS_PREFIX;
     let long_host = "é".repeat(500);
     for host_and_task in ["a\"b\\c\nd/render", "a\"b\\c\nd/mirror", &format!("{long_host}/render")]
@@ -132,6 +131,7 @@ fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
     let metrics =
         wait_for_metric(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 5.0);
 
+    // These series are a sample. The singleton runs nowhere, so its `board` is empty.
     for series in [
         r#"solder_cluster_condition{code="task-failed",severity="error",subject="on a\"b\\c\nd"}"#,
         r#"solder_cluster_condition{code="service-down",severity="error",subject="shop on m0"}"#,
@@ -156,7 +156,8 @@ fn unhealthy_services_keep_their_series_when_the_limit_is_exceeded() {
     }
     let cluster = Cluster::single_member(&[]);
 
-    // 1100 healthy services exceed the limit of 1000 series. The unhealthy service sorts last.
+    // 1100 healthy services exceed the limit of 1000 series. The unhealthy service sorts last. A
+    // service's value may be a plain address, which counts as healthy, or JSON.
     for batch in 0..11 {
         let mut puts = Vec::new();
         for number in 0..100 {

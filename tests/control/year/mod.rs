@@ -67,7 +67,8 @@ fn outputs_match_the_models_for_a_year() {
         let counts = &year.event_counts;
         assert_eq!(counts.len(), EVENT_KINDS, "{counts:?}");
         assert!(counts.values().all(|&count| count >= 15), "{counts:?}");
-        // Each output must also have gone on often enough, nearly once a day on average.
+        // On the pair of boards, the heater and the lamp must also have gone on nearly once a day
+        // on average. The porch light follows the sun, and `run` has compared it with its model.
         assert!(year.pair.on_count("heater") > 300);
         assert!(year.pair.on_count("lamp") > 300);
     }

@@ -56,6 +56,7 @@ impl SimNode {
             let send_after = std::mem::take(&mut ready.send_after_persist);
             self.unsynced.push_back(PendingWrite { persist, send_after });
         }
+        // Messages that must wait for a write are valid only in a `Ready` that has a write.
         assert!(ready.send_after_persist.is_empty(), "messages wait for no write: {ready:?}");
         ready
     }
@@ -128,16 +129,16 @@ impl SimNode {
 pub(super) struct Disk {
     /// The current term and vote.
     pub(super) hard_state: HardState,
-    /// The entry just before `entries`.
+    /// The entry just before `entries`. `Persist` calls it `log_start`.
     pub(super) log_base: EntryId,
     pub(super) entries: Vec<Entry>,
     /// The store as of the last flush or catch-up.
     pub(super) store: Store,
     /// Whether a catch-up has begun but not finished. A restarted node is told so.
     pub(super) catching_up: bool,
-    /// The marks of the node's process starts. The node compares them with what its peers remember,
-    /// to detect that its disk has gone back to an older state. The scripts set them with
-    /// `starts=`.
+    /// A random ID (a *mark*) for each start of the node's process. If a peer remembers a start
+    /// that is missing here, the disk was restored from an older image. The test scripts (see
+    /// `script/mod.rs`) set the marks with `starts=`.
     pub(super) starts: StartHistory,
 }
 
@@ -178,9 +179,10 @@ impl Disk {
 
     /// Returns the state from which a node starts.
     fn recover(&mut self) -> InitialState {
-        // A catch-up puts the new store on disk immediately, but the write that restarts the log
-        // after it is queued. A crash in between leaves a log that lacks the last applied entry.
-        // Such a log has no committed entry that the store lacks, so it is discarded.
+        // A catch-up from a snapshot replaces the store on disk immediately, but only queues the
+        // write that empties the log. After a crash in between, the old log lacks the store's last
+        // applied entry. The store already has all of that log's committed entries, so empty it
+        // now.
         let applied = self.store.applied();
         if !self.contains(applied) {
             self.reset_log(applied);

@@ -1,19 +1,22 @@
 //! How connections follow changes of the member table, and the Raft status that nodes exchange.
 //!
 //! The member table lists each member's URLs, and the IDs of removed members. A guest is a member
-//! of the same cluster that is not in the table. Followers accept guests, and leaders do not.
+//! of the same cluster that is not in the table. A follower accepts guests, because its table may
+//! not list a new leader yet. A leader's table is always current, so a leader rejects them.
 //!
-//! A `PeerNode` is the real peer transport of one member, without Raft. `keep_connected_to` and
-//! `connect_on_demand_to` replace its table with the given nodes. `assert_reaches` sends heartbeats
-//! until one arrives, and `lost_peers` lists the peers whose processes seem to have ended.
+//! A `PeerNode` is the real peer transport of one member, without Raft. `keep_connected_to`
+//! replaces its table with the given nodes and connects immediately. `connect_on_demand_to`
+//! replaces the table too, but connects only when there is a message to send.
 //!
 //! Two peers use an *urgent* connection for small messages, and a *bulk* connection for large
 //! messages. `connections_made` counts all connections ever made with a peer, from either side. The
 //! *greeting* is the handshake at the start of a connection.
 //!
-//! The Raft status (`PeerMemory`) lets a member detect that its storage was rolled back, for
-//! example to an old SD card image. It says what the sender remembers about the receiver, whether
-//! the receiver is one of only two voters, and whether the sender itself was rolled back.
+//! The Raft status, also called a memory report, is a `PeerMemory`. It says what the sender
+//! remembers about the receiver, so that the receiver can detect that its storage was rolled back,
+//! for example to an old SD card image. A rolled-back member stops voting until it has recovered,
+//! unless it is one of only two voters: the other voter then has every committed entry. Its own
+//! member list may be outdated, so the sender tells it that in `is_one_of_two`.
 
 use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
 use solder_core::raft::{Envelope, Message, PeerMemory};
@@ -44,9 +47,11 @@ fn removed_member_is_notified_once_and_stays_rejected() {
             accepts_guests: true,
             ..PeerTable::default()
         });
+        // Try to send to the removed node 2. The 1 is an arbitrary heartbeat number.
         node1.send_heartbeat(2, 1);
 
         node2.wait_for_rejection(1, PeerRejection::Removed).await;
+        // Neither node mistakes the closed connection for the end of its peer's process.
         assert!(node1.lost_peers().is_empty() && node2.lost_peers().is_empty());
 
         node2.wait_for_failed_dials(1, 3).await;
@@ -130,8 +135,8 @@ async fn wait_for_status(node: &PeerNode, matches: fn(PeerMemory) -> bool) -> Pe
 #[test]
 fn changed_raft_status_is_sent_on_the_existing_connection() {
     run(async {
-        // Each node is in the first run of its process. The mark is normally a random ID of that
-        // run.
+        // A `ProcessStart` identifies one run of a node's process, by a sequence number and a mark
+        // that is normally random.
         let start = |id| ProcessStart { number: 1, mark: id };
         let node1 = PeerNode::start_with(Options { start: start(1), ..options(1) });
         let node2 = PeerNode::start_with(Options { start: start(2), ..options(2) });
@@ -148,6 +153,7 @@ fn changed_raft_status_is_sent_on_the_existing_connection() {
         node1.peers.set_raft_status(last_entry, Some([NodeId(1), NodeId(2)]), false);
         let status = wait_for_status(&node2, |status| status.is_one_of_two).await;
         assert!(!status.is_rolled_back);
+        // `last` is the end of the sender's log.
         assert_eq!(status.last, last_entry);
 
         // The voters change again, and node 1 finds that its storage was rolled back.
@@ -157,8 +163,10 @@ fn changed_raft_status_is_sent_on_the_existing_connection() {
     });
 }
 
-/// The leader reminds a restarted follower of the last entry that the follower acknowledged. That
-/// lets the follower detect that it has lost entries.
+/// The leader reminds a restarted follower of the last entry that the follower acknowledged
+/// (`index`). A shorter log has lost entries. A log that is long enough may still lack that entry,
+/// because it ends with uncommitted entries of an older term. The follower can be sure of that only
+/// if the acknowledged entry is from the leader's term (`is_entry_of_term`).
 #[test]
 fn greeting_reports_whether_the_acknowledged_entry_is_from_the_leaders_term() {
     const FIRST_INDEX_OF_TERM: u64 = 5;

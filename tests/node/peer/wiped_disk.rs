@@ -1,17 +1,12 @@
 //! Detecting a member that has lost its data but kept its ID. Such a member must not take part in
 //! Raft, because it has forgotten its votes and its log.
 //!
-//! Each data directory has a random ID, the incarnation. A greeting carries the sender's
-//! incarnation, and the incarnation that the sender expects of the receiver. 0 means unknown.
+//! Each data directory has a random ID, the incarnation. The first message on a connection, the
+//! greeting, carries the sender's incarnation and the one that it expects of the receiver. 0 means
+//! unknown.
 //!
-//! A `PeerNode` is the real peer transport of one member, and its incarnation equals its ID. Its
-//! member table lists the incarnation that it expects of each peer. A greeting is the first message
-//! on a connection, and `try_greeting` sends one and returns the node's verdict. A node reports
-//! events to its own member: `rejections` when a peer rejects it, and `incarnation_mismatches` when
-//! a peer expects another incarnation of it.
-//!
-//! `greeting(from, to)` builds a valid greeting. `wait_for_failed_dials(peer, count)` waits until a
-//! total of `count` attempts to connect to that peer have failed.
+//! A `PeerNode` is the real peer transport of one member, and its incarnation equals its ID.
+//! `try_greeting` sends it a greeting, built by `greeting(from, to)`, and returns its verdict.
 
 use solder_base::types::NodeId;
 use solder_node::peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};
@@ -38,7 +33,8 @@ fn rejects_a_member_with_an_unexpected_incarnation() {
         node.set_members([entry(0)]);
         assert_eq!(try_greeting(&node, greeting_of(8)).await, Err(PeerRejection::WipedDisk));
 
-        // The table overrides what the node has seen.
+        // The table overrides what the node has seen. It no longer lists incarnation 7, so the open
+        // connection closes with `NotMember`. A new greeting gets the more exact reason.
         node.set_members([entry(8)]);
         assert_eq!(connection.close_reason().await, Some(CloseReason::NotMember));
         assert_eq!(try_greeting(&node, greeting_of(7)).await, Err(PeerRejection::WipedDisk));
@@ -53,6 +49,7 @@ fn only_the_wiped_member_reports_the_rejection() {
         let wiped = PeerNode::start(2);
 
         healthy.set_members([MemberAddress { incarnation: OLD_INCARNATION, ..wiped.address() }]);
+        // Two attempts to connect to node 2 fail, but the healthy member reports no rejection.
         healthy.wait_for_failed_dials(2, 2).await;
         assert_eq!(healthy.rejections(), []);
 
@@ -66,8 +63,8 @@ fn only_the_wiped_member_reports_the_rejection() {
     });
 }
 
-/// With an empty member table, the wiped member neither opens nor accepts connections. An incoming
-/// greeting is its only source of information.
+/// With an empty member table, the wiped member opens no connections, so no peer can reject it. It
+/// rejects all incoming connections, but only after reading their greetings.
 #[test]
 fn wiped_member_detects_the_mismatch_in_an_incoming_greeting() {
     run(async {
@@ -76,7 +73,7 @@ fn wiped_member_detects_the_mismatch_in_an_incoming_greeting() {
         wiped.set_members([]);
         let members = vec![MemberAddress { incarnation: OLD_INCARNATION, ..wiped.address() }];
 
-        // The mismatch is reported once, however often the healthy member connects.
+        // The mismatch is reported only once, even after three attempts to connect to node 2.
         healthy.set_members(members.clone());
         let first = IncarnationMismatch { by: 1, has_leader: false };
         until_async("a mismatch is reported", || wiped.incarnation_mismatches() == [first]).await;
@@ -84,7 +81,8 @@ fn wiped_member_detects_the_mismatch_in_an_incoming_greeting() {
         assert_eq!(wiped.incarnation_mismatches(), [first]);
         assert_eq!(healthy.rejections(), []);
 
-        // It is reported again when the healthy member knows a leader.
+        // It is reported again when the healthy member knows a leader, which tells the wiped member
+        // that the cluster has a quorum. Only the transport's own `set_members` takes that flag.
         healthy.peers.set_members(PeerTable { members, has_leader: true, ..PeerTable::default() });
         let both = [first, IncarnationMismatch { by: 1, has_leader: true }];
         until_async("a second mismatch is reported", || wiped.incarnation_mismatches() == both)

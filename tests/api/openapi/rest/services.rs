@@ -2,12 +2,17 @@
 //! `/prometheus`.
 //!
 //! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
-//! such as `string` is the description, and `object` takes the required fields first.
+//! HTTP API, against which the tests' HTTP client checks responses.
+//!
+//! `text_operation(id, summary, parameters, responses)` describes an operation whose *errors* are
+//! plain text. Its successful response may still be JSON. `parameter` describes a parameter in any
+//! location, `segment` one in the path, and `query` one in the query string. A `flag` is a boolean
+//! query parameter that needs no value. The last argument of most builders is the description, and
+//! `object` takes the required fields first.
 //!
 //! An *instance* is one copy of a service on one board. A *drain* takes instances out of use, as
-//! for maintenance. A *singleton* is a systemd unit that runs on only one board at a time, its
-//! *holder*.
+//! for maintenance. A *singleton* is a systemd unit that runs on only one board at a time: the
+//! *holder* of the singleton's lock.
 
 use serde_json::{Value, json};
 
@@ -215,6 +220,7 @@ pub(super) fn service_definition() -> Value {
         "failures": integer(
             "The number of consecutive failed checks that makes the service unhealthy."
         ),
+        // A service that is not saved does not survive a restart.
         "temporary": boolean("The board does not save the service, as with `solder service run`."),
     });
     object(&[], properties)
@@ -243,9 +249,12 @@ pub(super) fn service_instance() -> Value {
         "since": string("When the instance became unhealthy, in UTC."),
         "web": boolean("The instance has an HTTP check, so a browser can open it."),
         "name": string("The service's name as it was typed, if it has upper-case letters."),
+        // `/self` describes the local board. It has this field if the instance's ID is not the
+        // service's name.
         "service": string("The service's name. Only in `/self`, if the ID differs from it."),
         "host": string("The address, if it was given as a host name."),
         "drained": string("Present while the instance is drained. The reason may be empty."),
+        // The list is omitted if it would add nothing to `healthy` and `error`.
         "checks": list(object(&[], check), "Absent if `healthy` and `error` have the same facts."),
         "singleton": boolean("The instance is a singleton, and its board is the holder."),
     });

@@ -2,9 +2,10 @@
 //! these limits protect a member's memory and sockets.
 //!
 //! A joining board first proves that it knows an invitation's secret, and then sends its request.
-//! `JoinFixture` starts a real member, with a fake handler in place of the cluster. A fake board
-//! has connected but sent no proof, and a proven board has sent its proof but no request. `join`
-//! runs the real client. While the handler is stalled, it responds to no request.
+//! `JoinFixture` starts a real member, with a fake handler in place of the cluster. While the
+//! handler is stalled, it responds to no request. `join` runs the real client. The tests also play
+//! the board by hand: `connect_fake_board` stops before the proof, and `connect_proven_board` stops
+//! after it.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +46,7 @@ fn rejects_oversized_frames() {
         board.assert_closed().await;
 
         // The real client does not send such a request.
-        // Unpinned credentials are valid, but have no fingerprint of the cluster's CA.
+        // These credentials are valid. "Unpinned" means that they have no CA fingerprint to check.
         let result =
             join_with(&fixture.member.url, &unpinned_credentials(), &oversized, TIMEOUT).await;
         golden::assert_message("client", &result.unwrap_err().to_string());
@@ -75,7 +76,8 @@ fn disconnects_a_board_that_stalls() {
         let mut without_request = fixture.connect_proven_board().await;
         without_request.assert_closed().await;
 
-        // The two timeouts add up to at most six seconds.
+        // The member waits for each frame for `greeting_timeout`, so each board is closed after two
+        // seconds. The rest is a margin for a busy machine.
         assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
     });
 }
@@ -88,7 +90,7 @@ fn join_times_out_if_the_cluster_stalls() {
         let credentials = unpinned_credentials();
         fixture.handler.is_stalled.set(true);
 
-        // The member's timeout expires first.
+        // The member's timeout expires first, so it tells the board to retry, and gives a reason.
         golden::assert_message("member", &retry_reason(join(url, &credentials).await));
 
         // The board's timeout expires first.
@@ -99,8 +101,8 @@ fn join_times_out_if_the_cluster_stalls() {
     });
 }
 
-/// `pending_max` limits unauthenticated connections. Boards that have sent a proof do not count
-/// towards it.
+/// `pending_max` limits unauthenticated connections: beyond it, a new connection evicts an older
+/// one. Boards that have sent a proof do not count towards it, so 16 can wait despite a limit of 3.
 #[test]
 fn waiting_boards_have_their_own_limit_and_evict_no_connection() {
     run(async {
@@ -119,13 +121,12 @@ fn waiting_boards_have_their_own_limit_and_evict_no_connection() {
         for _ in 0..3 {
             golden::assert_message("reason", &retry_reason(join(&member.url, &credentials).await));
         }
-        // Start member 2 with a certificate of this cluster, and tell both members about each
-        // other.
+        // `keys` issues the cluster's certificates. Start member 2 with such a certificate, and
+        // tell both members about each other.
         let other_member = keys.start(2);
         keys.connect_all(&[&other_member, &member]);
         other_member.assert_reaches(&member).await;
-        // `evicted` counts connections that newer connections displaced before they sent a
-        // greeting.
+        // No connection was evicted, and the further boards never reached the handler.
         assert_eq!(member.accept_metrics().evicted, 0);
         assert_eq!(handler.request_count(), WAITING_BOARDS_MAX);
 
@@ -134,7 +135,7 @@ fn waiting_boards_have_their_own_limit_and_evict_no_connection() {
             assert_eq!(board.await.unwrap(), default_response());
         }
 
-        // A finished request no longer counts towards the limit.
+        // A finished request no longer counts, so one more join than the limit succeeds in a row.
         for _ in 0..=WAITING_BOARDS_MAX {
             assert_eq!(join(&member.url, &credentials).await.unwrap(), default_response());
         }

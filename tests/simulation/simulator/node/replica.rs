@@ -7,7 +7,12 @@
 //! and store threads. An `Err` means that Solder broke a guarantee, and ends the run.
 //!
 //! A relay is a member that forwards entries to learners (members without a vote) in place of the
-//! leader. A rollback replaces a node's storage with an older backup.
+//! leader.
+//!
+//! A rollback replaces a node's storage with an older backup, so the node forgets votes and entries
+//! that Raft relies on. To detect that, a peer tells the node in each handshake what it remembers:
+//! the node's latest process start, and its latest vote or acknowledgement. If the node's storage
+//! lacks either, it was rolled back.
 
 use solder_base::types::{EntryId, HardState, NodeId};
 use solder_core::raft::{Envelope, Message, Notice, RelayMessage};
@@ -42,7 +47,8 @@ impl Simulation {
         }
         if self.process(id).is_leader() && !was_leader {
             self.stats.elections += 1;
-            // `count_append_to_full_disk` gives each new leader time to learn about full disks.
+            // A leader should send no entries to a node whose disk is full. A new leader cannot
+            // know of that disk yet, so such appends are tolerated for a while after this time.
             self.faults.last_election_at = self.now;
         }
 
@@ -64,6 +70,7 @@ impl Simulation {
             if matches!(event, Event::Tick) { process.replica.idle_ticks() } else { 0 };
         let old_leader = process.raft().leader();
 
+        // This is `None` unless tracing is enabled.
         let trace = EventTrace::begin(&event, process.raft());
         let effects = process.replica.handle(event);
         if let Some(trace) = trace {
@@ -97,6 +104,7 @@ impl Simulation {
                 self.send_message(&message);
             }
             Effect::Append(append) => {
+                // Some tests require that the leader stops sending entries to a full disk.
                 self.count_append_to_full_disk(id, &append);
                 self.process_mut(id).wal_thread.queue.push(append);
             }
@@ -107,6 +115,7 @@ impl Simulation {
                 }
                 self.process_mut(id).store_thread.queue.push_back(StoreJob::Apply(entries.into()));
             }
+            // A step in the transfer of a snapshot to another node.
             Effect::Transfer(job) => {
                 self.stats.snapshots_started += u64::from(matches!(job, TransferJob::Begin { .. }));
                 self.process_mut(id).store_thread.queue.push_back(StoreJob::Snapshot(job));
@@ -124,10 +133,10 @@ impl Simulation {
             Notice::SourceDiffers { .. } => return Err(format!("{id}: {notice:?}")),
             // The node has detected that its storage was rolled back.
             Notice::StorageIsOld { .. } => self.stats.rollbacks_detected += 1,
-            // The node has recovered from a rollback. `starts` is its on-disk list of process
-            // starts, and a peer that remembers a start missing from the list reveals a rollback.
-            // The reset stops the lost starts from counting as missing, or the same rollback would
-            // be detected again.
+            // The node has recovered from a rollback, but peers still remember process starts that
+            // its list lacks. `reset` keeps only the current start, and numbers it above all lost
+            // starts. Starts older than the whole list do not count as missing, so the same
+            // rollback is not detected again.
             Notice::StorageIsWhole { .. } => self.node_mut(id).storage.starts.reset(),
             _ => {}
         }
@@ -157,8 +166,8 @@ impl Simulation {
                 }
                 self.stats.entries_relayed += entries.len() as u64;
             }
-            // A learner reports that its relay delivers nothing, so the leader must send the
-            // entries itself again.
+            // A learner reports that it is not *fed*: its relay delivers nothing. The learner
+            // therefore returns to getting its entries from the leader.
             Message::Relay(RelayMessage::Position { is_fed: false, .. }) => {
                 self.stats.returns_to_leader += 1;
             }
@@ -190,10 +199,10 @@ impl NodeProcess {
         self.autopilot.record_contact(from, now);
 
         if let PeerMessage::Raft(envelope) = message {
-            // Remember the peer's newest promise: a term in which it voted, or entries that it
-            // acknowledged. A later handshake reports that to the peer, which detects a rollback if
-            // it has forgotten the promise. `term_start` is this node's first entry as the leader,
-            // and shows whether an acknowledged entry is from the current term.
+            // Remember the peer's latest vote or acknowledgement for the next handshake.
+            // `term_start` is this node's first entry as the leader, and shows whether an
+            // acknowledged entry is from the current term. If it is, a peer whose log ends in an
+            // older term has lost the entry, however long that log is.
             let term_start = self.raft().term_start();
             self.peer_memories.entry(envelope.from).or_default().observe(envelope, term_start);
         }
