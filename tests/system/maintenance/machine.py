@@ -70,7 +70,7 @@ class Lab:
 
 
 class Machine:
-    """One container. `number` is the last byte of its address. With `has_data_partition`, DATA_DIR has its own image."""
+    """One container. `number` ends its IP address. With `has_data_partition`, DATA_DIR has its own image."""
 
     def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool) -> None:
         self.lab = lab
