@@ -16,7 +16,7 @@ const SILENCE: Duration = Duration::from_millis(250);
 pub(super) fn difference(etcd: SocketAddr, solder: SocketAddr, request: &str) -> Option<String> {
     let mut lines_min = 0;
     loop {
-        let expected = replay(etcd, request, lines_min);
+        let expected = with_created_first(replay(etcd, request, lines_min));
         let actual = replay(solder, request, lines_min);
         if expected == actual {
             return None;
@@ -32,6 +32,16 @@ pub(super) fn difference(etcd: SocketAddr, solder: SocketAddr, request: &str) ->
         }
         return Some(format!("watch {request}\n  etcd:   {expected:#?}\n  solder: {actual:#?}"));
     }
+}
+
+/// Moves the `created` message directly after the HTTP status. For the watch ID -1, a busy etcd can
+/// send the events before it. Solder must never do that, so its lines are not reordered.
+fn with_created_first(mut lines: Vec<String>) -> Vec<String> {
+    if let Some(index) = lines.iter().position(|line| line.contains(r#""created":true"#)) {
+        let created = lines.remove(index);
+        lines.insert(1, created);
+    }
+    lines
 }
 
 /// Runs the watch until it falls silent. Returns lines with the HTTP status and with each event.
