@@ -66,7 +66,7 @@ const REQUIRED_EVENTS: [&str; 19] = [
     // A call to switch an output has failed, or a board could not write a file to its full disk.
     "failed drives",
     "failed saves",
-    // What a client was told. After "unknown", the command may or may not take effect.
+    // A command's result. After "unknown", the command may or may not take effect.
     "commands done",
     "commands failed",
     "commands unknown",
@@ -83,7 +83,7 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
         world.run_faults_and_recovery();
-        // Commands and inputs must now take effect within a second, even beside noisy inputs.
+        // Commands and inputs must now take effect within a second, even with noisy inputs.
         world.probe_latency();
         // While the store rejects writes, outputs must stay safe. Afterwards, they must recover.
         world.probe_full_store();
@@ -117,7 +117,7 @@ fn finds_every_deliberate_bug() {
         // A wire ignores that its input has changed while the board was down.
         (Bug::WireForgets, Invariant::FinalLevel),
         (Bug::RestartEndsFailsafe, Invariant::FailsafeSurvivesRestart),
-        // An output goes on before the other output of its interlock is confirmed off.
+        // An output turns on before the other output of its interlock is confirmed off.
         (Bug::InterlockTrustsIntent, Invariant::Interlock),
         (Bug::FailedCommandStays, Invariant::FailedCommandHasNoEffect),
         // A board pulses without first marking the command as taken, so a restart can repeat it.

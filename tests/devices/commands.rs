@@ -155,7 +155,7 @@ fn cancels_a_pending_command_for_an_unused_line() {
 }
 
 /// Each command expires with a lease. The board takes the command off that lease before it applies
-/// it. No command may be lost when the board does this for several devices at once.
+/// it. No command may be lost when the board does this for concurrent commands.
 #[test]
 fn applies_concurrent_commands_for_many_devices() {
     let Some(cluster) = start_simulated_cluster() else { return };

@@ -47,7 +47,7 @@ fn tap_requests_a_wake_lock_unless_one_is_held() {
     tap_background(&mut browser);
     assert_eq!(browser.eval("locks.length"), 1, "the first lock is still held");
 
-    // A browser releases the lock by itself, for example when the app is hidden.
+    // A browser can release the lock, for example when the app is hidden.
     browser.eval("locks[0].released = true");
     tap_background(&mut browser);
     assert_eq!(browser.eval("locks.length"), 2);

@@ -272,7 +272,7 @@ fn a_limit_is_added_before_its_rules_and_removed_after_them() {
     assert_eq!(removed.report["changes"][200]["key"], HEATER_LIMIT);
 }
 
-/// With `all`, an output is on only while all of its wires say so. After the first transaction, the
+/// With `all`, an output is on only while all of its wires are on. After the first transaction, the
 /// first 128 wires could switch the output on when all 200 would not.
 #[test]
 fn rejects_wires_combined_with_all_that_need_several_transactions() {

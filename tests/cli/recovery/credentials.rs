@@ -171,7 +171,7 @@ fn revocations_survive_any_order_of_restores() {
     }
 }
 
-/// A restore records the names of the tokens that it has left out but that nobody has revoked, so
+/// A restore records the names of the tokens that it has left out but that were not revoked, so
 /// that a later restore can bring them back. That record must not revive a new token of the same
 /// name.
 #[test]

@@ -35,7 +35,7 @@ fn rejects_a_join_that_does_not_match_the_member_list() {
 
     cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     let message = cluster.exit_message("d");
-    // Nobody has run `member add` for `d` yet.
+    // `member add` has not been run for `d` yet.
     assert_redacted("not added", &message);
     assert_contains(&message, cluster.peer("d"));
 

@@ -110,7 +110,7 @@ fn momentary_output_pulses_once_per_window() {
     assert_eq!(pair.on_count("heater"), 2);
 }
 
-/// An output that goes on takes the interlock, which switches the other output off.
+/// An output that turns on takes the interlock, which switches the other output off.
 #[test]
 fn later_of_two_interlocked_schedules_wins() {
     let interlock = Interlock { group: "air".into(), pause: secs(1) };

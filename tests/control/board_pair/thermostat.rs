@@ -170,7 +170,7 @@ fn automated_output_is_off_while_solder_is_not_running() {
 fn sensor_fails_only_after_its_retries() {
     let mut pair = setup(OutputRules::default());
     pair.put(THRESHOLD, "below 20 until 21");
-    // The fan goes on only if the sensor counts as failed, which makes its value unknown.
+    // The fan turns on only if the sensor counts as failed, which makes its value unknown.
     pair.put("shed/fan/wire/hall/temp", "above 30 until 29 if-unknown on");
     assert!(heats_at(&mut pair, 19.0));
 

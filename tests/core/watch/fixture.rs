@@ -186,7 +186,7 @@ impl FakeStore {
             self.pinned_after = match (self.pinned_after, scan.pinned_from) {
                 // `needed` is the first revision to send, and its previous values are in the state
                 // one revision earlier. The pin only moves forward (`max`), because released
-                // history is gone.
+                // history is deleted.
                 (Some(pinned), Some(needed)) => Some(pinned.max(previous(needed))),
                 // The hub needs no compacted history, or the pin has already been dropped.
                 _ => None,

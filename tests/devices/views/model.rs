@@ -312,7 +312,7 @@ impl Model {
                 WireAction::Follow => {
                     // A follow wire acts when the level that it sees changes. If the button's board
                     // reports the press and the release together, the wire sees no change, and the
-                    // lamp keeps its state. Otherwise the lamp goes on and off again.
+                    // lamp keeps its state. Otherwise the lamp turns on and off again.
                     let mut states = lamp.states.clone();
                     states.insert("off".to_owned());
                     lamp.set_unconfirmed(states);

@@ -1,7 +1,7 @@
 //! Members get new IP addresses, and find each other again by host name or with mDNS. "Move" means
 //! such a change of address.
 //!
-//! `update_hosts_files` stands in for a router's DNS: it makes all host names resolve to the
+//! `update_hosts_files` simulates a router's DNS: it makes all host names resolve to the
 //! current addresses. `resume_all` restarts the killed boards. A member that has moved must update
 //! its own peer URL in the member list, and `assert_one_cluster` checks that too.
 //!

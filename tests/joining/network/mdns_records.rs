@@ -9,7 +9,7 @@
 //! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
 //! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
 //! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting. A board started without a URL is a cluster of its own.
+//! methods start a board without waiting. A board started without a URL forms a new cluster.
 //! `mdns::wait_for_record` repeats a query from the last machine until the given board responds
 //! with the expected record.
 

@@ -1,6 +1,6 @@
 //! A client that knows several servers, and uses one at a time.
 //!
-//! It never switches by itself. The tests that record a history under faults call `fail_over` after
+//! It stays with one member. The tests that record a history under faults call `fail_over` after
 //! a failed request.
 
 use std::net::SocketAddr;

@@ -124,7 +124,7 @@ fn leader_and_learner_both_notice_a_partition() {
     cluster.commit_entries(1);
 
     cluster.tick(3 * ELECTION_TICKS);
-    // Learner 4 reaches nobody, so both sides notice within a few election timeouts.
+    // Learner 4 is isolated, so both sides notice within a few election timeouts.
     assert!(!cluster.node(LEADER).is_responsive(NodeId(4)));
     assert_eq!(cluster.node(4).leader(), None);
 

@@ -165,7 +165,7 @@ fn assign_generations(versions: &KeyVersions<'_>) -> CheckResult<Vec<ObservedVer
                 }
             }
             // This version is not in a known generation yet. Only its own metadata can reveal its
-            // generation, so a tombstone or a put that nobody read gets `None`.
+            // generation, so a tombstone or an unread put gets `None`.
             _ => generation = own_generation,
         }
         known.push(ObservedVersion { revision, is_put, metadata, generation });
