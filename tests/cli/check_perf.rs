@@ -159,7 +159,7 @@ fn kill_running_check(server: &Server) -> Option<String> {
     let mut client = server.client();
     let mut check = server.cli().spawn("check perf");
     // The check finishes so quickly that this loop must not sleep. Dropping the process kills it.
-    while check.is_running() && client.prefix(KEY_PREFIX.as_bytes()).unwrap().kvs.is_empty() {}
+    while check.is_running() && client.get_prefix(KEY_PREFIX.as_bytes()).unwrap().kvs.is_empty() {}
     drop(check);
 
     // The check may have sent a request to revoke its lease just before it died. Writes are applied

@@ -178,7 +178,7 @@ fn defrag_on_a_full_disk_fails_and_changes_nothing() {
     cli.ok(offline_defrag(&data_dir));
     server.start();
     golden::assert_message("success", &cli.ok("defrag"));
-    assert_eq!(server.client().prefix(b"k").unwrap().count, 40);
+    assert_eq!(server.client().get_prefix(b"k").unwrap().count, 40);
 }
 
 /// On btrfs, even overwriting part of a file needs free space, because the file system writes a

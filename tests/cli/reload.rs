@@ -110,7 +110,7 @@ fn signals_during_a_reload_cause_one_more_reload() {
     board.unblock_relay("pump");
 
     board.switch_on("lamp");
-    board.cluster.terminate(0);
+    board.cluster.stop_and_assert_success(0);
     // The blocked reload counts as one, and the 50 signals together cause the other.
     assert_eq!(board.reload_count(), 2);
 }

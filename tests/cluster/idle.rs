@@ -135,7 +135,7 @@ fn http2_frames_to_an_idle_member_need_few_wake_ups() {
     assert_sparse_requests_rarely_wake(&server, || {
         // The server echoes the payload of a ping.
         connection.write(PING_FRAME);
-        connection.read_to("any text");
+        connection.read_until("any text");
     });
 }
 
@@ -165,7 +165,7 @@ fn health_checks_with_unchanged_results_rebuild_no_keys() {
 
     wait::until("all services are published", || {
         accept_checks(&listener);
-        server.client().prefix(b"services/").is_ok_and(|found| found.kvs.len() == SERVICES)
+        server.client().get_prefix(b"services/").is_ok_and(|found| found.kvs.len() == SERVICES)
     });
     // Publishing has caused rebuilds. Later checks all succeed again, so they must cause no more.
     let rebuilds = server.log().matches(REBUILD_LOG).count();

@@ -78,7 +78,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     golden::assert_message("old member", &error);
 
     // The upgrade and the higher limits alone still allow a downgrade.
-    cluster.terminate("old");
+    cluster.stop_and_assert_success("old");
     cluster.set_env("old", VERSION_VARIABLE, CURRENT_VERSION);
     cluster.start_all();
     wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(DEFAULT_MAX_TXN_OPS)));
@@ -87,15 +87,15 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     // A member with default limits replicates a large request, but does not accept one from a
     // client.
     let response = wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(1500)));
-    cluster.assert_equal_at(revision(&response).unwrap());
+    cluster.assert_same_data_at(revision(&response).unwrap());
     wait::until("a downgrade is ruled out", || forbids_downgrade(cluster.server("old")));
     assert_eq!(rejected_txn(cluster.server("old"), &over_default_limit), TOO_MANY_OPS);
 
-    cluster.terminate("old");
+    cluster.stop_and_assert_success("old");
     cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
     // The member has stored a large request, so version 0.2 must refuse to start.
     cluster.spawn("old");
-    golden::assert_message("downgrade", &cluster.exit_message("old"));
+    golden::assert_message("downgrade", &cluster.wait_for_exit_error("old"));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use test_support::http::{Connection, Response, cut};
+use test_support::http::{Connection, Response, shut_down};
 use test_support::program::skip_on_etcd;
 use test_support::server::Server;
 use test_support::wait::{TIMEOUT, until};
@@ -30,7 +30,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(6);
 
 /// Opens a connection whose responses the harness does not check against the OpenAPI description.
 fn connect(server: &Server) -> Connection {
-    Connection::open_with_timeout(server.address(), TIMEOUT).unwrap().unchecked()
+    Connection::open_with_timeout(server.address(), TIMEOUT).unwrap().without_openapi_check()
 }
 
 fn send(server: &Server, method: &str, path: &str) -> Response {
@@ -135,7 +135,7 @@ fn continuous_pipelining_does_not_block_other_clients() {
 
         let result = server.client().put(b"lamp", b"on");
         // Shutting the socket down ends both threads.
-        cut(&socket);
+        shut_down(&socket);
         result.unwrap();
     });
 }

@@ -108,7 +108,7 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
     assert_eq!(wait_for_alerts(&cluster, "no-quorum", 1), [firing.as_str()]);
 
     // This starts the killed boards again.
-    cluster.resume_all();
+    cluster.spawn_or_resume_all();
     assert_eq!(wait_for_alerts(&cluster, "no-quorum", 2), [firing, resolved]);
 }
 

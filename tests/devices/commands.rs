@@ -187,7 +187,7 @@ fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
 
     // The local command survives a crash, and is stored in the cluster when the quorum is back.
     cluster.kill(0);
-    cluster.resume_all();
+    cluster.spawn_or_resume_all();
     wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
     wait_for_state(&cluster, LAMP, "on");
 

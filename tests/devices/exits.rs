@@ -248,13 +248,13 @@ fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
         cluster.cli(1).run("member remove m0");
         !cluster.member_ids(1).contains_key("m0")
     });
-    assert_contains(&cluster.exit_message(0), REMOVED_MARKER);
+    assert_contains(&cluster.wait_for_exit_error(0), REMOVED_MARKER);
     assert_eq!(levels(cluster.server(0)), SAFE_LEVELS);
     let calls_before = call_count(cluster.server(0));
 
     // After a restart, the board exits again without switching anything.
     cluster.spawn(0);
-    assert_contains(&cluster.exit_message(0), REMOVED_MARKER);
+    assert_contains(&cluster.wait_for_exit_error(0), REMOVED_MARKER);
     assert_eq!(call_count(cluster.server(0)), calls_before);
 
     // The board remembers its removal even if no other board is online. No peer can confirm the

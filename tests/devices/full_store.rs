@@ -162,7 +162,7 @@ fn other_boards_can_command_only_the_safe_level() {
     assert_eq!(remote.ok("gpio set m0/pump off"), "m0/pump is off\n");
     assert_eq!(local.ok("gpio get m0/pump"), "off\n");
     // All members must have accepted and rejected the same writes.
-    cluster.assert_equal_at(cluster.wait_for_status(2).revision);
+    cluster.assert_same_data_at(cluster.wait_for_status(2).revision);
 
     free_space(&cluster);
     wait_for_state(&cluster, "m0/pump", "off");

@@ -25,7 +25,7 @@ use std::{env, fs};
 use serde_json::{Value, json};
 use solder_base::logging::format_utc;
 use solder_base::system::{if_exists, write_atomic};
-use test_support::cluster::unsigned;
+use test_support::cluster::u64_or_zero;
 use test_support::{skip, wait};
 
 use super::fixture::{CLIENT_PORT, LanFixture};
@@ -345,6 +345,6 @@ fn the_times_of_roles_and_failed_services_follow_a_correction() {
     wait::until("both roles are recent", || {
         let response = lan.call(1, "/v3/cluster/roles", &json!({}));
         let roles = response["roles"].as_array().into_iter().flatten();
-        roles.filter(|role| is_recent(unsigned(&role["since"]))).count() == 2
+        roles.filter(|role| is_recent(u64_or_zero(&role["since"]))).count() == 2
     });
 }

@@ -3,8 +3,8 @@
 //!
 //! A learner is a member that replicates but does not vote. It forwards its clients' writes to the
 //! leader, and must hide a change of leader from them. The members are real processes on loopback:
-//! the voters come first, and the learners follow. The clients do not retry. `terminate` sends
-//! SIGTERM, on which a leader first hands over its leadership.
+//! the voters come first, and the learners follow. The clients do not retry.
+//! `stop_and_assert_success` sends SIGTERM, on which a leader first hands over its leadership.
 
 use std::thread;
 
@@ -45,7 +45,7 @@ fn restart_voters(cluster: &mut Cluster) {
         let leader = cluster.leader();
         for offset in 0..VOTERS {
             let voter = (leader + offset) % VOTERS;
-            cluster.terminate(voter);
+            cluster.stop_and_assert_success(voter);
             cluster.spawn(voter);
             cluster.wait_until_serving(voter);
         }

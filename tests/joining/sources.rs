@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::json;
-use test_support::cluster::unsigned;
+use test_support::cluster::u64_or_zero;
 use test_support::http::{Connection, Request};
 use test_support::watch::ResumingWatch;
 use test_support::{Client, Cluster, assert_contains, random, wait};
@@ -116,8 +116,8 @@ fn read_sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
 
     let mut source_of = BTreeMap::new();
     for position in response["positions"].as_array().into_iter().flatten() {
-        if let Some(member) = index_of(unsigned(&position["ID"]))
-            && let Some(source) = index_of(unsigned(&position["source"]))
+        if let Some(member) = index_of(u64_or_zero(&position["ID"]))
+            && let Some(source) = index_of(u64_or_zero(&position["source"]))
         {
             source_of.insert(member, source);
         }

@@ -10,7 +10,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 ///
 /// All members can share the certificate. A peer checks only that it is valid for the host that the
 /// peer has dialled, and that the trusted CA has signed it.
-pub fn certify(dir: &Path, hosts: Vec<String>) -> Vec<String> {
+pub fn create_certificates(dir: &Path, hosts: Vec<String>) -> Vec<String> {
     let mut ca_params = CertificateParams::default();
     ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca_key = KeyPair::generate().expect("a key");

@@ -58,7 +58,7 @@ pub struct RangeResult {
 #[derive(Clone, Debug)]
 pub enum CompareAndPut {
     Succeeded { revision: i64 },
-    Failed { revision: i64, row: Option<KeyValue> },
+    Failed { revision: i64, current: Option<KeyValue> },
 }
 
 impl Client {
@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// Reads all keys that begin with `prefix`, one page at a time.
-    pub fn prefix(&mut self, prefix: &[u8]) -> Result<RangeResult, CallError> {
+    pub fn get_prefix(&mut self, prefix: &[u8]) -> Result<RangeResult, CallError> {
         let end = b64(&prefix_end(prefix));
         let mut all =
             self.range(&json!({"key": b64(prefix), "range_end": end, "limit": PAGE_KEYS}))?;
@@ -165,7 +165,7 @@ impl Client {
         let more = response["more"].as_bool().unwrap_or(false);
         Ok(RangeResult {
             revision: revision(&response)?,
-            kvs: rows(&response["kvs"])?,
+            kvs: parse_kvs(&response["kvs"])?,
             more,
             count: number(&response["count"])?,
         })
@@ -192,8 +192,8 @@ impl Client {
         if response["succeeded"] == Value::Bool(true) {
             return Ok(CompareAndPut::Succeeded { revision });
         }
-        let found = rows(&response["responses"][0]["response_range"]["kvs"])?;
-        Ok(CompareAndPut::Failed { revision, row: found.into_iter().next() })
+        let found = parse_kvs(&response["responses"][0]["response_range"]["kvs"])?;
+        Ok(CompareAndPut::Failed { revision, current: found.into_iter().next() })
     }
 
     /// Repeats a call until it succeeds. The test fails after `timeout`.
@@ -241,12 +241,12 @@ pub fn revision(response: &Value) -> Result<i64, CallError> {
 }
 
 /// Parses the `kvs` of a response.
-pub fn rows(kvs: &Value) -> Result<Vec<KeyValue>, CallError> {
-    kvs.as_array().into_iter().flatten().map(row).collect()
+pub fn parse_kvs(kvs: &Value) -> Result<Vec<KeyValue>, CallError> {
+    kvs.as_array().into_iter().flatten().map(parse_kv).collect()
 }
 
 /// Parses one key-value pair.
-pub fn row(kv: &Value) -> Result<KeyValue, CallError> {
+pub fn parse_kv(kv: &Value) -> Result<KeyValue, CallError> {
     Ok(KeyValue {
         key: unb64(&kv["key"])?,
         value: unb64(&kv["value"])?,

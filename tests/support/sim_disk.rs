@@ -46,7 +46,7 @@ pub struct Faults {
     pub sync_fails: bool,
     /// With `Some(n)`, the power fails in the middle of the nth operation from now. Reads do not
     /// count. All later operations fail too, until [`SimDisk::crash`] restores the power.
-    pub power_for_verbs: Option<u64>,
+    pub operations_until_power_cut: Option<u64>,
 }
 
 /// How often the disk has been used.
@@ -65,7 +65,7 @@ impl SimDisk {
     }
 
     /// Creates a disk on which these files are durable.
-    pub fn of(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> SimDisk {
+    pub fn with_files(files: impl IntoIterator<Item = (Slot, Vec<u8>)>) -> SimDisk {
         let disk = SimDisk::new();
         for (slot, bytes) in files {
             disk.state().files.insert(slot, File::synced(bytes));
@@ -84,7 +84,7 @@ impl SimDisk {
 
     /// Simulates a full copy-on-write file system, which needs space even to overwrite data. While
     /// `is_full` is set, each write stores the first half of its blocks and then fails.
-    pub fn fill_for_writes(&self, is_full: bool) {
+    pub fn set_full_for_writes(&self, is_full: bool) {
         self.state().is_full_for_writes = is_full;
     }
 
@@ -235,7 +235,7 @@ struct DiskState {
 impl DiskState {
     /// Counts an operation towards the planned power cut. Fails if the power is already off.
     fn begin_operation(&mut self) -> io::Result<Power> {
-        match &mut self.faults.power_for_verbs {
+        match &mut self.faults.operations_until_power_cut {
             None => Ok(Power::On),
             Some(0) => Err(io::Error::other("the power is off")),
             Some(remaining) => {

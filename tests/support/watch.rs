@@ -8,7 +8,7 @@ use std::{io, mem, thread};
 
 use serde_json::{Value, json};
 
-use crate::client::{b64, number, prefix_end, row};
+use crate::client::{b64, number, parse_kv, prefix_end};
 use crate::http::{Connection, Request, Stream};
 use crate::wait::until_ok;
 
@@ -194,7 +194,7 @@ fn parse_message(line: &[u8]) -> Result<Vec<Change>, String> {
         number(&result["header"]["revision"]).map_err(|error| format!("{error:?}"))?;
     let mut changes = Vec::new();
     for event in result["events"].as_array().into_iter().flatten() {
-        let kv = row(&event["kv"]).map_err(|error| format!("{error:?}: {event}"))?;
+        let kv = parse_kv(&event["kv"]).map_err(|error| format!("{error:?}: {event}"))?;
         if kv.mod_revision > header_revision {
             return Err(format!("an event is newer than its header's {header_revision}: {event}"));
         }

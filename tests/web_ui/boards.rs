@@ -38,11 +38,7 @@ fn start_twenty_boards() -> Cluster {
         let is_learner = true;
         // Add the board to the member list through `n1`, and then start it for the first time.
         cluster.add_member(0, learner, is_learner);
-        cluster.respawn_with_members(
-            learner,
-            &cluster.all(),
-            &["--initial-cluster-state=existing"],
-        );
+        cluster.spawn_with_members(learner, &cluster.all(), &["--initial-cluster-state=existing"]);
         wait::until("the learner has published its name", || {
             cluster.member_ids(0).contains_key(&name)
         });

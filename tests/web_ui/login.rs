@@ -9,7 +9,7 @@
 
 use serde_json::{Value, json};
 use test_support::Server;
-use test_support::certificates::certify;
+use test_support::certificates::create_certificates;
 use test_support::client::b64;
 
 use super::browser::{Browser, DESKTOP, PHONE, element, elements};
@@ -20,9 +20,10 @@ const DAY_S: f64 = 86_400.0;
 /// Starts a board that serves HTTPS besides HTTP, and needs no client certificate.
 fn start_kitchen_with_https() -> Server {
     let server = Server::new();
-    // `certify` returns the flags for TLS between peers. Use its certificate for clients instead.
+    // `create_certificates` returns the flags for TLS between peers. Use its certificate for
+    // clients instead.
     let mut flags = Vec::new();
-    for flag in certify(server.dir(), vec!["127.0.0.1".to_owned()]) {
+    for flag in create_certificates(server.dir(), vec!["127.0.0.1".to_owned()]) {
         if !flag.contains("trusted-ca") {
             flags.push(flag.replace("--peer-", "--"));
         }

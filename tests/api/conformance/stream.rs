@@ -65,7 +65,7 @@ impl BackgroundStream {
     }
 
     pub(super) fn close(&self) {
-        http::cut(&self.socket);
+        http::shut_down(&self.socket);
     }
 
     /// Returns a problem unless the stream stays open and sends nothing for `duration`.

@@ -179,7 +179,7 @@ fn slow_readers_of_a_large_range_use_bounded_memory() {
     }
 
     // A normal client still gets the whole range.
-    let range = client.prefix(b"r/").unwrap();
+    let range = client.get_prefix(b"r/").unwrap();
     assert_eq!(range.count, KEYS as i64);
     assert_eq!(range.kvs.len(), KEYS);
 

@@ -24,7 +24,7 @@ fn start_with_jwt(pki: &Pki, options: &str) -> (Cluster, String) {
     let mut cluster = Cluster::named(&["a"]);
     // This is the first start of member 0, with only itself in the member list. The lowest bcrypt
     // cost keeps password hashing fast.
-    cluster.respawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
+    cluster.spawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
     cluster.wait_until_serving(0);
 
     let root = json!({"name": "root", "password": "secret"});

@@ -32,15 +32,14 @@ fn with_addresses(mut params: CertificateParams, cluster: &Cluster) -> Certifica
     params
 }
 
-/// Starts a member with the certificate `name`. `respawn_with_members` also serves for a first
-/// start, and its second argument is the initial member list.
+/// Starts a member with the certificate `name`.
 fn start_member(cluster: &mut Cluster, member: usize, pki: &Pki, name: &str, extra_flags: &str) {
     let flags = pki.flags(&format!(
         "--peer-cert-file=DIR/{name}.crt --peer-key-file=DIR/{name}.key \
          --peer-trusted-ca-file=DIR/ca.crt {extra_flags}"
     ));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    cluster.respawn_with_members(member, &cluster.all(), &flags);
+    cluster.spawn_with_members(member, &cluster.all(), &flags);
 }
 
 /// Checks that a write to the first member reaches the second.
@@ -53,7 +52,7 @@ fn assert_replicates(cluster: &Cluster) {
 fn members_with_auto_tls_reconnect_after_a_restart() {
     let mut cluster = https_cluster(&["a", "b"]);
     for member in cluster.all() {
-        cluster.respawn_with_members(member, &cluster.all(), &["--peer-auto-tls"]);
+        cluster.spawn_with_members(member, &cluster.all(), &["--peer-auto-tls"]);
     }
     assert_replicates(&cluster);
 

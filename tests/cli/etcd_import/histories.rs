@@ -104,7 +104,7 @@ fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
         offline_cli().ok(import_args(&snapshot, &cluster.data_dir(name), &flags));
     }
     let mut cluster = cluster.bootstrap();
-    cluster.assert_equal_at(revision);
+    cluster.assert_same_data_at(revision);
 
     let (learner, _) = cluster.join_learner();
     // A serializable read uses the member's own copy of the data, without asking the leader.

@@ -35,7 +35,7 @@ fn numbered_entries(prefix: &str, count: usize) -> Vec<(String, &'static str)> {
 }
 
 fn stored_keys(server: &Server, prefix: &str) -> Keys {
-    let kvs = server.client().prefix(prefix.as_bytes()).unwrap().kvs;
+    let kvs = server.client().get_prefix(prefix.as_bytes()).unwrap().kvs;
     kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()
 }
 

@@ -221,7 +221,7 @@ fn member_commands_print_json() {
     let endpoints = format!("{},{}", cluster.address(0), cluster.address(learner));
 
     let mut script = Script::new(Cli::new().endpoint(endpoints));
-    script.set("$PEER", cluster.peer(learner));
+    script.set("$PEER", cluster.peer_url(learner));
     script.set("$UNUSED", format!("http://{}", free_address()));
 
     script.run(PROMOTE);

@@ -36,7 +36,7 @@ impl HeldLock {
 pub(super) fn wait_for_contenders(mut client: Client, name: &str, count: usize) {
     let prefix = format!("{name}/");
     wait::until(&format!("{name} has {count} contenders"), || {
-        client.prefix(prefix.as_bytes()).is_ok_and(|range| range.kvs.len() == count)
+        client.get_prefix(prefix.as_bytes()).is_ok_and(|range| range.kvs.len() == count)
     });
 }
 

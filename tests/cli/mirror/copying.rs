@@ -119,7 +119,7 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
     wait_for_value(&target, "s/19/99", &value);
 
     for batch in 0..20 {
-        let kvs = target.client().prefix(format!("s/{batch}/").as_bytes()).unwrap().kvs;
+        let kvs = target.client().get_prefix(format!("s/{batch}/").as_bytes()).unwrap().kvs;
         assert_eq!(kvs.len(), 100, "batch {batch}");
         assert!(kvs.iter().all(|kv| kv.mod_revision == kvs[0].mod_revision), "batch {batch}");
     }

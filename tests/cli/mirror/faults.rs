@@ -135,7 +135,7 @@ impl MirrorFixture {
 
 fn read_keys(server: &Server) -> Result<BTreeMap<String, KeyValue>, CallError> {
     let mut keys = BTreeMap::new();
-    for kv in server.client().prefix(b"s/")?.kvs {
+    for kv in server.client().get_prefix(b"s/")?.kvs {
         keys.insert(String::from_utf8(kv.key.clone()).unwrap(), kv);
     }
     Ok(keys)

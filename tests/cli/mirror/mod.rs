@@ -46,7 +46,7 @@ fn wait_for_event(mirror: &Process, kind: &str) -> Value {
 /// Returns the keys below `s/` with their values, as in `s/a=1 s/b=2`.
 fn contents(server: &Server) -> String {
     let mut entries = Vec::new();
-    for kv in server.client().prefix(b"s/").unwrap().kvs {
+    for kv in server.client().get_prefix(b"s/").unwrap().kvs {
         let key = String::from_utf8_lossy(&kv.key);
         let value = String::from_utf8_lossy(&kv.value);
         entries.push(format!("{key}={value}"));

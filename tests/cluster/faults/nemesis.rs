@@ -155,7 +155,7 @@ impl<'a> Nemesis<'a> {
             // An earlier fault may have killed the member, which leaves no process to pause.
             Fault::PauseAny if cluster.server(any).is_running() => cluster.pause(any),
             Fault::PauseAny => {}
-            Fault::ResumeAll => cluster.resume_all(),
+            Fault::ResumeAll => cluster.spawn_or_resume_all(),
             Fault::RollingRestart => operations::rolling_restart(cluster),
             Fault::TransferLeadership => operations::try_transfer_leadership(cluster, any),
             Fault::LagFollower => operations::kill_and_outpace(cluster, first_follower(cluster)),

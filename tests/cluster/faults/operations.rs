@@ -101,7 +101,7 @@ fn remove(cluster: &Cluster, member: usize, id: u64) {
 fn rejoin(cluster: &mut Cluster, member: usize, old_id: u64, role: JoinAs) {
     cluster.wipe(member);
     let is_learner = role == JoinAs::Learner;
-    let request = json!({"peerURLs": [cluster.peer(member)], "isLearner": is_learner});
+    let request = json!({"peerURLs": [cluster.peer_url(member)], "isLearner": is_learner});
     change_membership(cluster, member, "add", &request, ALREADY_ADDED);
 
     // The second argument lists the members for `--initial-cluster`. The flag makes the empty

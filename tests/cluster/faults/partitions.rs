@@ -80,7 +80,7 @@ fn isolated_leader_serves_only_serializable_reads() {
     // After the partition, all members converge.
     operations::heal(&mut cluster);
     let revision = cluster.client(leader).retry(TIMEOUT, |client| client.get(b"k")).revision;
-    cluster.assert_equal_at(revision);
+    cluster.assert_same_data_at(revision);
 }
 
 fn serializable_read(client: Client, key: &[u8]) -> Vec<u8> {

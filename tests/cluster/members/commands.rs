@@ -135,7 +135,7 @@ fn commands_skip_and_name_a_dead_member() {
     assert_contains(&cluster.log(1), "connection with member m0 (");
 
     // Commands that need m0 fail, and name it with its peer address.
-    let peer_address = cluster.peer(0).trim_start_matches("http://");
+    let peer_address = cluster.peer_url(0).trim_start_matches("http://");
     let missing_voter = format!("{MISSING_VOTERS}: m0 ({peer_address}, ");
     let add = format!("member add m9 --peer-urls={}", unreachable_url());
     for command in ["move-leader m0", "member remove m2", &add] {
@@ -147,7 +147,7 @@ fn commands_skip_and_name_a_dead_member() {
     assert_contains(&status.stderr, &missing_voter);
 
     // The error for a duplicate peer URL names the member that has the URL.
-    let error = cli.fails(format!("member update m2 --peer-urls={}", cluster.peer(0)));
+    let error = cli.fails(format!("member update m2 --peer-urls={}", cluster.peer_url(0)));
     assert_contains(&error, &format!("{}: m0 (", errors::PEER_URL_EXISTS.message));
 }
 

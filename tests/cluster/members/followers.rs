@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
-use test_support::client::{KeyValue, b64, row};
+use test_support::client::{KeyValue, b64, parse_kv};
 use test_support::http::Stream;
 use test_support::program::is_etcd;
 use test_support::{Cluster, assert_contains, wait};
@@ -182,7 +182,7 @@ fn assert_next_event(watch: &mut Stream, revision: i64, value: &[u8]) {
     let [event] = elements(&message["result"]["events"]) else {
         panic!("expected one event: {message}");
     };
-    let actual: KeyValue = row(&event["kv"]).unwrap();
+    let actual: KeyValue = parse_kv(&event["kv"]).unwrap();
     assert_eq!(actual.mod_revision, revision);
     assert_eq!(actual.value, value);
 }

@@ -67,7 +67,7 @@ fn leader_and_follower_report_frozen_voters() {
         let no_quorum = conditions.iter().find(|condition| condition["code"] == "no-quorum");
         assert_redacted(role, no_quorum.unwrap()["details"].as_str().unwrap());
 
-        cluster.resume_all();
+        cluster.spawn_or_resume_all();
         wait_for_all_online(&cluster);
     }
 }

@@ -43,7 +43,7 @@ fn three_members_with_small_disk(disk: &SmallDisk, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::with_voters(3);
     cluster.move_leader_to(LEADER);
     stop_and_move_data(&mut cluster, FULL, disk);
-    cluster.respawn_with_members(FULL, &cluster.all(), flags);
+    cluster.spawn_with_members(FULL, &cluster.all(), flags);
     cluster.wait_until_serving(FULL);
     cluster
 }
@@ -195,7 +195,7 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
 
     // The store has 40 MB, so the learner's copy does not fit into the space that this leaves.
     disk.fill(28 * MIB);
-    let (learner, _) = cluster.spawn_learner_on(Some(disk.path()));
+    let (learner, _) = cluster.spawn_learner_on_disk(disk.path());
     let is_blocked = || {
         let conditions = cluster.server(learner).conditions("disk-full");
         json!(conditions).to_string().contains(SUGGESTED_FLAG)

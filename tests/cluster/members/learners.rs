@@ -3,7 +3,7 @@
 //!
 //! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
 //! adds and starts a learner, a member that replicates but does not vote. It returns the learner's
-//! index and ID. `spawn_learner_on(None)` does the same without waiting for the learner. These
+//! index and ID. `spawn_learner()` does the same without waiting for the learner. These
 //! clusters have a static member list, so only an explicit request promotes a learner. The suite
 //! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
 
@@ -128,7 +128,7 @@ fn rejects_a_request_that_arrives_before_the_learner_knows_its_role() {
     cluster.put(0, "key", "value");
 
     // Freeze the leader as soon as the learner has fetched its ID.
-    let (learner, _) = cluster.spawn_learner_on(None);
+    let (learner, _) = cluster.spawn_learner();
     let identity_file = cluster.data_dir(learner).join("member.toml");
     wait::until("the learner has its ID", || identity_file.exists());
     cluster.pause(0);

@@ -104,7 +104,7 @@ fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
     let targets = get(cluster.address(0), "/prometheus/boards").ok();
     assert_eq!(elements(&targets).len(), 3, "{targets}");
 
-    cluster.resume_all();
+    cluster.spawn_or_resume_all();
     wait_for_metric(&cluster, 0, r#"solder_cluster_conditions{severity="error"}"#, 0.0);
 }
 

@@ -83,7 +83,7 @@ fn reports_that_it_is_alive_but_not_ready() {
         assert_redacted("details", details);
         assert_redacted("fix", condition["fix"].as_str().unwrap());
         for missing in [1, 2] {
-            let peer_address = cluster.peer(missing).trim_start_matches("http://");
+            let peer_address = cluster.peer_url(missing).trim_start_matches("http://");
             assert_contains(details, &format!("m{missing} ({peer_address}"));
         }
     }

@@ -4,7 +4,7 @@
 //! it those writes again.
 //!
 //! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
-//! adds and starts a learner, a member that replicates but does not vote. `resume_all` and
+//! adds and starts a learner, a member that replicates but does not vote. `spawn_or_resume_all` and
 //! `start_all` restart the killed members. `local_value` reads a member's own data, without a
 //! quorum. `solder recover` turns one member into a new cluster. `assert_redacted` compares a
 //! message with the labelled section of this file's `.golden` file, ignoring IDs and durations. The
@@ -101,7 +101,7 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
     roll_back(&mut cluster, &[1, 2]);
     // A rolled-back member follows a leader only after a quorum has confirmed that leader without
     // it. Only `m0` is intact, so that never happens, and the cluster stays unavailable.
-    cluster.resume_all();
+    cluster.spawn_or_resume_all();
 
     for member in cluster.all() {
         // The explanation is complete once the members have found each other.

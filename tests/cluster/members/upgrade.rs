@@ -4,10 +4,10 @@
 //! cluster must use that command only once all members support it. From then on, the current
 //! version must no longer start.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `terminate`
-//! stops a member cleanly. `golden::assert_message` compares a message with this file's `.golden`
-//! file. The suite can also run against a real etcd. `skip_on_etcd` then skips the tests of
-//! Solder's own behaviour.
+//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on.
+//! `stop_and_assert_success` stops a member cleanly. `golden::assert_message` compares a message
+//! with this file's `.golden` file. The suite can also run against a real etcd. `skip_on_etcd` then
+//! skips the tests of Solder's own behaviour.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -97,7 +97,7 @@ fn spawn_as(cluster: &mut Cluster, member: usize, version: &str) {
 
 /// Restarts a member as this version, and waits until all members agree on a leader.
 fn restart_as(cluster: &mut Cluster, member: usize, version: &str) {
-    cluster.terminate(member);
+    cluster.stop_and_assert_success(member);
     spawn_as(cluster, member, version);
     cluster.wait_until_serving(member);
     cluster.leader();
@@ -139,9 +139,9 @@ fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
     cluster.client(1).put(b"key", b"1").unwrap();
 
     // Now a downgraded member exits, and the others continue.
-    cluster.terminate(2);
+    cluster.stop_and_assert_success(2);
     spawn_as(&mut cluster, 2, CURRENT_VERSION);
-    golden::assert_message("downgrade", &cluster.exit_message(2));
+    golden::assert_message("downgrade", &cluster.wait_for_exit_error(2));
     cluster.client(0).put(b"key", b"2").unwrap();
 
     spawn_as(&mut cluster, 2, FUTURE_VERSION);
@@ -158,7 +158,7 @@ fn member_that_is_downgraded_after_a_crash_exits_at_the_new_command() {
     restart_as(&mut cluster, 1, FUTURE_VERSION);
 
     // Kill the last member right after its upgrade, so that its store may not record the upgrade.
-    cluster.terminate(2);
+    cluster.stop_and_assert_success(2);
     spawn_as(&mut cluster, 2, FUTURE_VERSION);
     for member in [0, 1] {
         wait::until("the new command is used", || wal_has_new_command(&cluster, member));

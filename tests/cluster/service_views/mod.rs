@@ -221,7 +221,7 @@ impl Scenario {
 
         match fault {
             Fault::Crash => self.cluster.kill(board),
-            Fault::Stop => self.cluster.terminate(board),
+            Fault::Stop => self.cluster.stop_and_assert_success(board),
             Fault::Partition => {
                 for other in self.online() {
                     self.cluster.net().cut_both(board, other);

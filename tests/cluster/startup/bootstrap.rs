@@ -1,11 +1,11 @@
 //! Creating a cluster from `--initial-cluster`, and restarting a member with other flags.
 //!
 //! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
 //! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
-//! `--initial-cluster-state=existing`. `exit_message` waits for a server to fail, and returns its
-//! error. `assert_redacted` compares a message with the labelled section of this file's `.golden`
-//! file, ignoring IDs and durations.
+//! `--initial-cluster-state=existing`. `wait_for_exit_error` waits for a server to fail, and
+//! returns its error. `assert_redacted` compares a message with the labelled section of this file's
+//! `.golden` file, ignoring IDs and durations.
 
 use std::time::{Duration, Instant};
 
@@ -41,16 +41,16 @@ fn elects_the_first_leader_without_waiting_for_an_election_timeout() {
 #[test]
 fn rejects_an_initial_cluster_that_differs_from_the_running_cluster() {
     let mut cluster = Cluster::named(&["a", "b"]);
-    cluster.respawn_with_members("a", &["a"], &[]);
+    cluster.spawn_with_members("a", &["a"], &[]);
     cluster.put("a", "key", "value");
 
     // `b` wants to create a cluster with `a`, but `a` has already created a cluster alone.
-    cluster.respawn_with_members("b", &["a", "b"], &[]);
-    assert_redacted("different members", &cluster.exit_message("b"));
+    cluster.spawn_with_members("b", &["a", "b"], &[]);
+    assert_redacted("different members", &cluster.wait_for_exit_error("b"));
 
     // `b` wants to join a cluster, but its list names no other member to contact.
-    cluster.respawn_with_members("b", &["b"], &[JOIN_EXISTING]);
-    assert_redacted("no member to join", &cluster.exit_message("b"));
+    cluster.spawn_with_members("b", &["b"], &[JOIN_EXISTING]);
+    assert_redacted("no member to join", &cluster.wait_for_exit_error("b"));
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn restart_accepts_a_new_name_and_ignores_new_peer_urls() {
 
     // The test still refers to this server as `a` after it has been renamed to `b`.
     let new_url_flag = format!("--initial-advertise-peer-urls={}", unreachable_url());
-    cluster.respawn_with_flags("a", &["--name=b", &new_url_flag, JOIN_EXISTING]);
+    cluster.spawn_with_flags("a", &["--name=b", &new_url_flag, JOIN_EXISTING]);
 
     assert_eq!(cluster.value("a", "key").as_deref(), Some("value"));
     wait_for_members(&cluster, "a", &["b"]);

@@ -2,11 +2,12 @@
 //! `--initial-cluster-state=existing`.
 //!
 //! `Cluster::named` creates stopped servers, and `spawn_together` starts some as one cluster.
-//! `respawn_with_members(member, list, flags)` restarts a server with `list` as
+//! `spawn_with_members(member, list, flags)` restarts a server with `list` as
 //! `--initial-cluster`. `JOIN_EXISTING` is `--initial-cluster-state=existing`.
 //! `add_learner(cluster, via, name)` runs `member add` at `via` for a member that does not vote.
-//! `exit_message` waits for a server to fail, and returns its error. `assert_redacted` compares a
-//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations.
+//! `wait_for_exit_error` waits for a server to fail, and returns its error. `assert_redacted`
+//! compares a message with the labelled section of this file's `.golden` file, ignoring IDs and
+//! durations.
 
 use serde_json::json;
 use test_support::client::b64;
@@ -33,20 +34,20 @@ fn rejects_a_join_that_does_not_match_the_member_list() {
     spawn_together(&mut cluster, &FOUNDERS, &[]);
     cluster.put("a", "key", "value");
 
-    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
-    let message = cluster.exit_message("d");
+    cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    let message = cluster.wait_for_exit_error("d");
     // `member add` has not been run for `d` yet.
     assert_redacted("not added", &message);
-    assert_contains(&message, cluster.peer("d"));
+    assert_contains(&message, cluster.peer_url("d"));
 
     add_learner(&cluster, "a", "d");
 
     // `--initial-cluster` must name the new member and all existing members.
-    cluster.respawn_with_members("d", &["b", "c"], &[JOIN_EXISTING]);
-    assert_redacted("own name is missing", &cluster.exit_message("d"));
+    cluster.spawn_with_members("d", &["b", "c"], &[JOIN_EXISTING]);
+    assert_redacted("own name is missing", &cluster.wait_for_exit_error("d"));
 
-    cluster.respawn_with_members("d", &["a", "d"], &[JOIN_EXISTING]);
-    assert_redacted("other members are missing", &cluster.exit_message("d"));
+    cluster.spawn_with_members("d", &["a", "d"], &[JOIN_EXISTING]);
+    assert_redacted("other members are missing", &cluster.wait_for_exit_error("d"));
 }
 
 #[test]
@@ -57,7 +58,7 @@ fn learner_joins_is_promoted_and_is_removed() {
 
     // As a learner, `d` has the data and serves snapshots, but rejects writes.
     let id = add_learner(&cluster, "a", "d");
-    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     wait_for_local_value(&cluster, "d", "before", "1");
     let put = post(cluster.address("d"), "/v3/kv/put", &json!({"key": b64(b"key")}));
     assert_eq!(put.error(), errors::UNSUPPORTED_FOR_LEARNER);
@@ -69,18 +70,18 @@ fn learner_joins_is_promoted_and_is_removed() {
 
     // A restart needs neither the name nor the member list.
     cluster.stop("d");
-    cluster.respawn_with_flags("d", &[]);
+    cluster.spawn_with_flags("d", &[]);
     assert_eq!(cluster.value("d", "after").as_deref(), Some("2"));
     wait::until("d keeps its name", || cluster.member_ids("a").get("d") == Some(&id));
 
     // A removed member exits, and cannot start again.
     remove_member(&cluster, "a", id);
-    let message = cluster.exit_message("d");
+    let message = cluster.wait_for_exit_error("d");
     assert_contains(&message, REMOVED);
     assert_contains(&message, "--initial-cluster-state existing");
 
-    cluster.respawn_with_members("d", &ALL, &[]);
-    assert_contains(&cluster.exit_message("d"), REMOVED);
+    cluster.spawn_with_members("d", &ALL, &[]);
+    assert_contains(&cluster.wait_for_exit_error("d"), REMOVED);
     cluster.put("a", "without d", "3");
 }
 
@@ -96,12 +97,12 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     // Each call of `use_tls` creates a new CA, which the running members do not trust. So `d`
     // cannot fetch its ID, which it needs to create its data.
     cluster.use_tls();
-    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     cluster.wait_for_log("d", UNTRUSTED_PEER_LOG);
     assert!(!cluster.data_dir("d").exists());
 
     cluster.flags = trusted_flags;
-    cluster.respawn_with_members("d", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("d", "key").as_deref(), Some("value"));
     wait_for_members(&cluster, "d", &ALL);
 
@@ -109,8 +110,8 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     // the running cluster, and exits.
     cluster.kill("d");
     cluster.wipe("d");
-    cluster.respawn_with_members("d", &ALL, &["--initial-cluster-state=new"]);
-    let message = cluster.exit_message("d");
+    cluster.spawn_with_members("d", &ALL, &["--initial-cluster-state=new"]);
+    let message = cluster.wait_for_exit_error("d");
     let etcd_errors = ["cluster ID mismatch", "already been bootstrapped"];
     assert!(etcd_errors.iter().any(|error| message.contains(error)), "{message}");
 }

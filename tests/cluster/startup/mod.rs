@@ -36,7 +36,7 @@ fn remove_member(cluster: &Cluster, via: &str, id: u64) {
 /// running member is killed first, and keeps its data.
 fn spawn_together(cluster: &mut Cluster, names: &[&str], flags: &[&str]) {
     for name in names {
-        cluster.respawn_with_members(name, names, flags);
+        cluster.spawn_with_members(name, names, flags);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Disaster recovery with `--force-new-cluster`, and from a snapshot.
 //!
 //! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
 //! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
 //! `--initial-cluster-state=existing`. `kill` is a crash, and `stop` is a clean shutdown. `put`,
 //! `value` and `call` retry until they succeed. A *condition* is a problem that a board reports in
@@ -38,7 +38,7 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
     cluster.stop("b");
 
     // `b` keeps its data, and becomes the only member of a new cluster.
-    cluster.respawn_with_members("b", &ALL, &[FORCE]);
+    cluster.spawn_with_members("b", &ALL, &[FORCE]);
     assert_eq!(cluster.value("b", "key").as_deref(), Some("value"));
     cluster.put("b", "alone", "1");
     assert_ne!(cluster.wait_for_status("b").cluster, old_cluster_id);
@@ -59,7 +59,7 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
     cluster.kill("a");
     cluster.wipe("a");
     add_learner(&cluster, "b", "a");
-    cluster.respawn_with_members("a", &["a", "b"], &[JOIN_EXISTING]);
+    cluster.spawn_with_members("a", &["a", "b"], &[JOIN_EXISTING]);
     wait_for_members(&cluster, "b", &["a", "b"]);
 }
 
@@ -77,7 +77,7 @@ fn restores_three_members_from_one_snapshot() {
              --initial-advertise-peer-urls={} --initial-cluster-token=restored",
             cluster.data_dir(name).display(),
             cluster.initial_cluster(&ALL),
-            cluster.peer(name),
+            cluster.peer_url(name),
         ));
     }
     spawn_together(&mut cluster, &ALL, &[]);

@@ -2,11 +2,11 @@
 //! it could vote twice in one term.
 //!
 //! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `respawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
+//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
 //! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
-//! `--initial-cluster-state=existing`. `wipe` deletes a server's data. `exit_message` waits for a
-//! server to fail, and returns its error. `assert_redacted` compares a message with the labelled
-//! section of this file's `.golden` file, ignoring IDs and durations.
+//! `--initial-cluster-state=existing`. `wipe` deletes a server's data. `wait_for_exit_error` waits
+//! for a server to fail, and returns its error. `assert_redacted` compares a message with the
+//! labelled section of this file's `.golden` file, ignoring IDs and durations.
 //!
 //! The *founder* is a member that created the cluster alone and then added the others. `add_voter`
 //! and `add_learner` run `member add` at the first named member, for the second.
@@ -27,11 +27,11 @@ const PEER_IGNORED_LOG: &str = "ignoring member";
 
 /// Starts `a` as a single-member cluster with one key, and then adds `b`.
 fn grow_to_two(cluster: &mut Cluster) {
-    cluster.respawn_with_members("a", &["a"], &[]);
+    cluster.spawn_with_members("a", &["a"], &[]);
     cluster.put("a", "key", "original");
 
     add_voter(cluster, "a", "b");
-    cluster.respawn_with_members("b", &["a", "b"], &[JOIN_EXISTING]);
+    cluster.spawn_with_members("b", &["a", "b"], &[JOIN_EXISTING]);
     cluster.put("b", "two of two", "1");
     wait_for_members(cluster, "b", &["a", "b"]);
 }
@@ -43,7 +43,7 @@ fn grow_to_three(cluster: &mut Cluster) {
     add_voter(cluster, "a", "c");
     // `c` is a voter but has not started. The other two voters still form a quorum.
     cluster.put("a", "two of three", "1");
-    cluster.respawn_with_members("c", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("c", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("c", "key").as_deref(), Some("original"));
     wait_for_members(cluster, "c", &ALL);
 }
@@ -53,13 +53,13 @@ fn grow_to_three(cluster: &mut Cluster) {
 fn restart_founder_without_data(cluster: &mut Cluster) {
     cluster.kill("a");
     cluster.wipe("a");
-    cluster.respawn_with_members("a", &["a"], &[]);
+    cluster.spawn_with_members("a", &["a"], &[]);
 }
 
 /// Waits until the member exits, and checks that its message gives the cause and the way back.
 #[track_caller]
 fn assert_exits_for_lost_data(cluster: &mut Cluster, name: &str) {
-    let message = cluster.exit_message(name);
+    let message = cluster.wait_for_exit_error(name);
     for part in [DIFFERENT_DATA, "`solder member remove", "--initial-cluster-state existing"] {
         assert_contains(&message, part);
     }
@@ -74,8 +74,8 @@ fn running_members_reject_a_wiped_member_until_it_is_added_again() {
     cluster.wipe("c");
 
     for state in ["--initial-cluster-state=new", JOIN_EXISTING] {
-        cluster.respawn_with_members("c", &ALL, &[state]);
-        let message = cluster.exit_message("c");
+        cluster.spawn_with_members("c", &ALL, &[state]);
+        let message = cluster.wait_for_exit_error("c");
         assert_redacted(state, &message);
         assert_contains(&message, &format!("{id:x}"));
         // The member checks with its peers before it creates any data.
@@ -83,11 +83,11 @@ fn running_members_reject_a_wiped_member_until_it_is_added_again() {
     }
 
     remove_member(&cluster, "a", id);
-    cluster.respawn_with_members("c", &ALL, &[]);
-    assert_redacted("removed", &cluster.exit_message("c"));
+    cluster.spawn_with_members("c", &ALL, &[]);
+    assert_redacted("removed", &cluster.wait_for_exit_error("c"));
 
     add_learner(&cluster, "a", "c");
-    cluster.respawn_with_members("c", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("c", &ALL, &[JOIN_EXISTING]);
     wait_for_members(&cluster, "a", &ALL);
 }
 
@@ -126,8 +126,8 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     cluster.stop("c");
     restart_founder_without_data(&mut cluster);
     cluster.put("a", "key", "conflicting");
-    cluster.respawn_with_members("b", &ALL, &[]);
-    cluster.respawn_with_members("c", &ALL, &[]);
+    cluster.spawn_with_members("b", &ALL, &[]);
+    cluster.spawn_with_members("c", &ALL, &[]);
     assert_exits_for_lost_data(&mut cluster, "a");
     assert_eq!(cluster.value("b", "key").as_deref(), Some("original"));
     cluster.put("c", "without the founder", "2");
@@ -136,7 +136,7 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     remove_member(&cluster, "b", cluster.member_ids("b")["a"]);
     cluster.wipe("a");
     add_voter(&cluster, "b", "a");
-    cluster.respawn_with_members("a", &ALL, &[JOIN_EXISTING]);
+    cluster.spawn_with_members("a", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("a", "key").as_deref(), Some("original"));
 }
 

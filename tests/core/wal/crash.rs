@@ -194,7 +194,7 @@ impl CrashSimulation {
             // The power fails in the middle of the nth operation from now, not counting reads. All
             // later operations fail too, so the WAL returns an error, which the test treats as a
             // crash.
-            faults.power_for_verbs = Some(self.rng.u64(1..=operations));
+            faults.operations_until_power_cut = Some(self.rng.u64(1..=operations));
         }
         self.disk.set_faults(faults);
     }

@@ -151,7 +151,7 @@ fn write_to_a_disk_that_is_often_full(seed: u64) {
     for index in 1..=40 {
         let records = [entry(1, index, rng.usize(..9000))];
         if rng.u8(..3) == 0 {
-            fixture.disk.fill_for_writes(true);
+            fixture.disk.set_full_for_writes(true);
             assert_disk_full(fixture.write(&records));
 
             // Sometimes the process restarts on the full disk, with or without a power cut.
@@ -163,7 +163,7 @@ fn write_to_a_disk_that_is_often_full(seed: u64) {
                 assert_eq!(Model::from(recovered), fixture.model, "before entry {index}");
                 assert_disk_full(fixture.write(&records));
             }
-            fixture.disk.fill_for_writes(false);
+            fixture.disk.set_full_for_writes(false);
         }
 
         fixture.append(&records);

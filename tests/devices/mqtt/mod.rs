@@ -29,7 +29,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 use solder_base::tls::{self, Clock};
 use tempfile::TempDir;
-use test_support::certificates::certify;
+use test_support::certificates::create_certificates;
 use test_support::http::{Connection, RESPONSE_TIMEOUT};
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, golden, wait};
@@ -284,7 +284,7 @@ fn clusters_that_share_a_broker_use_different_topics() {
 
 /// Creates a new CA and a certificate in `dir`, and returns a TLS config with that certificate.
 fn create_tls_config(dir: &Path) -> Arc<ServerConfig> {
-    certify(dir, vec!["127.0.0.1".to_owned()]);
+    create_certificates(dir, vec!["127.0.0.1".to_owned()]);
     let settings = tls::ServerTlsSettings {
         chain: tls::read_certificates(&dir.join("cert.pem")).unwrap(),
         key: tls::read_private_key(&dir.join("key.pem")).unwrap(),

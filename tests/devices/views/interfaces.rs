@@ -168,7 +168,7 @@ fn read_pigpio(
 /// ```
 fn read_keys(boards: &DeviceCluster, via: usize) -> io::Result<States> {
     const PREFIX: &[u8] = b"devices/";
-    let response = boards.cluster.client(via).prefix(PREFIX);
+    let response = boards.cluster.client(via).get_prefix(PREFIX);
     let response = response.map_err(|error| io::Error::other(format!("{error:?}")))?;
     let mut keys = BTreeMap::new();
     for row in response.kvs {

@@ -179,5 +179,5 @@ fn exits_if_foreign_registrations_have_filled_the_token() {
 
     lan.spawn_joining([0], &url);
 
-    assert_wording("full", &lan.exit_message(0));
+    assert_wording("full", &lan.wait_for_exit_error(0));
 }

@@ -192,7 +192,7 @@ impl FaultRun {
         self.lan.net().heal_all();
         self.lan.start_discovery_service();
         // This restarts the killed boards.
-        self.lan.resume_all();
+        self.lan.spawn_or_resume_all();
         self.lan.assert_one_cluster(Voters::default_for(self.lan.size()));
     }
 

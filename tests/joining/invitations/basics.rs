@@ -49,7 +49,7 @@ fn check_joining(boards: usize, learner_role: &str) {
 
     // Every boot uses the same command line.
     lan.kill_all();
-    lan.resume_all();
+    lan.spawn_or_resume_all();
     lan.assert_one_cluster(Voters::default_for(boards));
 
     // Voters and learners can invite, and put their own address first.

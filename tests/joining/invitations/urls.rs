@@ -55,7 +55,7 @@ fn rejects_wrong_urls_with_a_reason() {
         ["https://10.77.0.1:2380/join/12", "10.77.0.1:2379", "http://10.77.0.1:2379/xyz"]
     {
         lan.spawn_with(1, &["--discovery", malformed]);
-        assert_wording(malformed, &lan.exit_message(1));
+        assert_wording(malformed, &lan.wait_for_exit_error(1));
     }
 
     // The failed attempts do not affect a later one.

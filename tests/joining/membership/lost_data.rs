@@ -57,7 +57,7 @@ fn delete_all_but_keys(lan: &mut LanFixture, board: usize) {
 fn fail_to_start_twice(lan: &mut LanFixture, board: usize) -> [String; 2] {
     [(); 2].map(|()| {
         lan.spawn(board);
-        lan.exit_message(board)
+        lan.wait_for_exit_error(board)
     })
 }
 
@@ -190,7 +190,7 @@ fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
     let old_id = lan.id(1);
 
     lan.cli(0).ok(format!("member remove {old_id:x}"));
-    assert_contains(&lan.exit_message(1), log::REMOVED);
+    assert_contains(&lan.wait_for_exit_error(1), log::REMOVED);
     for error in fail_to_start_twice(&mut lan, 1) {
         assert_contains(&error, log::REMOVED);
     }

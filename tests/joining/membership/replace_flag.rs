@@ -51,7 +51,7 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
 
     // The old board cannot return.
     lan.spawn(1);
-    assert_contains(&lan.exit_message(1), log::REMOVED);
+    assert_contains(&lan.wait_for_exit_error(1), log::REMOVED);
 
     // The flag has no effect on later starts.
     let id = lan.id(3);

@@ -90,7 +90,7 @@ fn a_lagging_learner_is_not_promoted() {
     }
     lan.cli(0).ok("cluster set --voters 3");
     // This restarts the two killed learners.
-    lan.resume_all();
+    lan.spawn_or_resume_all();
 
     let start = Instant::now();
     wait::until("all boards have caught up", || {

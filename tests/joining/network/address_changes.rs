@@ -2,8 +2,8 @@
 //! such a change of address.
 //!
 //! `update_hosts_files` simulates a router's DNS: it makes all host names resolve to the
-//! current addresses. `resume_all` restarts the killed boards. A member that has moved must update
-//! its own peer URL in the member list, and `assert_one_cluster` checks that too.
+//! current addresses. `spawn_or_resume_all` restarts the killed boards. A member that has moved
+//! must update its own peer URL in the member list, and `assert_one_cluster` checks that too.
 //!
 //! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
 //! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
@@ -77,7 +77,7 @@ fn a_learner_a_follower_and_the_leader_move_in_turn() {
 
     // The members have stored the new addresses.
     lan.kill_all();
-    lan.resume_all();
+    lan.spawn_or_resume_all();
     assert_recovers(&lan);
 }
 
@@ -100,7 +100,7 @@ fn all_members_move_while_powered_off_and_lose_their_name_server() {
     for board in lan.all() {
         lan.net().break_name_server(board);
     }
-    lan.resume_all();
+    lan.spawn_or_resume_all();
 
     assert_recovers(&lan);
 }
@@ -128,7 +128,7 @@ fn members_without_host_names_find_each_other_with_mdns() {
     for board in lan.all() {
         lan.net_mut().change_address(board, address(79, 80 - board));
     }
-    lan.resume_all();
+    lan.spawn_or_resume_all();
     assert_recovers(&lan);
 }
 
@@ -160,7 +160,7 @@ fn random_members_move() {
                 lan.move_board(board, address(subnet, 20 + 10 * step + board));
             }
             lan.update_hosts_files();
-            lan.resume_all();
+            lan.spawn_or_resume_all();
 
             assert_recovers(&lan);
         }

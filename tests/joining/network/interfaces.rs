@@ -34,7 +34,7 @@ fn boards_join_on_an_ipv6_only_network() {
     lan.assert_one_cluster(Voters(1));
 
     lan.kill_all();
-    lan.resume_all();
+    lan.spawn_or_resume_all();
     lan.assert_one_cluster(Voters(1));
 }
 

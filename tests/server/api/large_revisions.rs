@@ -4,8 +4,8 @@
 //! form one message, and no other message may come between them.
 //!
 //! The transports are chunked HTTP, WebSockets and server-sent events. Over HTTP, `message` reads a
-//! JSON message that must be a single chunk. `long_message` joins the chunks of one message, and
-//! also returns their number.
+//! JSON message that must be a single chunk. `multi_chunk_message` joins the chunks of one message,
+//! and also returns their number.
 
 use std::collections::BTreeSet;
 
@@ -77,7 +77,7 @@ fn watches_on_one_stream_do_not_interleave_their_chunks() {
     server.put("k/", "");
     let mut caught_up = BTreeSet::new();
     while caught_up.len() < 3 {
-        let (message, chunk_count) = stream.long_message();
+        let (message, chunk_count) = stream.multi_chunk_message();
         let watch_id = int64(&message["result"]["watch_id"]);
         let events = events(&message);
 
@@ -97,7 +97,7 @@ fn watches_on_one_stream_do_not_interleave_their_chunks() {
     }
 
     // The progress response waits until all watches have caught up. Its ID -1 means all watches.
-    let (progress, _) = stream.long_message();
+    let (progress, _) = stream.multi_chunk_message();
     assert_eq!(progress["result"]["watch_id"], "-1");
     assert_eq!(int64(&progress["result"]["header"]["revision"]), revision + 1);
 }
@@ -109,7 +109,7 @@ fn a_watch_that_is_already_running_receives_one_message() {
 
     let revision = create_large_revision(&server);
 
-    let (message, _) = stream.long_message();
+    let (message, _) = stream.multi_chunk_message();
     assert_deletes_all_keys(events(&message), revision);
 }
 

@@ -44,7 +44,7 @@ fn waits_for_free_descriptors_without_a_busy_loop() {
     // The limit stays, but closing the sockets frees 20 numbers below it.
     drop(clients);
     let response = wait::until_ok(wait::TIMEOUT, || {
-        Connection::open(server.address)?.unchecked().call(&Request::get("/ignore"))
+        Connection::open(server.address)?.without_openapi_check().call(&Request::get("/ignore"))
     });
     assert_served(response.text());
 }

@@ -87,7 +87,7 @@ impl HttpFixture {
     /// Requests `/watch`, and reads up to the end of its first chunk.
     pub(super) fn start_watch(&self) -> Connection {
         let mut client = self.connect_and_send("GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        client.read_to("watching\n\r\n");
+        client.read_until("watching\n\r\n");
         client
     }
 

@@ -68,7 +68,7 @@ fn large_bodies_wait_for_memory_and_small_bodies_do_not() {
 
     // A single body may exceed the limit for all bodies together.
     let mut first = server.connect_and_send(&large_head);
-    first.read_to("100 Continue\r\n\r\n");
+    first.read_until("100 Continue\r\n\r\n");
     let mut second = server.connect_and_send(&large_head);
 
     // A body of up to 8 KiB needs no reservation, so it does not queue behind `second`.
@@ -82,7 +82,7 @@ fn large_bodies_wait_for_memory_and_small_bodies_do_not() {
     // `second` gets the memory when `first` has received its response.
     for mut client in [first, second] {
         client.write(&vec![b'x'; 200_000]);
-        client.read_to("HTTP/1.1 200 OK\r\n");
+        client.read_until("HTTP/1.1 200 OK\r\n");
     }
 }
 

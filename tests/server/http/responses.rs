@@ -268,7 +268,7 @@ fn sends_100_continue_once_and_only_for_a_body_that_it_will_read() {
     let head = "POST /echo HTTP/1.1\r\nHost: localhost\r\nExpect: 100-Continue\r\n";
 
     let mut client = server.connect_and_send(format!("{head}Transfer-Encoding: chunked\r\n\r\n"));
-    assert_eq!(client.read_to("\r\n\r\n"), "HTTP/1.1 100 Continue\r\n\r\n");
+    assert_eq!(client.read_until("\r\n\r\n"), "HTTP/1.1 100 Continue\r\n\r\n");
     client.write(b"2\r\nab\r\n");
     client.write(b"0\r\n\r\n");
     assert_eq!(without_cors(&client.read_raw_response()), ok("ab"));
@@ -312,7 +312,7 @@ fn a_streaming_handler_notices_a_disconnect_but_not_a_pipelined_request() {
     let server = HttpFixture::start();
     let watch = b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let mut client = server.connect_and_send([watch, GET_IGNORE].concat());
-    client.read_to("watching\n\r\n");
+    client.read_until("watching\n\r\n");
     assert!(server.disconnects.recv_timeout(Duration::from_millis(50)).is_err());
 
     client.socket().shutdown(Shutdown::Write).unwrap();

@@ -128,7 +128,7 @@ fn a_steady_upload_times_out_if_another_upload_waits_for_its_memory() {
     // `100 Continue` shows that the slow client has reserved the memory.
     let head = format!("{POST_ECHO}Expect: 100-continue\r\nContent-Length: 1000000\r\n\r\n");
     let mut slow = server.connect_and_send(head);
-    slow.read_to("100 Continue\r\n\r\n");
+    slow.read_until("100 Continue\r\n\r\n");
     slow.write(&[b'x'; 5000]);
 
     let mut other = server.connect_and_send(format!("{POST_ECHO}Content-Length: 200000\r\n\r\n"));

@@ -44,7 +44,7 @@ fn open_raw(server: &HttpFixture) -> Connection {
     let mut client = server.connect_and_send([request.as_bytes(), text_frame].concat());
 
     assert_eq!(
-        without_cors(&client.read_to("\r\n\r\n")),
+        without_cors(&client.read_until("\r\n\r\n")),
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\nConnection: Upgrade\r\n\r\n"
     );

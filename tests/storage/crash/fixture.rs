@@ -73,14 +73,15 @@ impl CrashFixture {
         assert!(errors.is_empty(), "{} puts failed, such as: {}", errors.len(), errors[0]);
 
         let checked_revision = self.checker.revision();
-        let store = self.server.client().prefix(KEY_PREFIX).unwrap();
+        let store = self.server.client().get_prefix(KEY_PREFIX).unwrap();
         assert!(
             store.revision >= checked_revision,
             "the revision went back from {checked_revision} to {}",
             store.revision
         );
 
-        // An earlier process may have sent these events. The current one must have the same history.
+        // An earlier process may have sent these events. The current one must have the same
+        // history.
         let events = self.watch.wait_for_revision(store.revision);
         let mut new_watch =
             ResumingWatch::new(self.server.address(), KEY_PREFIX, checked_revision + 1);

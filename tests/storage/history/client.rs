@@ -233,8 +233,8 @@ fn convert_cas(result: CompareAndPut) -> Response {
         CompareAndPut::Succeeded { revision } => {
             Response::CasSucceeded { revision: Revision(revision) }
         }
-        CompareAndPut::Failed { revision, row } => {
-            Response::CasFailed { revision: Revision(revision), kv: row.map(convert_kv) }
+        CompareAndPut::Failed { revision, current } => {
+            Response::CasFailed { revision: Revision(revision), kv: current.map(convert_kv) }
         }
     }
 }

@@ -21,8 +21,9 @@ impl Cluster {
         self.server_mut(member).spawn();
     }
 
-    /// Kills the member if it is running, and starts it with this member list.
-    pub fn respawn_with_members(
+    /// Starts the member with this `--initial-cluster` and these flags, and does not wait for it.
+    /// If the member is running, it is killed first.
+    pub fn spawn_with_members(
         &mut self,
         member: impl Member,
         members: &[impl Member],
@@ -33,23 +34,23 @@ impl Cluster {
         self.spawn(member);
     }
 
-    /// Like [`Cluster::respawn_with_members`], without a name or a member list.
-    pub fn respawn_with_flags(&mut self, member: impl Member, flags: &[&str]) {
+    /// Like [`Cluster::spawn_with_members`], without a name or a member list.
+    pub fn spawn_with_flags(&mut self, member: impl Member, flags: &[&str]) {
         self.kill(member);
         self.set_flags(member, flags);
         self.spawn(member);
     }
 
     /// Starts the stopped members, and resumes the paused ones.
-    pub fn resume_all(&mut self) {
+    pub fn spawn_or_resume_all(&mut self) {
         for board in &mut self.boards {
             if board.is_running() { board.resume() } else { board.spawn() }
         }
     }
 
-    /// Like [`Cluster::resume_all`], and waits until all members are healthy.
+    /// Like [`Cluster::spawn_or_resume_all`], and waits until all members are healthy.
     pub fn start_all(&mut self) {
-        self.resume_all();
+        self.spawn_or_resume_all();
         for board in &mut self.boards {
             board.wait_until_ready().unwrap_or_else(|error| panic!("{error}"));
         }
@@ -78,13 +79,13 @@ impl Cluster {
     }
 
     /// Like [`Cluster::stop`], and checks the exit status.
-    pub fn terminate(&mut self, member: impl Member) {
+    pub fn stop_and_assert_success(&mut self, member: impl Member) {
         let status = self.server_mut(member).terminate();
         assert!(status.success(), "{status}\n{}", self.log_tail(member));
     }
 
     /// Waits until the member exits with an error, and returns the message.
-    pub fn exit_message(&mut self, member: impl Member) -> String {
+    pub fn wait_for_exit_error(&mut self, member: impl Member) -> String {
         let status = self.server_mut(member).wait_for_exit();
         let last = self.log(member).lines().last().unwrap_or_default().to_owned();
         assert_eq!(status.code(), Some(1), "{last}");
@@ -106,30 +107,42 @@ impl Cluster {
     /// Adds `member` to the member list through the member `at`, and returns its id. The request is
     /// repeated until it succeeds, because a new cluster rejects it in its first seconds.
     pub fn add_member(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
-        let request = json!({"peerURLs": [self.peer(member)], "isLearner": is_learner});
+        let request = json!({"peerURLs": [self.peer_url(member)], "isLearner": is_learner});
         id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
     }
 
-    /// Adds and starts a learner, optionally with its data on this disk. Returns its position and
-    /// its id.
-    pub fn spawn_learner_on(&mut self, disk: Option<&Path>) -> (usize, u64) {
-        let learner = self.add_board(&format!("m{}", self.size()));
-        // Member 0 receives the request, and `true` asks for a learner.
-        let id = self.add_member(0, learner, true);
-        if let Some(disk) = disk {
-            self.keep_data_on(learner, disk);
-        }
-        self.respawn_with_members(learner, &self.all(), &["--initial-cluster-state=existing"]);
+    /// Adds and starts a learner. Returns its position and its ID.
+    pub fn spawn_learner(&mut self) -> (usize, u64) {
+        let (learner, id) = self.add_stopped_learner();
+        self.spawn_as_joiner(learner);
         (learner, id)
     }
 
-    /// Adds and starts a learner, and waits until it follows the leader.
+    /// Like [`Cluster::spawn_learner`], with the learner's data on this disk.
+    pub fn spawn_learner_on_disk(&mut self, disk: &Path) -> (usize, u64) {
+        let (learner, id) = self.add_stopped_learner();
+        self.keep_data_on(learner, disk);
+        self.spawn_as_joiner(learner);
+        (learner, id)
+    }
+
+    /// Like [`Cluster::spawn_learner`], and waits until the learner follows the leader.
     pub fn join_learner(&mut self) -> (usize, u64) {
-        // `None` keeps the data in the cluster's temporary directory.
-        let (learner, id) = self.spawn_learner_on(None);
+        let (learner, id) = self.spawn_learner();
         until("the learner follows", || {
             self.status(learner).is_some_and(|status| status.is_learner && status.leader != 0)
         });
         (learner, id)
+    }
+
+    fn add_stopped_learner(&mut self) -> (usize, u64) {
+        let learner = self.add_board(&format!("m{}", self.size()));
+        let first_member = 0;
+        let is_learner = true;
+        (learner, self.add_member(first_member, learner, is_learner))
+    }
+
+    fn spawn_as_joiner(&mut self, member: usize) {
+        self.spawn_with_members(member, &self.all(), &["--initial-cluster-state=existing"]);
     }
 }

@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// The member's peer URL.
-    pub fn peer(&self, member: impl Member) -> &str {
+    pub fn peer_url(&self, member: impl Member) -> &str {
         &self.peers[member.position(self)]
     }
 
@@ -174,6 +174,6 @@ pub fn id(value: &Value) -> u64 {
 }
 
 /// A number in a JSON string. etcd leaves out fields that are zero.
-pub fn unsigned(value: &Value) -> u64 {
+pub fn u64_or_zero(value: &Value) -> u64 {
     value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -13,7 +13,7 @@ use crate::cli::Cli;
 use crate::client::{CallError, Client, number};
 use crate::wait::{TIMEOUT, until, until_ok};
 
-use super::{Cluster, Member, STATUS_TIMEOUT, Status, id, unsigned};
+use super::{Cluster, Member, STATUS_TIMEOUT, Status, id, u64_or_zero};
 
 impl Cluster {
     pub fn client(&self, member: impl Member) -> Client {
@@ -84,9 +84,9 @@ impl Cluster {
         let response = client.call("/v3/maintenance/status", &json!({})).ok()?;
         let header = &response["header"];
         Some(Status {
-            cluster: unsigned(&header["cluster_id"]),
-            id: unsigned(&header["member_id"]),
-            leader: unsigned(&response["leader"]),
+            cluster: u64_or_zero(&header["cluster_id"]),
+            id: u64_or_zero(&header["member_id"]),
+            leader: u64_or_zero(&response["leader"]),
             term: number(&response["raftTerm"]).unwrap_or(0),
             revision: number(&header["revision"]).unwrap_or(0),
             is_learner: response["isLearner"] == true,
@@ -175,7 +175,7 @@ impl Cluster {
 
     /// Waits until all members have reached `revision`, and checks that their data at that revision
     /// is equal.
-    pub fn assert_equal_at(&self, revision: i64) {
+    pub fn assert_same_data_at(&self, revision: i64) {
         let hash = |member: usize| {
             let has_reached =
                 || self.status(member).is_some_and(|status| status.revision >= revision);

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::certificates::certify;
+use crate::certificates::create_certificates;
 use crate::fault::Network;
 use crate::http::{Connection, Request};
 use crate::program::server_binary;
@@ -83,27 +83,27 @@ impl Cluster {
 
     /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags
     /// at all. Requests go to a board's own loopback address, so they work while it is unplugged.
-    /// The network has `extra` more machines for [`Cluster::machine`].
+    /// The network has `extra` more machines for [`Cluster::server_on_machine`].
     pub fn with_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
         let mut cluster =
             Cluster::empty(server_binary(), Some(Network::create(hosts.len() + extra)?));
         cluster.names = (0..hosts.len()).map(name).collect();
         for (position, host) in hosts.iter().enumerate() {
-            let server = cluster.machine(position, host);
+            let server = cluster.server_on_machine(position, host);
             cluster.boards.push(server);
         }
         Some(cluster)
     }
 
     /// A stopped server on the machine at this position of the network.
-    pub fn machine(&self, position: usize, host: &str) -> Server {
+    pub fn server_on_machine(&self, position: usize, host: &str) -> Server {
         let net = self.net();
         // The machine gets its own `/etc/hosts` with only `localhost`, and no DNS server.
         net.set_hosts_file(position, "");
         let dir = self.scratch.path().join(position.to_string());
         fs::create_dir(&dir).expect("a directory");
         let mut server = Server::in_dir(&dir)
-            .on_machine(net.board_wrapper(position, host), net.namespace(position));
+            .on_machine(net.machine_wrapper(position, host), net.namespace(position));
         // This machine's avahi is in another network, so the boards must not use it.
         server.set_env("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent");
         server
@@ -148,7 +148,7 @@ impl Cluster {
             self.addresses().iter().map(|address| address.ip().to_string()).collect();
         hosts.dedup();
         self.flags.retain(|flag| !flag.starts_with("--peer-"));
-        self.flags.extend(certify(&dir, hosts));
+        self.flags.extend(create_certificates(&dir, hosts));
     }
 
     /// Starts all boards as one new cluster. Returns when every member knows the leader and the
@@ -183,7 +183,7 @@ impl Cluster {
     /// The value of `--initial-cluster` for these members.
     pub fn initial_cluster(&self, members: &[impl Member]) -> String {
         let entry = |member| {
-            format!("{}={}", self.names[Member::position(member, self)], self.peer(member))
+            format!("{}={}", self.names[Member::position(member, self)], self.peer_url(member))
         };
         members.iter().map(entry).collect::<Vec<_>>().join(",")
     }
@@ -193,7 +193,7 @@ impl Cluster {
     pub fn configure(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
         let flags = [
             format!("--name={}", self.names[member.position(self)]),
-            format!("--initial-advertise-peer-urls={}", self.peer(member)),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(member)),
             format!("--initial-cluster={}", self.initial_cluster(members)),
         ];
         self.set_flags(
@@ -211,8 +211,9 @@ impl Cluster {
     }
 
     pub(super) fn set_flags(&mut self, member: impl Member, flags: &[&str]) {
-        let own = [vec![format!("--listen-peer-urls={}", self.peer(member))], self.flags.clone()]
-            .concat();
+        let own =
+            [vec![format!("--listen-peer-urls={}", self.peer_url(member))], self.flags.clone()]
+                .concat();
         let flags: Vec<&str> =
             own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
         self.server_mut(member).set_args(&flags);

@@ -145,7 +145,7 @@ impl Network {
 
     /// Like [`Network::wrapper`], but the command also gets this host name, the member's resolver
     /// files, and a `/sys` that shows only the member's interfaces.
-    pub fn board_wrapper(&self, member: usize, host: &str) -> Vec<String> {
+    pub fn machine_wrapper(&self, member: usize, host: &str) -> Vec<String> {
         let enter = format!("ip netns exec {} unshare -u", self.namespace_name(member));
         [enter.into_words(), ["sh", "-c", SET_HOSTNAME_SCRIPT, "sh", host].into_words()].concat()
     }

@@ -114,7 +114,7 @@ impl Connection {
     }
 
     /// Turns off the OpenAPI check, for a mock server or an older version of Solder.
-    pub fn unchecked(self) -> Connection {
+    pub fn without_openapi_check(self) -> Connection {
         Connection { is_checked: false, ..self }
     }
 
@@ -315,7 +315,7 @@ fn invalid_data(problem: String) -> io::Error {
 }
 
 /// Shuts a socket down, which interrupts any thread that is using it.
-pub fn cut(socket: &TcpStream) {
+pub fn shut_down(socket: &TcpStream) {
     // An error means that the connection is closed already.
     let _ = socket.shutdown(Shutdown::Both);
 }

@@ -51,7 +51,7 @@ impl Connection {
     }
 
     /// A message of a stream that may have several chunks: its line, and the number of chunks.
-    pub fn long_message(&mut self) -> (Value, usize) {
+    pub fn multi_chunk_message(&mut self) -> (Value, usize) {
         let (mut line, mut chunks) = (Vec::new(), 0);
         while line.last() != Some(&b'\n') {
             line.extend(self.chunk().expect("another chunk"));
@@ -106,7 +106,7 @@ impl Connection {
     }
 
     /// Reads up to and including `end`.
-    pub fn read_to(&mut self, end: &str) -> String {
+    pub fn read_until(&mut self, end: &str) -> String {
         let mut response = String::new();
         while !response.ends_with(end) {
             let byte = self.read(1)[0];
@@ -117,7 +117,7 @@ impl Connection {
 
     /// Reads the head and body of a response that has a Content-Length.
     pub fn read_raw_response(&mut self) -> String {
-        let head = self.read_to("\r\n\r\n");
+        let head = self.read_until("\r\n\r\n");
         let length = raw_header(&head, "Content-Length")
             .map_or(0, |length| length.parse().expect("a number"));
         head + &String::from_utf8_lossy(&self.read(length))

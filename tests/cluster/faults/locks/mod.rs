@@ -134,7 +134,7 @@ fn assert_was_oldest_key(client: &mut Client, grant: &Grant) {
 
 /// Returns the fencing token of each write by a lock holder, in the order of the commits.
 fn tokens_in_write_order(client: &mut Client) -> Vec<i64> {
-    let mut writes = client.retry(TIMEOUT, |client| client.prefix(WRITE_PREFIX.as_bytes())).kvs;
+    let mut writes = client.retry(TIMEOUT, |client| client.get_prefix(WRITE_PREFIX.as_bytes())).kvs;
     writes.sort_by_key(|kv| kv.mod_revision);
 
     let mut tokens = Vec::new();

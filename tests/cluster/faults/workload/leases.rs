@@ -159,7 +159,7 @@ pub(super) fn wait_until_all_expire(client: &mut Client) {
 }
 
 fn check_no_leases(client: &mut Client) -> Result<(), String> {
-    let keys = client.retry(TIMEOUT, |client| client.prefix(KEY_PREFIX.as_bytes())).kvs;
+    let keys = client.retry(TIMEOUT, |client| client.get_prefix(KEY_PREFIX.as_bytes())).kvs;
     let response = client.retry(TIMEOUT, |client| client.call("/v3/lease/leases", &json!({})));
     let leases = response["leases"].as_array().map_or(0, Vec::len);
 

@@ -104,7 +104,7 @@ impl Workload {
 
         // Any linearizable read returns the current revision, so the key does not matter.
         let last_revision = cluster.client(0).retry(TIMEOUT, |client| client.get(KEYS[0])).revision;
-        cluster.assert_equal_at(last_revision);
+        cluster.assert_same_data_at(last_revision);
         let log = self.merge_watches(last_revision);
 
         let history = self.recorder.into_history();

@@ -121,7 +121,7 @@ impl ConditionFixture {
     }
 
     fn restart(&mut self, member: usize, flags: &[&str]) {
-        self.cluster.respawn_with_members(member, &[0, 1, 2], flags);
+        self.cluster.spawn_with_members(member, &[0, 1, 2], flags);
         self.cluster.wait_until_serving(member);
     }
 

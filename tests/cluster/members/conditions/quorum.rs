@@ -34,7 +34,7 @@ fn rejoin(cluster: &mut Cluster, member: usize, founder: usize) {
     cluster.wipe(member);
     let is_learner = false;
     cluster.add_member(founder, member, is_learner);
-    cluster.respawn_with_members(member, &[founder, member], &[JOIN_EXISTING]);
+    cluster.spawn_with_members(member, &[founder, member], &[JOIN_EXISTING]);
     cluster.wait_until_serving(member);
 }
 

@@ -72,7 +72,7 @@ fn rejects_a_wal_with_a_missing_file() {
     for missing in older_slots {
         let remaining = sample.files.iter().filter(|(slot, _)| slot != missing).cloned();
         // With an empty store, all files are needed.
-        let error = open(SimDisk::of(remaining), &sample.options, 0, 2).err();
+        let error = open(SimDisk::with_files(remaining), &sample.options, 0, 2).err();
 
         let is_rejected = matches!(error, Some(WalError::Damaged { .. } | WalError::Gap { .. }));
         assert!(is_rejected, "slot {missing}: {error:?}");
@@ -123,7 +123,7 @@ fn opening_arbitrary_files_does_not_panic() {
         }
 
         let applied = input.int_in_range(0..=50)?;
-        if let Ok((_, recovered)) = open(SimDisk::of(files), &sample.options, applied, 2) {
+        if let Ok((_, recovered)) = open(SimDisk::with_files(files), &sample.options, applied, 2) {
             // The sample never had this many entries.
             assert!(recovered.entries.len() <= 50);
         }

@@ -63,9 +63,8 @@ fn salvage_with_power_cuts(disk: &mut SimDisk, seed: u64) {
             return;
         };
 
-        // `power_for_verbs` is the number of the disk operation that the power cut interrupts.
         // Reads do not count. `crash` restores the power.
-        disk.set_faults(Faults { power_for_verbs: Some(attempt), ..Faults::default() });
+        disk.set_faults(Faults { operations_until_power_cut: Some(attempt), ..Faults::default() });
         if plan.execute(disk).is_err() {
             disk.crash(&mut Rng::with_seed(seed * 31 + attempt));
         }

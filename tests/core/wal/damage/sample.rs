@@ -88,7 +88,7 @@ impl SampleWal {
 
     /// Returns a new disk with a copy of the WAL.
     pub(super) fn copy(&self) -> SimDisk {
-        SimDisk::of(self.files.iter().cloned())
+        SimDisk::with_files(self.files.iter().cloned())
     }
 
     /// Returns a new disk with a copy of the WAL, in which `damage` has changed one file.

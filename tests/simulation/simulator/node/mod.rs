@@ -149,7 +149,7 @@ impl Storage {
     pub fn try_clone(&self) -> Option<Storage> {
         Some(Storage {
             database: self.database.try_clone()?,
-            wal_disk: SimDisk::of(self.wal_disk.files()),
+            wal_disk: SimDisk::with_files(self.wal_disk.files()),
             starts: self.starts.clone(),
             commit_markers: self.commit_markers,
         })
