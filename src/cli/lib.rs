@@ -104,14 +104,19 @@ enum Command {
     /// Print keys as a text file for version control
     ///
     /// The file has the automations, limits and labels of devices, and your own keys. It leaves out
-    /// live state, commands, queued jobs, Solder's secrets, and all keys with a lease. To apply the
-    /// file, run 'solder import FILE'.
+    /// live state, commands, overrides, queued jobs, drains, Solder's secrets, and all keys with a
+    /// lease. To apply the file, run 'solder import FILE'.
+    ///
+    /// The exported keys must fit in memory.
     Export(ExportArgs),
     /// Apply a file from 'solder export'
     ///
     /// Solder checks the whole file first, and writes only the keys that differ. Up to 128 changes
     /// and 1.5 MiB are applied atomically. An import never changes a key outside the file's prefix,
     /// or a key that 'solder export' leaves out.
+    ///
+    /// If another client changes one of the keys, or the connection fails, the import stops and
+    /// lists what it has applied. Run it again to apply the rest.
     Import(ImportArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::LoginArgs),

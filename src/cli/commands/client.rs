@@ -42,17 +42,29 @@ pub(crate) enum ClientCommand {
     /// (create, mod, version, value, lease) using =, !=, < or >.
     #[command(verbatim_doc_comment)]
     Txn(Traceable<txn::TxnArgs>),
-    /// Watch keys for changes.
+    /// Watch keys for changes
+    ///
+    /// If COMMAND fails, the watch ends, unless you pass --now or --retry. Retries start after 1
+    /// second, and the delay doubles up to 5 minutes. The watch handles other keys during the
+    /// delay.
+    ///
+    /// With --now, the watch starts from the board's local copy if there is no quorum. After a
+    /// restore, or an outage longer than the store's history, it reads the keys again. It then
+    /// reports each key that may have changed or was deleted. For this, it keeps the names of all
+    /// keys in memory.
     Watch(watch::WatchArgs),
     /// Manage leases, which delete their keys when they expire.
     #[command(subcommand)]
     Lease(lease::LeaseCommand),
     /// Hold a lock until interrupted, or while a command runs
     ///
-    /// Only one client holds a lock at a time. Other clients wait in order of arrival.
-    /// With a command, Solder exits with the command's exit status.
-    /// Without a command, Solder prints the lock's key and fencing revision.
-    #[command(verbatim_doc_comment)]
+    /// Only one client holds a lock at a time. Other clients wait in order of arrival. With a
+    /// command, Solder exits with the command's exit status. Without a command, Solder prints the
+    /// lock's key and fencing revision.
+    ///
+    /// Solder forwards SIGTERM and SIGHUP to the command, and releases the lock when the command
+    /// exits. The exit status is 255 if a signal killed the command, and 1 if the lock was lost or
+    /// --wait expired.
     Lock(lock::LockArgs),
     /// Campaign in an election and lead until interrupted.
     Elect(elect::ElectArgs),
@@ -61,9 +73,15 @@ pub(crate) enum ClientCommand {
     Queue(queue::QueueCommand),
     /// Render a file from a template and keys, and keep it up to date
     ///
-    /// If the check or the reload fails, Solder restores the old file and retries with backoff.
-    /// `solder render @FILE` reads the arguments from a file.
-    #[command(verbatim_doc_comment)]
+    /// The check and the reload run only if the output has changed. If either fails, Solder
+    /// restores the old file. It retries after 1 second, and doubles the delay up to 5 minutes. A
+    /// new output is tried without that delay.
+    ///
+    /// Solder notices a changed key or template within 2 seconds, and overwrites an edited output
+    /// file within a minute.
+    ///
+    /// `solder render @FILE` reads the arguments from a file. Variables and '~' are not expanded
+    /// there. The file may also hold a whole command that starts with 'solder' or 'sudo solder'.
     Render(render::RenderArgs),
     /// Copy keys from another Solder or etcd cluster
     ///

@@ -3,6 +3,10 @@
 //! After a restore, the same revision numbers refer to different changes, so a watch must not
 //! resume. The client keeps a fingerprint of the history that it has seen, and compares the cluster
 //! with the fingerprint on each new connection.
+//!
+//! The comparison misses a restore only if the cluster ID is unchanged, the restored cluster has
+//! reached the last revision that was seen, and the newest value that was seen is unchanged or
+//! compacted.
 
 use solder_base::types::Bytes;
 

@@ -32,12 +32,13 @@ pub(crate) struct LockArgs {
     /// Time until the lock expires if this process or its machine fails.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
-    /// Maximum time to wait for the lock [default: no limit].
+    /// Maximum time to wait for the lock, including any time without a leader [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
     /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and
     /// SOLDER_LOCK_REVISION, the fencing revision, which increases each time the lock is acquired.
-    /// ETCD_LOCK_KEY and ETCD_LOCK_REV are also set, as in etcdctl.
+    /// ETCD_LOCK_KEY and ETCD_LOCK_REV are also set, as in etcdctl. ETCD_LOCK_REV is not the
+    /// fencing revision, but the store's revision when the lock was acquired.
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }

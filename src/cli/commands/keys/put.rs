@@ -26,7 +26,8 @@ use crate::{
 pub(crate) struct PutOpArgs {
     /// The key to write.
     key: Option<OsString>,
-    /// The value to write. If you omit it, Solder reads the value from standard input.
+    /// The value to write. If you omit it, Solder reads the value from standard input, including
+    /// any trailing newline.
     value: Option<OsString>,
     /// Attach the key to the lease with this hexadecimal ID.
     #[arg(long, default_value = "0", hide_default_value = true, value_name = "ID")]

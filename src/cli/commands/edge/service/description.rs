@@ -28,7 +28,7 @@ pub(crate) struct ServiceArgs {
     /// 'service run' [default: tcp, or off with --udp or without --port].
     #[arg(long, value_name = "CHECK")]
     pub(super) check: Option<String>,
-    /// Time between health checks. Rejected by 'service run' [default: 10s].
+    /// Time between health checks, at least 1s. Rejected by 'service run' [default: 10s].
     #[arg(long, value_name = "TIME")]
     pub(super) interval: Option<String>,
     /// Time limit for one health check. Rejected by 'service run' [default: 5s].
@@ -39,13 +39,16 @@ pub(crate) struct ServiceArgs {
     #[arg(long, value_name = "N")]
     pub(super) failures: Option<String>,
     /// Add a tag, which can be any text. A tag of letters, digits and '-' is also a DNS name:
-    /// v2.web.solder.internal resolves to the instances of web with the tag v2.
+    /// v2.web.solder.internal resolves to the instances of web with the tag v2. A list of such
+    /// tags, as in v2,blue, is split at its commas.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// How often this instance is listed first, relative to other instances [default: 1].
+    /// How often this instance is listed first, relative to other instances. With 0, it is listed
+    /// last [default: 1].
     #[arg(long, value_name = "N")]
     weight: Option<String>,
-    /// Add metadata for the service's clients, for example path=/shop.
+    /// Add metadata for the service's clients, for example path=/shop. Separate several pairs with
+    /// commas. A value that contains '=' is not split, as in base=dc=home,dc=lan.
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
 }

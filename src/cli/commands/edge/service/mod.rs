@@ -44,11 +44,14 @@ pub(crate) enum ServiceCommand {
     },
     /// Print the addresses of a service's healthy instances
     ///
-    /// Prints one ADDRESS:PORT line for each distinct address.
+    /// Prints one ADDRESS:PORT line for each distinct address. The exit status is 1 if no instance
+    /// is healthy.
     Resolve(ResolveArgs),
     /// Remove a service that was added on this board.
     Remove(InstanceArgs),
-    /// Report that a service with a heartbeat check is healthy.
+    /// Report that a service with a heartbeat check is healthy
+    ///
+    /// After Solder restarts, the service counts as healthy until it misses its heartbeats.
     Pass(InstanceArgs),
     /// Report that a service with a heartbeat check is unhealthy.
     Fail {
@@ -60,7 +63,11 @@ pub(crate) enum ServiceCommand {
     },
     /// Stop sending clients to a service or a whole board
     ///
-    /// The service keeps running. The drain lasts until 'service undrain', even across reboots.
+    /// The service keeps running. The drain lasts until 'service undrain', even across reboots. It
+    /// survives a repeated 'service add', but ends when the instance is removed.
+    ///
+    /// A board's drain also covers instances that are added later. Ending it does not end the
+    /// drains of single instances.
     Drain {
         #[command(flatten)]
         target: DrainArgs,
@@ -74,6 +81,10 @@ pub(crate) enum ServiceCommand {
     ///
     /// The service is healthy as long as the command runs, so 'service run' rejects --check,
     /// --interval, --timeout and --failures.
+    ///
+    /// If the board does not respond or already has the service, the command runs anyway, and
+    /// Solder retries every 5 seconds. If 'service run' itself is killed, the service becomes
+    /// unhealthy after 15 seconds, and stays listed until you remove it.
     Run {
         #[command(flatten)]
         description: ServiceArgs,

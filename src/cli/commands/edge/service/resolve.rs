@@ -29,7 +29,8 @@ pub(crate) struct ResolveArgs {
     /// Print only instances with this tag. If repeated, an instance needs all the tags.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// Wait until an instance is healthy. With a time, fail if that takes longer.
+    /// Wait until Solder is running and an instance is healthy. With a time, fail if that takes
+    /// longer.
     #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = values::nonzero_duration)]
     wait: Option<Option<Duration>>,
 }

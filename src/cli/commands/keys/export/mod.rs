@@ -29,7 +29,7 @@ use crate::{CliError, CliResult, Session, go, os_bytes};
 pub(crate) struct ExportArgs {
     /// Export only the keys that start with this prefix [default: all keys].
     prefix: Option<OsString>,
-    /// Read the keys from a backup file instead of a server.
+    /// Read the keys from a backup file or an etcd snapshot instead of a server.
     #[arg(long, visible_alias = "from", alias = "snapshot", value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
 }

@@ -40,7 +40,14 @@ pub(crate) enum QueueCommand {
     },
     /// Take the oldest job from a queue
     ///
-    /// Waits for a job, then prints the job or runs a command for it.
+    /// Waits for a job, then prints the job or runs a command for it. Without --forever, the worker
+    /// exits after one job. The exit status is 1 if the job failed, or if no job arrived within
+    /// --wait.
+    ///
+    /// If the worker is stopped or the command cannot start, the job returns to the queue
+    /// immediately, and the try does not count. If the worker loses its connection, the command
+    /// gets SIGTERM before the job returns. If the worker is killed, the command is killed too, but
+    /// the command's own children are not.
     Take(take::TakeArgs),
     /// List all queues, or the jobs in one queue.
     #[command(visible_alias = "ls")]

@@ -69,7 +69,7 @@ pub(crate) struct TakeArgs {
     )]
     tries: u32,
     /// Time until a job returns to the queue after its command fails. The pause doubles with each
-    /// try.
+    /// try, up to an hour. Other jobs run during the pause.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration)]
     pause: Duration,
     /// The command to run for the job. It receives the job on standard input, with

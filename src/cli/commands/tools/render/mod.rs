@@ -48,7 +48,7 @@ const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 pub(crate) struct RenderArgs {
     /// The Jinja template file. It can use get("key"), keys("prefix/"), services("name") and self.
     template: PathBuf,
-    /// The file to write. With '-', print the output once and exit.
+    /// The file to write. A symbolic link is followed. With '-', print the output once and exit.
     file: PathBuf,
     #[command(flatten)]
     commands: ReloadArgs,
@@ -57,7 +57,8 @@ pub(crate) struct RenderArgs {
     #[arg(long)]
     strict: bool,
     /// Overwrite the file instead of replacing it, so that a container that mounts the file sees
-    /// changes. Readers may see a partial file.
+    /// changes. Readers may see a partial file. This is automatic if the file is a mount point. Its
+    /// directory must still be writable.
     #[arg(long)]
     in_place: bool,
     /// Write the file once and exit. The exit status is 1 if the template, the check or the reload
@@ -76,7 +77,9 @@ struct ReloadArgs {
     /// {} with the new file's path, and runs the command before replacing the old file.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// Run this shell command to make the program read the new file.
+    /// Run this shell command to make the program read the new file. If the command starts a
+    /// daemon, redirect the daemon's output, which Solder closes when the command exits. The
+    /// command cannot run 'solder render' for a file in the same directory.
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
     /// Minimum time between two reloads. The default stays within systemd's limit of five starts in

@@ -32,7 +32,7 @@ const LISTED_PROBLEMS_MAX: usize = 20;
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// A file from 'solder export', or - for standard input.
+    /// A TOML or JSON file from 'solder export', or - for standard input.
     file: PathBuf,
     /// List and check the changes without making them.
     #[arg(long)]
@@ -41,7 +41,8 @@ pub(crate) struct ImportArgs {
     /// keys that 'solder export' leaves out.
     #[arg(long)]
     prune: bool,
-    /// Allow the import to remove or weaken the limits of outputs.
+    /// Allow the import to remove or weaken the limits of outputs. Any change to a window's days or
+    /// sun times counts as weakening.
     #[arg(long)]
     remove_limits: bool,
     /// Allow rules, limits and labels for devices that do not exist yet.
