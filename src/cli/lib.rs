@@ -124,7 +124,9 @@ enum Command {
     Logout,
     /// Validate the server's settings
     ///
-    /// Also shows where each value comes from.
+    /// Also shows where each value comes from. Warns about missing hardware and programs, and about
+    /// devices that share a line. These warnings do not change the exit status, because the server
+    /// starts anyway. The command switches nothing.
     CheckConfig(check_config::CheckConfigArgs),
     /// Apply the edited config files to the running service
     ///
@@ -138,13 +140,16 @@ enum Command {
     CopyConfig(copy_config::CopyConfigArgs),
     /// Run the program configured for a device on this board
     ///
-    /// The systemd service calls this command. Run it yourself to debug a device's program.
+    /// The systemd service calls this command. Run it yourself to debug a device's program. It
+    /// reads the current config files, so you can test a change before you apply it. With sudo, the
+    /// program runs in the same systemd unit as it does for the service.
     #[cfg(feature = "gpio")]
     RunDevice(run_device::RunDeviceArgs),
     /// Set outputs to their safe level after a server crash
     ///
     /// The systemd service runs this command automatically. With another supervisor, run it
-    /// whenever the server exits.
+    /// whenever the server exits. Give it the server's --data-dir, and the --config-file as it was
+    /// at the server's last start or successful reload.
     #[cfg(feature = "gpio")]
     FailSafe(fail_safe::FailSafeArgs),
     #[command(hide = true)]

@@ -12,7 +12,8 @@
 //!   are.
 //! - A toggle, set or hold wire remembers a press, so it can lock out its own input.
 //!
-//! `wiring` rejects cycles that consist only of wires.
+//! `wiring` rejects cycles that consist only of wires. A cycle that is already stored, or that a
+//! client writes directly to the keys, runs under the rate limit for switching.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,5 +1,8 @@
 //! The byte stream to a broker, with or without TLS. Also classifies the errors of the TLS library,
 //! so that each message can suggest a fix.
+//!
+//! The broker's certificate must list the host as a `subjectAltName`, unless `mqtt-ca` contains
+//! that certificate itself. A board connects even if its clock is not set yet.
 
 use std::io;
 use std::net::TcpStream;

@@ -5,7 +5,8 @@
 //! so that the server's user cannot choose which programs run.
 //!
 //! `activate` writes the copy that is in use, under `/run`, and labels it with systemd's ID for
-//! this start (the *invocation*). `persist` writes the copy that survives a power cut.
+//! this start (the *invocation*). `persist` writes the copy that survives a power cut. If the disk
+//! is full, that copy may be outdated.
 
 use clap::Args;
 use serde::Serialize;

@@ -1,7 +1,8 @@
 //! Turns a *free line*, which is a GPIO line that the config does not name, into a device.
 //!
 //! The command `input` makes the line an input, and a command for a level makes it an output. An
-//! output with a limit, `off for` or `off keep` is *guarded*, and stays an output.
+//! output with a limit, `off for` or `off keep` is *guarded*, and stays an output. If a pigpio
+//! client asks to make it an input, it goes off.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! Enforces interlocks. An *interlock* is a group of outputs of which only one may be on, such as
 //! the two directions of a motor.
 //!
+//! An output comes on only after the others in its group are confirmed off. If one of them cannot
+//! be switched off, the command fails.
+//!
 //! An output's `requested` level is what commands and automations ask for. Its `wanted` level is
 //! the same, except that the safe level replaces it while the failsafe is active. `timer.is_due`
 //! also schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.

@@ -1,5 +1,8 @@
 //! Enforces the limit of an output. A limit is *tripped* unless all its conditions (`gates`) are
 //! known to be true, and then it keeps the output off. `bugs` enables deliberate faults for tests.
+//!
+//! A limit that the board cannot read counts as tripped. So if the guard file is damaged, outputs
+//! with a limit stay off until the board reaches its cluster.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Runs one threshold or schedule. Its *runner* computes the level that it wants now, and reports
-//! when that level changes.
+//! when that level changes. Nothing is written to the SD card between two such changes.
 //!
 //! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time.
 //!   Either may have *gates* (the option `while`): conditions that must hold for it to want "on".

@@ -4,6 +4,9 @@
 //! which other devices or a restart depend. `admit` chooses the budget for a report that is due,
 //! and `charge` spends it once the size of the write is known. A device that can use neither budget
 //! is *throttled*. `timer.is_due` also schedules a wakeup if its time is still ahead.
+//!
+//! Commands have no budget. A command costs one write on the device's board, two through the key
+//! `set`, and three from another board. A timer or a pulse adds one write when it ends.
 
 use std::time::Duration;
 

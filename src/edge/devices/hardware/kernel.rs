@@ -2,7 +2,8 @@
 //!
 //! The numbers of these files differ between kernels and boards, so a line is found by its name or
 //! by its chip's label. Setting a line takes microseconds, or up to a millisecond on an expander
-//! behind a slow bus.
+//! behind a slow bus. If a chip is missing, its lines are used again within ten seconds of its
+//! return.
 
 use std::io;
 use std::path::{Path, PathBuf};

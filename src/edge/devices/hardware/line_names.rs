@@ -5,6 +5,9 @@
 //!
 //! So each line also has an *address*, `chip:offset`, such as `pinctrl-bcm2711:17`. The *offset* is
 //! the number of the line on its chip. A config can use either a name or an address.
+//!
+//! If an expander and the pin header both have a line with some name, the name selects the header's
+//! line. Two chips with the same label are named by their bus address, as in `1-0020:3`.
 
 /// The label prefix of the chips that provide the lines of a Raspberry Pi's pin header.
 const HEADER_LABEL_PREFIX: &str = "pinctrl-";

@@ -10,7 +10,8 @@
 //! - `cpu/temperature` is the processor's thermal zone or hwmon chip.
 //!
 //! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for
-//! sensor chips. A *channel* is one value that a chip measures.
+//! sensor chips. A *channel* is one value that a chip measures. An I2C chip has the name of its
+//! model, such as `ads1115`, but the name from its driver, such as `ads1015`, works too.
 
 use std::path::{Path, PathBuf};
 

@@ -12,7 +12,7 @@
 //!
 //! The *agent* is the task that runs this board's devices. The system clock is *confirmed* once NTP
 //! or an RTC has set it. Until then it may *step* (jump), and saved entries are moved along with
-//! it.
+//! it. Entries from earlier boots keep their times.
 
 mod buffer;
 mod files;

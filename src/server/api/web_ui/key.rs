@@ -47,7 +47,8 @@ async fn read_before(api: &Api, key: &Bytes, revision: i64) -> Result<Option<Rev
 }
 
 /// Encodes a value: in full if it is editable text, otherwise only its start. The response has an
-/// age in seconds instead of a time, because a browser's clock is more reliable than a board's.
+/// age in seconds instead of a time, because a browser's clock is more reliable than a board's. The
+/// age counts from when this board saw the change.
 fn value_json(api: &Api, row: &RecordRef<'_>) -> Value {
     let can_edit = str::from_utf8(row.value)
         .is_ok_and(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));

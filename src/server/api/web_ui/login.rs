@@ -2,7 +2,7 @@
 //!
 //! The browser sends the cookie only to `/page/`, and only with same-site requests. A cookie that
 //! was set over HTTPS is sent only over HTTPS. Scripts cannot read it. Browsers limit its lifetime,
-//! so the server renews it while it is in use.
+//! so the server renews it while it is in use. The boards store only a hash of the cookie.
 
 use serde_json::{Value, json};
 use solder_node::access::{AccessError, Login};

@@ -47,6 +47,9 @@ pub(crate) enum GpioCommand {
     /// time and cause of the last change. The free lines, which no device uses, follow the devices.
     /// On a terminal, the command only counts the free lines unless you pass --all. In a pipe, or
     /// if there are no devices, it lists everything.
+    ///
+    /// For other boards, the list has the sensors that were present when Solder last started or
+    /// reloaded there. It omits a waiting command for a line that is not a device yet.
     List {
         /// List only this board's devices and lines.
         board: Option<String>,
@@ -59,6 +62,9 @@ pub(crate) enum GpioCommand {
     /// Writes /etc/solder/conf.d/NAME.toml, reloads the service, and prints the device's state.
     /// Other devices keep running. Each device setting of the config file is a flag. Run this
     /// command with sudo, on the board that has the device.
+    ///
+    /// The reload also applies any other edits of the config files. If the reload fails, the
+    /// command undoes its change. If the service is stopped, the command only writes the file.
     Add(define::add::AddArgs),
     /// Remove a device from this board
     ///
@@ -78,20 +84,39 @@ pub(crate) enum GpioCommand {
     /// Switch one or more outputs on any board
     ///
     /// If the command overrides the output's rules, it prints when the override ends. It fails if a
-    /// limit keeps the output off.
+    /// limit keeps the output off. A plain command for the level that the rules already want is not
+    /// an override.
+    ///
+    /// If a board does not respond within 5 seconds, the command is withdrawn. The outcome is
+    /// unknown if the board or the quorum is lost during the command, or after 60 seconds of
+    /// waiting for a program or an interlock. A command that was stored while the board was offline
+    /// or cut off does not end 'off --for' or 'off --keep'.
+    ///
+    /// The output's own board runs the timer of --for, so the timer needs no network. A later
+    /// command, or a press on a toggle wire, replaces the timer. The setting longest-on still
+    /// applies.
+    ///
+    /// If you list several outputs and a name is wrong, nothing is switched. If one output fails,
+    /// the others are still switched, and the exit status is 1.
     #[command(override_usage = "solder gpio set [OPTIONS] <DEVICE>... <VALUE>")]
     Set(set::SetArgs),
     /// Explain why an output has its level
     ///
     /// Shows what the safety settings, the limit, an override, the rules and the last command each
-    /// want, which of them decides, and until when.
+    /// want, which of them decides, and until when. On the output's own board, the command also
+    /// works without a quorum.
     Why {
         /// The output, as BOARD/NAME.
         output: String,
     },
     /// Trigger a momentary output once
     ///
-    /// The output's settings in the config file determine the length of the pulse.
+    /// The output's settings in the config file determine the length of the pulse. The command
+    /// returns when the pulse has ended. If the pulse is longer than five seconds, the command
+    /// returns when the pulse starts.
+    ///
+    /// A pulse happens at most once per command, and never at startup. The command does not wait
+    /// for an offline board, and fails if another pulse is still running.
     Pulse {
         /// The output, as BOARD/NAME, for example garage/door.
         device: String,
@@ -101,22 +126,60 @@ pub(crate) enum GpioCommand {
         /// The device, as BOARD/NAME.
         device: String,
     },
-    /// Let an input, a sensor or another output switch an output on any board.
+    /// Let an input, a sensor or another output switch an output on any board
+    ///
+    /// By default, the wire is a follow wire: the output has the level of the input. An output
+    /// with several --hold wires stays on until all their times have expired. Repeating the command
+    /// replaces the wire, and resumes it if it was paused.
+    ///
+    /// A long press lasts 0.8 seconds. In a double press, the second press starts within 0.4
+    /// seconds of the first one's end. A short press is neither, so its wire acts 0.4 seconds after
+    /// the release. Use short-press if the button also has a long-press or double-press wire.
+    ///
+    /// A new threshold starts with the output off. Between its two values, a threshold keeps
+    /// requesting the same level, even after a restart. --min-off also applies after a restart, a
+    /// failsafe or a limit. A condition or an unknown sensor switches the output off without
+    /// waiting for --min-on.
+    ///
+    /// Pausing or removing a follow wire leaves the level alone. That does not apply if the
+    /// wire has --if-unknown or --while, or if the output has safety settings, a limit, or the mode
+    /// 'any' or 'all'.
+    ///
+    /// The command rejects a cycle of wires, and a cycle of conditions in which an output undoes
+    /// its own change. Outputs may exclude each other: give each of them --while 'OTHER off'.
     Wire(wire::WireArgs),
     /// Switch an output on during a daily time window
     ///
-    /// Run the command again to add more windows.
+    /// Run the command again to add more windows. An output can have 24 windows, and its conditions
+    /// apply to all of them. A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset.
+    /// Sunrise and sunset can have an offset of up to 6 hours.
+    ///
+    /// A window such as '22:00 to 06:00', 'sunset to 02:00' or '23:00 to sunrise' ends on the next
+    /// day. So does a window from sunrise to a time before 04:00, unless that time is still ahead
+    /// when the window starts. Other windows with sunrise or sunset end on the same day. For
+    /// example, 'sunset to 21:00' does not open if the sun sets after 21:00.
+    ///
+    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change.
+    /// When the clocks go back, a time that occurs twice counts only the first time.
     Schedule(schedule::ScheduleArgs),
     /// Keep an output off unless conditions are true
     ///
     /// A limit beats all rules and commands. A condition that is unknown counts as false. A new
     /// condition replaces a stored condition of the same kind on the same device, and a new time
     /// window replaces the stored windows. Without flags, lists limits.
+    ///
+    /// When you add 'below 28 until 30', and after a restart, the limit keeps the output off until
+    /// the value is less than 28. Any new condition keeps the output off for a moment, until the
+    /// board has read its device. An output whose program has failed satisfies no condition.
     #[command(alias = "limits")]
     Limit(limit::LimitArgs),
     /// Choose how an output combines its rules
     ///
     /// Without a mode, prints the current mode.
+    ///
+    /// With 'latest', a wire or a schedule takes over from a threshold for one hour at most. When
+    /// the timer of a --hold wire expires, the output stays on if a threshold or the schedule wants
+    /// it on. Changing from 'latest' to another mode ends the override of a plain 'on'.
     Combine(combine::CombineArgs),
     /// List, add or remove wires, thresholds and schedules
     ///
@@ -137,7 +200,10 @@ pub(crate) enum GpioCommand {
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Press a simulated button.
+    /// Press a simulated button
+    ///
+    /// A press connects the line to ground, so the line needs a pull-up. For a free line, first run
+    /// `solder gpio set BOARD/GPIO5 'input pull-up'`.
     Press {
         /// The input, as BOARD/NAME.
         device: String,

@@ -3,6 +3,9 @@
 //! A *wire* reacts to an input, such as a button, or to another output. A *threshold* is a wire
 //! from a sensor, with one value for switching on and one for switching off. There is at most one
 //! wire between two devices, so running the command again replaces it.
+//!
+//! The command returns once the cluster has stored the wire. The output's board loads it a moment
+//! later, so a press on another board during that moment does not toggle the output.
 
 use std::time::Duration;
 
