@@ -1,6 +1,7 @@
 //! Header compression for HTTP/2 (RFC 7541).
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::request::push_varint;
 use crate::Result;
@@ -37,26 +38,26 @@ const CODE_BITS: [u8; 256] = [
 ];
 
 /// Encodes the headers of gRPC requests as grpc-go does: a field is a literal the first time, and
-/// an index afterwards.
+/// an index for as long as it stays in the dynamic table.
+///
+/// `grpc-timeout` differs in each request. Each request therefore adds an entry to the table, and
+/// the other fields are evicted and sent again from time to time.
 pub struct Encoder {
-    authority: String,
-    /// The values in the server's dynamic table, newest first. The few fields always fit, so none
-    /// is evicted.
-    table: VecDeque<String>,
+    /// The server's dynamic table, newest first.
+    table: VecDeque<(&'static str, String)>,
+    table_bytes: usize,
     is_indexing: bool,
-    /// The path for which `block` can be sent again.
-    reusable_for: Option<&'static str>,
+    huffman: Huffman,
     block: Vec<u8>,
 }
 
 impl Encoder {
-    pub fn new(authority: &str) -> Encoder {
-        let authority = authority.to_owned();
+    pub fn new() -> Encoder {
         Encoder {
-            authority,
             table: VecDeque::new(),
+            table_bytes: 0,
             is_indexing: true,
-            reusable_for: None,
+            huffman: Huffman::new(),
             block: Vec::new(),
         }
     }
@@ -65,16 +66,12 @@ impl Encoder {
     pub fn limit_table(&mut self, bytes: u32) {
         if (bytes as usize) < TABLE_BYTES {
             self.table.clear();
+            self.table_bytes = 0;
             self.is_indexing = false;
-            self.reusable_for = None;
         }
     }
 
-    pub fn encode(&mut self, path: &'static str) -> &[u8] {
-        if self.reusable_for == Some(path) {
-            return &self.block;
-        }
-        self.reusable_for = Some(path);
+    pub fn encode(&mut self, authority: &str, path: &str, timeout: Duration) -> &[u8] {
         self.block.clear();
         if !self.is_indexing {
             // Sets the table's size to 0.
@@ -82,36 +79,55 @@ impl Encoder {
         }
         // `:method: POST` and `:scheme: http`
         self.block.extend([0x83, 0x86]);
-        for (name, value) in [
-            (":path", path),
-            (":authority", &self.authority),
-            ("content-type", "application/grpc"),
-            ("user-agent", "loadgen"),
-            ("te", "trailers"),
-        ] {
-            if let Some(at) = self.table.iter().position(|entry| entry == value) {
-                write_integer(&mut self.block, 0x80, FIRST_DYNAMIC_INDEX + at);
-                continue;
-            }
-            self.block.push(if self.is_indexing { 0x40 } else { 0 });
-            for text in [name, value] {
-                write_integer(&mut self.block, 0, text.len());
-                self.block.extend_from_slice(text.as_bytes());
-            }
-            if self.is_indexing {
-                self.table.push_front(value.to_owned());
-                self.reusable_for = None;
-            }
-        }
+        self.write_field(":path", path);
+        self.write_field(":authority", authority);
+        self.write_field("content-type", "application/grpc");
+        self.write_field("user-agent", "loadgen");
+        self.write_field("te", "trailers");
+        self.write_field("grpc-timeout", &format!("{}u", timeout.as_micros()));
         &self.block
+    }
+
+    fn write_field(&mut self, name: &'static str, value: &str) {
+        if let Some(at) = self.table.iter().position(|entry| entry.0 == name && entry.1 == value) {
+            write_integer(&mut self.block, 0x80, 0x7f, FIRST_DYNAMIC_INDEX + at);
+            return;
+        }
+
+        if let Some(at) = self.table.iter().position(|entry| entry.0 == name) {
+            write_integer(&mut self.block, 0x40, 0x3f, FIRST_DYNAMIC_INDEX + at);
+        } else {
+            self.block.push(if self.is_indexing { 0x40 } else { 0 });
+            self.write_string(name);
+        }
+        self.write_string(value);
+
+        if self.is_indexing {
+            self.insert(name, value);
+        }
+    }
+
+    fn write_string(&mut self, text: &str) {
+        let encoded = self.huffman.encode(text.as_bytes());
+        write_integer(&mut self.block, 0x80, 0x7f, encoded.len());
+        self.block.extend(encoded);
+    }
+
+    fn insert(&mut self, name: &'static str, value: &str) {
+        self.table.push_front((name, value.to_owned()));
+        self.table_bytes += name.len() + value.len() + ENTRY_OVERHEAD_BYTES;
+        while self.table_bytes > TABLE_BYTES {
+            let (name, value) = self.table.pop_back().expect("an empty table has no bytes");
+            self.table_bytes -= name.len() + value.len() + ENTRY_OVERHEAD_BYTES;
+        }
     }
 }
 
-/// Writes an integer with a prefix of seven bits.
-fn write_integer(output: &mut Vec<u8>, high_bit: u8, number: usize) {
-    output.push(high_bit | number.min(0x7f) as u8);
-    if number >= 0x7f {
-        push_varint(output, number as u64 - 0x7f);
+/// Writes an integer. Its first byte has `flags`, and the bits in `mask` are the integer's prefix.
+fn write_integer(output: &mut Vec<u8>, flags: u8, mask: u8, number: usize) {
+    output.push(flags | number.min(mask.into()) as u8);
+    if let Some(rest) = number.checked_sub(mask.into()) {
+        push_varint(output, rest as u64);
     }
 }
 
@@ -211,6 +227,8 @@ fn read_integer(block: &mut &[u8], mask: u8) -> Result<usize> {
 struct Huffman {
     /// For each length, the bytes that have a code of that length, in the order of their codes.
     bytes_by_bits: [Vec<u8>; 31],
+    /// Each byte's code, in the low bits.
+    codes: [u32; 256],
 }
 
 impl Huffman {
@@ -218,7 +236,38 @@ impl Huffman {
         let bytes_with = |bits| {
             (0..=255).filter(|byte| usize::from(CODE_BITS[usize::from(*byte)]) == bits).collect()
         };
-        Huffman { bytes_by_bits: std::array::from_fn(bytes_with) }
+        let bytes_by_bits: [Vec<u8>; 31] = std::array::from_fn(bytes_with);
+
+        let mut codes = [0; 256];
+        let mut next_code = 0;
+        for bytes in &bytes_by_bits {
+            next_code <<= 1;
+            for &byte in bytes {
+                codes[usize::from(byte)] = next_code;
+                next_code += 1;
+            }
+        }
+        Huffman { bytes_by_bits, codes }
+    }
+
+    fn encode(&self, input: &[u8]) -> Vec<u8> {
+        let mut output = Vec::with_capacity(input.len());
+        let mut pending = 0u64;
+        let mut pending_bits = 0;
+        for &byte in input {
+            let bits = CODE_BITS[usize::from(byte)];
+            pending = pending << bits | u64::from(self.codes[usize::from(byte)]);
+            pending_bits += bits;
+            while pending_bits >= 8 {
+                pending_bits -= 8;
+                output.push((pending >> pending_bits) as u8);
+            }
+        }
+        if pending_bits > 0 {
+            // The padding consists of ones.
+            output.push((pending << (8 - pending_bits)) as u8 | 0xff >> pending_bits);
+        }
+        output
     }
 
     fn decode(&self, input: &[u8]) -> Result<Vec<u8>> {
@@ -262,23 +311,44 @@ mod tests {
         assert!(decode(&mut decoder, b"\x3f\x19\xbe").is_err());
     }
 
+    /// The example in appendix C.4.1.
     #[test]
-    fn repeated_fields_take_one_byte_each() {
-        let (mut encoder, mut decoder) = (Encoder::new("host"), Decoder::new());
-        let mut is_indexed = |encoder: &mut Encoder, path| {
-            let block = encoder.encode(path);
-            let rest =
-                ":authority=host content-type=application/grpc user-agent=loadgen te=trailers";
-            assert_eq!(
-                decode(&mut decoder, block).unwrap(),
-                format!(":method=POST :scheme=http :path={path} {rest}")
-            );
-            block.len() == 7
-        };
-        let indexed =
-            ["/a", "/a", "/a", "/b", "/a", "/b"].map(|path| is_indexed(&mut encoder, path));
-        assert_eq!(indexed, [false, true, true, false, true, true]);
+    fn encodes_huffman_codes_with_padding() {
+        let encoded = Huffman::new().encode(b"www.example.com");
+        assert_eq!(encoded, b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff");
+    }
+
+    /// Encodes a request, checks that it decodes, and returns its length.
+    fn round_trip(encoder: &mut Encoder, decoder: &mut Decoder, timeout_us: u64) -> usize {
+        let block = encoder.encode("host", "/path", Duration::from_micros(timeout_us));
+        let expected = format!(
+            ":method=POST :scheme=http :path=/path :authority=host content-type=application/grpc \
+             user-agent=loadgen te=trailers grpc-timeout={timeout_us}u"
+        );
+        assert_eq!(decode(decoder, block).unwrap(), expected);
+        block.len()
+    }
+
+    #[test]
+    fn only_the_timeout_is_a_literal_until_the_table_is_full() {
+        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let lengths: Vec<_> = (4_999_000..5_000_000)
+            .map(|timeout_us| round_trip(&mut encoder, &mut decoder, timeout_us))
+            .collect();
+
+        // Seven indexes, the index of the timeout's name, the value's length and six bytes.
+        assert_eq!(lengths[1..60], [15; 59]);
+        assert!(lengths[60..].iter().any(|length| *length > 20));
+    }
+
+    #[test]
+    fn a_smaller_table_is_not_used() {
+        let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
+        let first = round_trip(&mut encoder, &mut decoder, 1);
+
         encoder.limit_table(0);
-        assert_eq!(["/b", "/b"].map(|path| is_indexed(&mut encoder, path)), [false, false]);
+        for _ in 0..2 {
+            assert_eq!(round_trip(&mut encoder, &mut decoder, 1), 1 + first);
+        }
     }
 }

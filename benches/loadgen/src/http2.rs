@@ -8,11 +8,12 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::time::Duration;
 
 use crate::hpack::{Decoder, Encoder};
 use crate::request::Request;
 use crate::socket::{Outcome, Protocol};
-use crate::Result;
+use crate::{Result, TIMEOUT};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -140,7 +141,7 @@ impl Protocol for Http2 {
             receive_window: ReceiveWindow::default(),
             control: Vec::new(),
             block: HeaderBlock::default(),
-            encoder: Encoder::new(endpoint),
+            encoder: Encoder::new(),
             decoder: Decoder::new(),
         }
     }
@@ -199,7 +200,10 @@ impl Http2 {
         if self.next_id > STREAM_ID_MAX {
             self.phase = Phase::Draining;
         }
-        write_frame(output, HEADERS, END_HEADERS, id, self.encoder.encode(call.path));
+        // Real clients send the time that remains until their deadline, which differs in each call.
+        let timeout = TIMEOUT - Duration::from_micros(u64::from(id % 1000));
+        let headers = self.encoder.encode(&self.authority, call.path, timeout);
+        write_frame(output, HEADERS, END_HEADERS, id, headers);
         let mut stream = Stream {
             id,
             call,
