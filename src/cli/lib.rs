@@ -82,6 +82,10 @@ enum Command {
     ///
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
     /// service on this board.
+    ///
+    /// The command saves the URL in the config file, restarts the service, and exits when the board
+    /// is a member. Until then, 'systemctl status solder' shows what the board is waiting for, and
+    /// clients get status 503.
     Join(join::JoinArgs),
     /// Back up the whole store to a snapshot file
     ///
@@ -94,12 +98,29 @@ enum Command {
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this
     /// board.
+    ///
+    /// If the board has newer data of the same cluster, its users, passwords, invitations and
+    /// access tokens stay as they are now. Otherwise they come from the snapshot, and you choose
+    /// which tokens stay valid. The CA key comes from the board's data or from FILE.authority.
+    /// Without the key, each laptop and phone needs a new token.
+    ///
+    /// Authentication is on afterwards if it is on in the snapshot or on the board. If only the
+    /// board has it on, the board keeps its users. If the board's database is unreadable, the
+    /// snapshot's setting applies.
+    ///
+    /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
+    /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
+    /// the board has either the old or the new data.
     Restore(restore::RestoreArgs),
     /// Recover from a lost quorum using only this board
     ///
     /// Use this as a last resort, when the other boards are permanently lost. Writes that only the
     /// other boards have received are lost. The old data directory is kept as a backup. Solder must
     /// run as a systemd service on this board.
+    ///
+    /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
+    /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
+    /// the board has either the old or the new data.
     Recover(restore::recover::RecoverArgs),
     /// Print keys as a text file for version control
     ///

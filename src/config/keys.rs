@@ -54,19 +54,25 @@ pub const KEYS: &[Key] = &[
         .default("false")
         .switch()
         .help("Require every HTTPS client to have a certificate signed by --trusted-ca-file"),
-    Key::supported("Clients", "client-crl-file", "FILE")
-        .help("Revocation list for client certificates. Implies --client-cert-auth"),
+    Key::supported("Clients", "client-crl-file", "FILE").help(
+        "Revocation list for client certificates. Implies --client-cert-auth. The file is PEM or \
+         DER, of at most 1 MiB. If it becomes unreadable, Solder keeps the previous list",
+    ),
     Key::supported("Clients", "client-cert-allowed-hostname", "HOSTS")
         .help("Accept only client certificates for these hosts. Implies --client-cert-auth"),
     Key::supported("Clients", "auto-tls", "BOOL").default("false").switch().help(
         "Generate a self-signed certificate for HTTPS client URLs. As with plain HTTP, clients \
-         need no access token",
+         need no access token. They can verify the board with fixtures/client/cert.pem from the \
+         data directory",
     ),
     Key::supported("Clients", "self-signed-cert-validity", "YEARS")
         .default("1")
         .help("Lifetime of the certificate that --auto-tls generates"),
-    Key::supported("Clients", "cipher-suites", "NAMES")
-        .help("TLS cipher suites for clients; default: ECDHE with AES-GCM or ChaCha20"),
+    Key::supported("Clients", "cipher-suites", "NAMES").help(
+        "TLS cipher suites for clients. Use Go's names, such as \
+         TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256. If the list has no TLS 1.3 suite, all three stay \
+         enabled; default: ECDHE with AES-GCM or ChaCha20",
+    ),
     Key::supported("Clients", "tls-max-version", "VERSION")
         .default("TLS1.3")
         .help("Maximum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3"),
@@ -91,8 +97,9 @@ pub const KEYS: &[Key] = &[
          members",
     ),
     Key::supported("Cluster", "discovery", "URL").help(
-        "URL from 'solder invite' or 'solder discovery new'. A board without data uses it \
-         to join a cluster. A board with data uses it only to find the other members",
+        "URL from 'solder invite' or 'solder discovery new'. A board without data uses it to join \
+         a cluster. A board with data uses it only to find the other members. To keep the secret \
+         out of the process list, pass the name of a file that contains the URL",
     ),
     Key::supported("Cluster", "replace", "NAME").help(
         "Name of a lost member to replace when joining with --discovery. This board \
@@ -100,8 +107,9 @@ pub const KEYS: &[Key] = &[
          data",
     ),
     Key::supported("Cluster", "force-new-cluster", "BOOL").default("false").switch().help(
-        "Create a one-member cluster from this member's data. Use this only if the quorum \
-         is permanently lost",
+        "Create a one-member cluster from this member's data. Use this only if the quorum is \
+         permanently lost. All access tokens stay valid. Unlike 'solder recover', this does not \
+         raise the revision, so revisions that only the lost members had are used again",
     ),
     Key::supported("Cluster", "peer-cert-file", "FILE").help("Certificate for HTTPS peer URLs"),
     Key::supported("Cluster", "peer-key-file", "FILE").help("Private key for --peer-cert-file"),
@@ -111,12 +119,14 @@ pub const KEYS: &[Key] = &[
         .default("false")
         .switch()
         .help("Require certificates from peers. This is always on with HTTPS peer URLs"),
-    Key::supported("Cluster", "peer-client-cert-file", "FILE")
-        .help("Certificate for connecting to other members; default: --peer-cert-file"),
+    Key::supported("Cluster", "peer-client-cert-file", "FILE").help(
+        "Certificate for connecting to other members. Set it if --peer-cert-file is valid only \
+         for servers; default: --peer-cert-file",
+    ),
     Key::supported("Cluster", "peer-client-key-file", "FILE")
         .help("Private key for --peer-client-cert-file"),
     Key::supported("Cluster", "peer-crl-file", "FILE")
-        .help("Revocation list for the members' certificates"),
+        .help("Revocation list for the members' certificates. Needs HTTPS at every peer URL"),
     Key::supported("Cluster", "peer-cert-allowed-cn", "NAMES")
         .help("Accept only peer certificates with one of these common names"),
     Key::supported("Cluster", "peer-cert-allowed-hostname", "HOSTS")
@@ -167,15 +177,17 @@ pub const KEYS: &[Key] = &[
     ),
     Key::supported("Clients", "auth-token", "TOKEN").default("simple").help(
         "Type of login token: 'simple', or \
-         'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'",
+         'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'. The methods are ES256 (the \
+         fastest on a small board), ES384, EdDSA, and RS, PS or HS with 256, 384 or 512. RSA keys \
+         need 2048 bits. With HS, priv-key is a file that contains the secret",
     ),
     Key::supported("Clients", "auth-token-ttl", "SECONDS")
         .default("300")
         .help("Time after which an unused simple token expires"),
-    Key::supported("Clients", "bcrypt-cost", "COST")
-        .default("10")
-        .in_profiles()
-        .help("Cost of hashing a password. Each step doubles the time"),
+    Key::supported("Clients", "bcrypt-cost", "COST").default("10").in_profiles().help(
+        "Cost of hashing a password. Each step doubles the time. A board computes one hash at a \
+         time, and caches a correct password for five minutes",
+    ),
     Key::supported("Clients", "max-request-bytes", "BYTES")
         .default("1572864")
         .in_profiles()
@@ -205,10 +217,10 @@ pub const KEYS: &[Key] = &[
         .alias("experimental-warning-unary-request-duration")
         .in_profiles()
         .help("Log a warning for requests that take longer than this"),
-    Key::supported("Clients", "discovery-public", "BOOL")
-        .default("false")
-        .switch()
-        .help("Allow clients on other machines to create discovery URLs (/new)"),
+    Key::supported("Clients", "discovery-public", "BOOL").default("false").switch().help(
+        "Allow clients on other machines to create discovery URLs (/new). Even without this, they \
+         can use a URL that they know",
+    ),
     Key::supported("Log", "log-level", "LEVEL")
         .default("info")
         .in_profiles()

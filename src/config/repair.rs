@@ -2,6 +2,9 @@
 //!
 //! Each line is repaired separately and keeps its line number. A line that cannot be repaired is
 //! left for the TOML parser to report.
+//!
+//! The repairs allow unquoted values, `name: kitchen`, and comments that start with `;` or `//`.
+//! Only `#` starts a comment after a quoted value.
 
 use std::borrow::Cow;
 

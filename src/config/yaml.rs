@@ -100,7 +100,8 @@ fn entry(key: String, text: String, line: usize) -> FileEntry {
 }
 
 /// Adds the unit to a large duration that has none. etcd's file has durations in nanoseconds,
-/// whereas Solder's default unit is the second.
+/// whereas Solder's default unit is the second. Keys with their own unit, such as
+/// `heartbeat-interval` and `auth-token-ttl`, are not affected.
 pub(crate) fn mark_nanoseconds(entry: &mut FileEntry) {
     let is_duration = entry.table.is_none() && Key::find(&entry.key).is_some_and(Key::is_duration);
 

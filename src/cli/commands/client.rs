@@ -87,6 +87,10 @@ pub(crate) enum ClientCommand {
     ///
     /// The mirror runs continuously unless you pass --once, and resumes after an interruption.
     /// `solder mirror @FILE` reads the arguments from a file.
+    ///
+    /// On a slow link, a request may take --command-timeout plus one second for each 16 KiB. After
+    /// a timeout, the mirror reads fewer keys at a time. A mirror that refuses to start exits with
+    /// status 1.
     #[command(verbatim_doc_comment)]
     Mirror(mirror::MirrorArgs),
     /// Delete the history of keys before a revision.

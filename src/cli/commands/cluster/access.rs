@@ -20,7 +20,13 @@ pub(crate) enum AccessCommand {
     ///
     /// Prints a URL for 'solder login' on a laptop, and a QR code that opens the web UI on a phone.
     /// The token's secret is shown only once. All boards then serve the API and the web UI over
-    /// HTTPS.
+    /// HTTPS. A standalone board also creates a CA, and starts to listen for other boards on port
+    /// 2380.
+    ///
+    /// A token's --ttl counts the time for which the boards are off only if NTP or a real-time
+    /// clock has confirmed a board's clock. --trust-clock does not count. Without a confirmed
+    /// clock, a power cut can also delay the expiry by 5 minutes or 1% of the TTL, whichever is
+    /// longer.
     New {
         /// The token's name in 'solder access list', for example laptop.
         name: String,
@@ -45,7 +51,7 @@ pub(crate) enum AccessCommand {
         /// The name of the access token.
         name: String,
         /// Also remove the wires and schedules of the outputs that the token could control.
-        /// Rejected for a token without a prefix.
+        /// Rejected for a token without a prefix. Limits are never removed.
         #[arg(long)]
         wires: bool,
     },

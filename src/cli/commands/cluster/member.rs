@@ -20,7 +20,8 @@ pub(crate) enum MemberCommand {
     List {
         /// Show each member's lag and source (the member that sends it changes). If the cluster
         /// selects its voters automatically, they are shown by default, unless you pipe the
-        /// 'simple' output format.
+        /// 'simple' output format. For example, 'from hall, 0 behind 7 s ago' means that the member
+        /// had all changes when the leader checked 7 seconds ago.
         #[arg(long)]
         positions: bool,
         /// Ignored, as in etcdctl.
@@ -37,7 +38,7 @@ pub(crate) enum MemberCommand {
         /// The member's name or ID.
         member: Vec<String>,
         /// Also revoke all invitations, so that the member cannot join again. Use this if its SD
-        /// card is lost or stolen.
+        /// card is lost or stolen. If you have already removed the member, give its ID.
         #[arg(long)]
         stolen: bool,
     },
@@ -45,7 +46,8 @@ pub(crate) enum MemberCommand {
     Update {
         /// The member's name or ID.
         member: Vec<String>,
-        /// The new URL at which other members connect to this member.
+        /// The new URL at which other members connect to this member. If the board joined by URL,
+        /// it keeps this URL until its own address changes.
         #[arg(long, value_name = "URL,..")]
         peer_urls: Option<String>,
     },
@@ -54,7 +56,9 @@ pub(crate) enum MemberCommand {
         /// The learner's name or ID.
         member: Vec<String>,
     },
-    /// Replace the TLS key that identifies a member to its peers.
+    /// Replace the TLS key that identifies a member to its peers
+    ///
+    /// The cluster then rejects the old key. No board needs a restart.
     RenewKey {
         /// The member's name or ID [default: the member at --endpoints].
         member: Option<String>,
@@ -70,6 +74,7 @@ pub(crate) struct MemberAddArgs {
     #[arg(long, value_name = "URL,..")]
     peer_urls: Option<String>,
     /// Add the member as a learner, which receives all data but does not vote until it is promoted.
+    /// Until then, it serves only status requests, snapshots and serializable reads.
     #[arg(long)]
     learner: bool,
 }

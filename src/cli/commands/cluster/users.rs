@@ -74,13 +74,20 @@ pub(crate) enum UserCommand {
     /// Change a user's password
     ///
     /// By default, Solder prompts for the new password.
+    ///
+    /// If authentication is enabled, this needs the role root or an access token without limits,
+    /// even for your own password. On a board, 'sudo solder user passwd' needs no login. Every
+    /// board logs the change.
     Passwd {
         /// The user's name.
         name: String,
         #[command(flatten)]
         input: PasswordArgs,
     },
-    /// Grant a role to a user.
+    /// Grant a role to a user
+    ///
+    /// The role root permits everything. Other users may list members and alarms, and may use a
+    /// lease unless it has a key that they may not write.
     GrantRole {
         /// The user's name.
         user: String,
@@ -123,7 +130,11 @@ pub(crate) enum RoleCommand {
     },
     /// List all roles.
     List,
-    /// Allow a role to read or write a key or a range of keys.
+    /// Allow a role to read or write a key or a range of keys
+    ///
+    /// Patterns such as 'hall/*' are not supported. A request for a range is allowed if the user's
+    /// roles together cover the whole range. A lock or election called NAME needs 'readwrite NAME/
+    /// --prefix'.
     GrantPermission {
         /// The role's name.
         role: String,
@@ -135,7 +146,8 @@ pub(crate) enum RoleCommand {
     },
     /// Revoke a permission from a role
     ///
-    /// The key or range must be exactly the one that was granted.
+    /// The key or range must be exactly the one that was granted. Solder closes the watches that
+    /// have lost their permission.
     RevokePermission {
         /// The role's name.
         role: String,

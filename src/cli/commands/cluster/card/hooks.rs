@@ -7,6 +7,13 @@
 //!   cloud-init also runs, so that the user's own file stays unchanged.
 //! - Otherwise the hook is a line in `firstrun.sh`, which an argument in the kernel's `cmdline.txt`
 //!   runs. Raspberry Pi Imager may already have created both the script and the argument.
+//!
+//! Ubuntu uses cloud-init, and so does Raspberry Pi OS 13 after its first release. Version 12 uses
+//! `firstrun.sh`.
+//!
+//! Each step of the installation syncs its result before it deletes its input, so the next boot
+//! continues after a power cut. This does not cover the image's own first-boot steps, such as
+//! resizing the root partition.
 
 use std::path::Path;
 

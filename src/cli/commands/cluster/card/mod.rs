@@ -36,11 +36,13 @@ pub(super) struct CardArgs {
     /// The board joins at its first boot.
     #[arg(long, value_name = "DIR", requires = "name", conflicts_with = "uses")]
     card: Option<PathBuf>,
-    /// With --card, the name of the new board.
+    /// With --card, the name of the new board. Give each card a different name. It overrides a name
+    /// in the config file, and does not change the hostname.
     #[arg(long, requires = "card")]
     name: Option<String>,
     /// With --card, a .deb package that the board installs. Omit it if the image already has
-    /// Solder.
+    /// Solder. If this machine has no dpkg-deb, the file name must end in the architecture, as in
+    /// solder_arm64.deb.
     #[arg(long, value_name = "FILE", requires = "card")]
     package: Option<PathBuf>,
     /// With --card, the new board's config file [default: the card's solder.toml, if it has one].

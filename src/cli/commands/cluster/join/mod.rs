@@ -38,7 +38,9 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "URL", conflicts_with = "url", hide = true)]
     discovery: Option<String>,
     /// Replace a permanently lost member. This board takes over the member's name. It also inherits
-    /// the commands and wires of the member's devices.
+    /// the commands and wires of the member's devices. Solder removes the member once the leader
+    /// has been unable to reach it for a minute, or for --replace-after if that is shorter. If the
+    /// member is still running, this board joins under another name.
     #[arg(long, value_name = "NAME")]
     replace: Option<String>,
     /// Join without this board's existing data. The data is moved to a backup, not deleted.

@@ -29,7 +29,11 @@ use crate::{CliError, CliResult, Format, Output, Report, Response, Session, prog
 pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the whole store to a file.
     Save(SnapshotSaveArgs),
-    /// Verify a snapshot and print a summary.
+    /// Verify a snapshot and print a summary
+    ///
+    /// For a snapshot of etcd, the command also checks Solder's limits, except for the quota. A key
+    /// may have 1024 bytes, and must not start with /_solder/. A key and its value may have 10 MiB.
+    /// There may be 65536 leases, and 256 KiB of users and roles, whose names must be UTF-8.
     Status {
         /// A snapshot file of Solder or etcd.
         file: PathBuf,
@@ -38,6 +42,10 @@ pub(crate) enum SnapshotCommand {
     ///
     /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this
     /// board, use 'sudo solder restore' instead.
+    ///
+    /// The users and the authentication setting come from the snapshot. Access tokens and
+    /// invitations are lost, unless you pass --with-authority. The command also reads the
+    /// environment variables of 'solder serve'.
     Restore(Box<SnapshotRestoreArgs>),
 }
 
@@ -45,7 +53,9 @@ pub(crate) enum SnapshotCommand {
 pub(crate) struct SnapshotRestoreArgs {
     /// A snapshot file of Solder or etcd.
     file: PathBuf,
-    /// The data directory to create. If it exists, it must be empty [default: NAME.solder].
+    /// The data directory to create. If it exists, it must be empty. It may be a mount point with
+    /// lost+found. If root restores into another user's directory, the files belong to that user
+    /// [default: NAME.solder].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// The board's name [default: default].
@@ -81,11 +91,13 @@ pub(crate) struct SnapshotRestoreArgs {
     /// resuming them.
     #[arg(long)]
     mark_compacted: bool,
-    /// Accept a snapshot whose checksum is missing or wrong.
+    /// Accept a snapshot whose checksum is missing or wrong. Use this to import member/snap/db from
+    /// an etcd that has stopped cleanly. After a crash, that file can lack the newest writes.
     #[arg(long)]
     skip_hash_check: bool,
     /// Restore the old cluster's CA from FILE.authority. Certificates signed by that CA and URLs
-    /// with its fingerprint stay valid.
+    /// with its fingerprint stay valid. So do the snapshot's access tokens and invitations, even if
+    /// they were revoked later.
     #[arg(long, conflicts_with = "initial_cluster")]
     with_authority: bool,
 }

@@ -1,4 +1,5 @@
-//! `backup` and `snapshot save`: write a snapshot to a file or to standard output.
+//! `backup` and `snapshot save`: write a snapshot to a file or to standard output. An existing file
+//! is replaced only when the new file is complete.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
@@ -26,10 +27,12 @@ const HASH_BYTES: usize = 32;
 
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
-    /// The file to write. An existing file is replaced, except with --data-dir. With -, the snapshot
-    /// goes to standard output.
+    /// The file to write. An existing file is replaced, except with --data-dir. With -, the
+    /// snapshot goes to standard output. Check the exit status in that case, because a failed
+    /// transfer leaves partial output.
     file: Option<PathBuf>,
-    /// Read this data directory directly. Stop its server first.
+    /// Read this data directory directly. Stop its server first. The directory may be on a
+    /// read-only SD card.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's

@@ -38,7 +38,8 @@ pub(crate) enum WalCommand {
     /// Repair the damaged WAL of a standalone board
     ///
     /// By default, the command only shows which writes would be lost. Pass --give-up to discard
-    /// those writes.
+    /// those writes. The cluster must have exactly one voter, and the start of the WAL must be
+    /// intact.
     Salvage {
         /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,

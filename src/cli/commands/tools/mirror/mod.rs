@@ -71,10 +71,11 @@ pub(crate) struct MirrorArgs {
     #[arg(long)]
     to: bool,
     /// Copy the current keys and leases, then exit. Run the command again to copy later changes.
+    /// Each run copies one consistent state, and warns if the source has changed since.
     #[arg(long)]
     once: bool,
     /// Make the target match the source under the prefix, even if that deletes keys that this
-    /// mirror did not copy.
+    /// mirror did not copy. Do not use this in a service, which would apply it at every start.
     #[arg(long)]
     overwrite: bool,
     /// Start even if the target already has keys under the prefix. Those keys are kept, unless the

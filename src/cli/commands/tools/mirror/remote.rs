@@ -35,6 +35,7 @@ pub(super) struct RemoteArgs {
     #[arg(long, value_name = "FILE", requires = "remote_cert")]
     remote_key: Option<PathBuf>,
     /// Log in to the other cluster as this user. If you omit the password, Solder prompts for it.
+    /// The user needs permission for the prefix and for solder/mirror/.
     #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER")]
     remote_user: Option<Secret>,
 }
