@@ -76,7 +76,7 @@ pub(crate) enum UserCommand {
     /// By default, Solder prompts for the new password.
     ///
     /// If authentication is enabled, this needs the role root or an access token without limits,
-    /// even for your own password. On a board, 'sudo solder user passwd' needs no login. Every
+    /// even for your own password. On a board, 'sudo solder user passwd root' needs no login. Every
     /// board logs the change.
     Passwd {
         /// The user's name.
