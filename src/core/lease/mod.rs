@@ -11,7 +11,8 @@
 //! the leader measures time. When a lease expires, the leader proposes a revocation that is valid
 //! only in its own term. A *checkpoint* records a lease's remaining time in the log. A new leader
 //! restarts each lease from its last checkpoint, or from the full TTL if there is none. Time
-//! without a leader does not count.
+//! without a leader does not count, so after a restart the countdown begins when the board serves
+//! requests.
 //!
 //! - A lease is never revoked early. The TTL of its last grant or renewal must have passed on the
 //!   leader.

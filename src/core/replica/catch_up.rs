@@ -35,7 +35,7 @@
 //! the content of one `Slice` message. Only the last chunk has a `tail`, which holds the rest of
 //! the store's state. A receiver that needs no transfer, or has forgotten it, sends `Decline`.
 //! `Want` and `Decline` also name a committed entry, because a new leader may not know yet that it
-//! is committed.
+//! is committed. The leader could otherwise wait forever for this member's acknowledgement.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, Membership, NodeId};

@@ -30,6 +30,13 @@
 //!
 //! A *layer* holds applied changes in memory until a flush writes them to the database. The
 //! *pending limit* bounds the size of all layers together.
+//!
+//! Later writes wait for the command, also while the disk is full. Clients can notice two more
+//! effects:
+//!
+//! - `solder lease timetolive --keys` shows the keys of an expiring lease disappear one by one.
+//! - In a cluster of several members, or after a restart during the command, a linearizable read
+//!   waits for the command to finish. A serializable read does not wait.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, EntryId};

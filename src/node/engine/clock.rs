@@ -3,6 +3,9 @@
 //! An idle learner sleeps through the ticks that have no effects (`Replica::idle_ticks`). It
 //! delivers them when it wakes, before any other input, so the replica sees the same sequence of
 //! events as if it had woken for each tick.
+//!
+//! A voter wakes for every tick. A pause of the process counts as one tick, so that the member
+//! reads its peers' messages before any Raft timeout expires.
 
 use std::time::{Duration, Instant};
 

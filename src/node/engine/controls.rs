@@ -9,9 +9,9 @@ use crate::board::open_error::OpenError;
 use crate::peer::{MemberList, PeerUrl};
 
 impl Engine {
-    /// Changes the names in `member.toml`. If the write fails, the change lasts only until the next
-    /// start. This blocks on the disk, but the file is small and is rewritten only a few times in a
-    /// member's life.
+    /// Changes `member.toml`. If the write fails, the change lasts only until the next start. This
+    /// blocks the main thread on the disk, but the file is small and is rewritten only a few times
+    /// in a member's life.
     pub(crate) fn update_identity(
         &self,
         change: impl FnOnce(&mut Identity),

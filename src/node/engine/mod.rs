@@ -11,12 +11,15 @@
 //! - `lifecycle`: start and stop
 //!
 //! In the other direction, the engine reports `EngineEvent`s without knowing who receives them.
+//! `member::start` passes them on at the end of the loop's turn, before any other task runs. An
+//! access token is therefore rejected as soon as this member has applied its revocation.
 //!
 //! Invariants:
 //!
 //! - A write is acknowledged only after the WAL has synced it. After a failed sync, nothing is
 //!   acknowledged.
-//! - The main thread does not wait for the disk.
+//! - The main thread does not wait for the WAL or the database. It does sync `member.toml` on rare
+//!   occasions (`update_identity`, `reset_starts`).
 //! - `Options` bounds memory use, regardless of what clients do.
 
 mod block_on;

@@ -1,7 +1,8 @@
 //! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads`
 //! stops and joins them.
 //!
-//! The engine runs on the main thread and must not block, so these threads do its disk I/O:
+//! The engine runs on the main thread, which must not wait for the WAL or the database. These
+//! threads do that I/O:
 //!
 //! - `wal_thread` appends entries to the write-ahead log (WAL) and syncs them.
 //! - `store_thread` applies committed entries in memory and runs queries.

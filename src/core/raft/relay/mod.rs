@@ -25,6 +25,19 @@
 //! - Relay messages are sent only to members that announced support for them in their handshake.
 //!   Version 0.1 does not.
 //!
+//! | A learner falls back if | After |
+//! |---|---|
+//! | its source exits, or it is about to be promoted | one round trip |
+//! | the entries do not continue its log, or do not fit in memory | one round trip |
+//! | its source is corrupt, rolled back or full, or no longer has the entries | one tick |
+//! | its source is silent, or has lost contact with the leader | 0.8 election timeouts |
+//! | its source is removed, or does not acknowledge committed entries | one election timeout |
+//! | it lacks entries from before the last check, or cannot reach the leader | one check |
+//! | a new leader is elected, which then feeds it for two election timeouts | the election |
+//!
+//! A source reports a silent learner to the leader, so an offline board shows as unreachable within
+//! three election timeouts.
+//!
 //! `tree`, `planning`, `recall`, `learners` and `status` are the leader's side, `source` and
 //! `throttle` are the source's, and `subscription` the learner's.
 

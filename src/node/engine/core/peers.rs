@@ -3,6 +3,10 @@
 //! - Inbound, `handle_peer_event` passes each `PeerEvent` to its consumer. `step` feeds the Raft
 //!   state machine, and `outbox.events` reaches the health reports.
 //! - Outbound, `take_peer_table` tells the `peer` module which members to connect to.
+//!
+//! Peers connect to a new member as soon as its entry is appended, because the commit may need its
+//! vote. They stay connected to a removed member until the removal is applied, so that it learns of
+//! its removal.
 
 use std::collections::BTreeSet;
 use std::mem;

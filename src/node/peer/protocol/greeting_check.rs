@@ -12,6 +12,10 @@
 //! A greeting has the sender's `incarnation`, and in `your_incarnation` the value that the sender
 //! expects of the receiver, or 0 if it knows none. The `is_` functions use these to explain why two
 //! boards no longer belong together.
+//!
+//! A board with a known ID and a new incarnation has lost its votes with its disk, so peers reject
+//! it. If the founder loses its disk and founds the cluster again, it knows no other member. Only
+//! `your_incarnation` then tells it that it is not the member that the others remember.
 
 use std::collections::BTreeSet;
 
