@@ -4,6 +4,10 @@
 //! The state comes from the kernel's wireless extensions, which need no privileges and work on any
 //! socket. The kernel answers from the same field as for nl80211's `GET_POWER_SAVE`.
 //!
+//! Learners and a cluster of one board are not checked. The check cannot see Wi-Fi 7 adapters, or
+//! any adapter if the kernel lacks `CONFIG_CFG80211_WEXT`. It also misses a board's first adapter
+//! if that is plugged in while Solder runs.
+//!
 //! ```text
 //! struct iwreq
 //! | 0 .. 16        | 16 .. 32                                                     |

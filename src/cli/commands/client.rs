@@ -13,7 +13,10 @@ use crate::{CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum ClientCommand {
-    /// Show the health of boards, devices and services.
+    /// Show the health of boards, devices and services
+    ///
+    /// Each problem has a severity, a code in brackets and a fix. The exit status is 1 if there is
+    /// an error or a warning.
     Status,
     /// Get a key or a range of keys.
     Get(Traceable<get::GetArgs>),

@@ -81,8 +81,18 @@ impl Report for PerfReport {
 pub(crate) enum CheckCommand {
     /// Measure latency, disk syncs, round trips and memory
     ///
-    /// Writes a temporary key 100 times and reads it 100 times, for at most 5 s each. Paste the
-    /// output into a bug report.
+    /// Writes a temporary key 100 times and reads it 100 times, for at most 5 s each. The values
+    /// have 256 bytes, and the reads are linearizable. Watchers see the puts, which stay in the
+    /// history until the next compaction. If you interrupt the command, the key expires after 30 s.
+    ///
+    /// MODEL comes from the board's device tree, so a PC has none. RSS_KB is the server's resident
+    /// memory, including shared pages, in units of 1000 bytes. SYNC_MS is the mean time to write
+    /// and sync the WAL during the test. ROUND_TRIP_MS is the mean round trip to each member since
+    /// the server started, so an earlier outage can raise it.
+    ///
+    /// Paste the output into a bug report. It contains no keys, values or credentials, but an error
+    /// may contain a board's address. The exit status is 1 if a request failed or a board is
+    /// unreachable.
     Perf {
         /// Create the temporary key under this prefix.
         #[arg(long, default_value = "solder-check-perf/")]
