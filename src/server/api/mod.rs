@@ -85,7 +85,7 @@ pub use self::board_call_handlers::serve_board_calls;
 pub use self::calls::watches_max;
 use self::calls::{CallCounters, HashCache, WaiterLimit, WatchLimit};
 pub use self::calls::{CallInfo, calls};
-use self::codec::{ApiError, ApiResult, Code, query, send_error, text};
+use self::codec::{ApiError, ApiResult, Code, SharedTimer, query, send_error, text};
 pub use self::discovery::Options as DiscoveryOptions;
 use self::discovery::TokenRateLimiter;
 pub use self::frontend::Frontend;
@@ -182,6 +182,8 @@ pub struct Api {
 pub struct ApiState {
     options: Options,
     counters: CallCounters,
+    /// For the timeouts that clients send with their requests.
+    timer: SharedTimer,
     hash_cache: HashCache,
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
@@ -235,6 +237,7 @@ impl Api {
             watch_limit: WatchLimit::new(options.watches_max),
             options,
             counters: CallCounters::default(),
+            timer: SharedTimer::default(),
             hash_cache: HashCache::default(),
             token_limiter: TokenRateLimiter::default(),
             waiters: WaiterLimit::default(),

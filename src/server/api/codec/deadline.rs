@@ -4,7 +4,6 @@
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use futures_lite::future::{or, pending};
 use solder_base::types::Error;
 
@@ -32,17 +31,15 @@ impl Deadline {
         Ok(Deadline { requires_leader, expires_at })
     }
 
-    /// Returns whether the request has a timeout. Most requests have none.
+    /// Returns whether the request has a timeout.
     pub(crate) fn has_timeout(self) -> bool {
         self.expires_at.is_some()
     }
 
     /// Returns after the client's timeout.
-    pub(crate) async fn timeout(self) -> ApiError {
+    pub(crate) async fn timeout(self, api: &Api) -> ApiError {
         match self.expires_at {
-            Some(expires_at) => {
-                Timer::at(expires_at).await;
-            }
+            Some(expires_at) => api.timer.sleep_until(expires_at).await,
             None => pending().await,
         }
 
@@ -64,7 +61,7 @@ impl Deadline {
             }
             ApiError::from(Error::NoLeader)
         };
-        Some(Box::pin(or(leader_lost, self.timeout())))
+        Some(Box::pin(or(leader_lost, self.timeout(api))))
     }
 }
 

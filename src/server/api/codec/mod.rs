@@ -9,6 +9,7 @@ mod grpc;
 pub(crate) mod prometheus;
 pub(crate) mod query;
 mod responder;
+mod shared_timer;
 mod streaming;
 pub(crate) mod text;
 
@@ -17,4 +18,5 @@ pub(crate) use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerRe
 #[cfg(feature = "grpc")]
 pub(crate) use self::grpc::GrpcCall;
 pub(crate) use self::responder::{Interruption, Responder, send_error, send_error_with};
+pub(crate) use self::shared_timer::SharedTimer;
 pub(crate) use self::streaming::{StreamingCall, UNBUFFERED};
