@@ -43,6 +43,10 @@ pub enum Bug {
     MarksIgnored,
     /// store: compaction removes records that a transfer has yet to send.
     CompactPastTransfer,
+    /// store: the cache of hot keys keeps the value of a deleted key.
+    HotKeySurvivesDelete,
+    /// store: the cache of hot keys keeps its values when a transfer replaces the store.
+    HotKeySurvivesTransfer,
     /// autopilot: instead of an unreachable voter, a reachable one is demoted.
     DemoteReachableVoter,
     /// raft: a member whose storage was rolled back continues as if nothing were lost.

@@ -1,5 +1,7 @@
 //! A reference-counted byte string that is cheap to clone.
 
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// allocation.
 ///
 /// `Debug` formats the bytes as an escaped string: `"key"`, `"\xff\x00"`.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, derive_more::Debug)]
 #[debug("\"{}\"", self.escape_ascii())]
 pub struct Bytes(Option<Arc<[u8]>>);
 
@@ -31,6 +33,19 @@ impl Deref for Bytes {
 impl AsRef<[u8]> for Bytes {
     fn as_ref(&self) -> &[u8] {
         self
+    }
+}
+
+impl Borrow<[u8]> for Bytes {
+    fn borrow(&self) -> &[u8] {
+        self
+    }
+}
+
+/// `Borrow` requires the same hash as the slice's.
+impl Hash for Bytes {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self[..].hash(hasher);
     }
 }
 

@@ -31,7 +31,7 @@ use super::members::check_incarnation;
 use super::partial_apply::{ApplyLimits, DeleteProgress, Execution, PartialApply};
 use super::state::{AppliedState, StoreState};
 use super::view::View;
-use super::{Lease, Snapshot, StoreError, Table, format, validate};
+use super::{HotKeys, Lease, Snapshot, StoreError, Table, format, validate};
 
 /// The context for applying one entry, or one part of a large entry.
 pub(super) struct Applier<'a> {
@@ -40,6 +40,7 @@ pub(super) struct Applier<'a> {
     pub(super) pending: &'a mut PendingLayers,
     pub(super) state: &'a mut StoreState,
     pub(super) caches: &'a mut Caches,
+    pub(super) hot_keys: &'a HotKeys,
     /// The command's progress, including the changes that it made before a pause.
     pub(super) execution: Execution,
     pub(super) limits: ApplyLimits,

@@ -95,6 +95,7 @@ impl Store {
             base: &*snapshot,
             pending: &mut self.pending,
             caches: self.caches.get_mut(),
+            hot_keys: &self.hot_keys,
             hasher: Hasher::new_with_initial(execution.hash()),
             state,
             execution,
@@ -105,6 +106,7 @@ impl Store {
         match execute(&mut applier, entry)? {
             Executed::Done(outcome) => {
                 applier.finish(entry.id);
+                self.hot_keys.on_applied(self.revision());
                 Ok(ApplyStatus::Done(outcome))
             }
             Executed::Paused(progress) => {

@@ -51,6 +51,7 @@ mod format;
 mod gc;
 mod hash;
 mod history;
+mod hot_keys;
 mod layer;
 mod leases;
 mod lmdb;
@@ -91,6 +92,7 @@ pub use flush::{FlushJob, FlushReport};
 pub use gc::{PinId, TransferId};
 pub use hash::{HashCursor, RevisionHash};
 pub use history::{HistorySlice, KeySet};
+pub use hot_keys::HotKeys;
 pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
@@ -156,6 +158,7 @@ pub struct Store {
     partial_apply: Option<PartialApply>,
     /// Caches of the current rows. They match `state` unless an entry is partly applied.
     caches: RefCell<Caches>,
+    hot_keys: HotKeys,
     sort_space: SortSpace,
     /// The state of the database after the last flush.
     flushed: Option<AppliedState>,
@@ -191,6 +194,7 @@ impl Store {
             state: None,
             partial_apply: None,
             caches: RefCell::default(),
+            hot_keys: HotKeys::new(options.bugs),
             flushed: None,
             orphans: None,
             gc_progress: GcProgress::default(),
@@ -216,6 +220,7 @@ impl Store {
         self.caches = RefCell::default();
 
         if let Some(AppliedState { state, partial_apply }) = as_of {
+            self.hot_keys.reset(state.revision);
             self.removed = state.compacted;
             self.state = Some(state);
             self.partial_apply = partial_apply;
@@ -274,6 +279,11 @@ impl Store {
 
     fn view<'a>(&'a self, base: &'a dyn Snapshot) -> View<'a> {
         View { pending: &self.pending, base }
+    }
+
+    /// The cache through which another thread can read single keys.
+    pub fn hot_keys(&self) -> &HotKeys {
+        &self.hot_keys
     }
 
     /// The last entry that was applied.

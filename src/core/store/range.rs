@@ -175,14 +175,18 @@ impl Store {
         self.check_removed(range.at.main)?;
 
         let snapshot = self.db_snapshot()?;
-        let caches =
-            if self.caches_match(range.at) { Some(self.caches.borrow_mut()) } else { None };
+        let is_current = self.caches_match(range.at);
+        let caches = if is_current { Some(self.caches.borrow_mut()) } else { None };
         let mut reader = SliceReader::new(self.view(&*snapshot), range, limits, totals, caches);
 
         let mut is_finished = reader.advance(mode, &self.sort_space)?;
         if is_finished && let Some(second) = second.take() {
             mode.restart(&second);
             is_finished = reader.advance(mode, &self.sort_space)?;
+        }
+
+        if is_current {
+            self.hot_keys.on_read(&range.request, &reader.rows, self.revision());
         }
 
         let end = is_finished.then_some(*reader.totals);

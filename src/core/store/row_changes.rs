@@ -15,7 +15,8 @@ use solder_base::types::{KeyRev, LeaseId};
 use super::apply::Applier;
 use super::format::Version;
 use super::layer::PAGE_GAP_BYTES;
-use super::{Table, format};
+use super::view::KeyVersion;
+use super::{RecordRef, Table, format};
 
 impl Applier<'_> {
     /// Makes the next change in this command's revision.
@@ -29,6 +30,9 @@ impl Applier<'_> {
         let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
         let prefix = format::key_prefix(key);
         self.caches.on_change(&prefix, version);
+
+        let without_value = KeyVersion { rev, version: *version }.without_value(key);
+        self.hot_keys.on_change(RecordRef { value, ..without_value });
 
         let row = format::with_rev(prefix, rev);
         self.set_with_gap(Table::Keys, row, Some(format::encode_version(version)), gap_bytes);

@@ -51,6 +51,7 @@ impl Engine {
         };
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
+        let hot_keys = store.hot_keys().clone();
         let threads = Threads::start(store_options, store, backend, wal, &inbox, &liveness);
 
         for effect in effects {
@@ -67,7 +68,7 @@ impl Engine {
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
             stage: Cell::new(Lifecycle::Running),
-            workers: Workers { threads, inbox, liveness },
+            workers: Workers { threads, inbox, hot_keys, liveness },
             peers: RefCell::new(peers),
             rpcs: RefCell::default(),
             checksum_revision: Slot::new(),

@@ -17,6 +17,8 @@ pub struct MemberMetrics {
     pub proposals_failed: u64,
     pub slow_applies: u64,
     pub slow_requests: u64,
+    /// Reads that were served from the cache of hot keys.
+    pub cached_reads: u64,
     /// The time to write and sync each WAL batch.
     pub wal_syncs: DiskLatency,
     /// The time of each transaction that flushes pending changes to the database.

@@ -51,6 +51,7 @@ use std::sync::Arc;
 
 use solder_base::budget::Budget;
 use solder_base::types::Revision;
+use solder_core::store::HotKeys;
 
 pub(crate) use self::connections::NoPeers;
 use self::core::Core;
@@ -125,6 +126,8 @@ pub(crate) struct Engine {
 struct Workers {
     threads: Threads,
     inbox: Arc<ReportInbox>,
+    /// The keys that the store thread keeps in memory for this thread to read.
+    hot_keys: HotKeys,
     liveness: ProgressClocks,
 }
 

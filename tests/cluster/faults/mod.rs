@@ -6,7 +6,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `random_faults` | Tests: random combinations of all faults |
-//! | `failover`, `partitions`, `recovery`, `disks` | Tests: one fault with a known outcome |
+//! | `failover`, `partitions`, `recovery`, `disks`, `hot_keys` | Tests: one fault each |
 //! | `locks` | Tests: mutual exclusion while leaders fail |
 //! | `workload` | Runs clients, and checks that their results are consistent |
 //! | `nemesis`, `operations`, `slow_disk` | Inject the faults |
@@ -18,6 +18,7 @@
 mod availability;
 mod disks;
 mod failover;
+mod hot_keys;
 mod locks;
 mod nemesis;
 mod operations;

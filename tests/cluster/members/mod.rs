@@ -11,6 +11,7 @@ mod corruption;
 mod followers;
 mod frozen;
 mod full_disks;
+mod hot_keys;
 mod learners;
 mod metrics;
 mod no_quorum;

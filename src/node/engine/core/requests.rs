@@ -25,6 +25,8 @@ pub(super) enum RequestWaiter {
     Proposal(Proposer),
     /// A linearizable read, and when it was submitted.
     Read(Box<dyn Query>, Instant),
+    /// A task that reads for itself once Raft has confirmed the read, and when it began to wait.
+    Barrier(ResultSlot<()>, Instant),
     /// A command of the lessor, which tracks the leases' deadlines, and any task that waits for it.
     Lease(Command, Option<ResultSlot<()>>),
     /// The read that confirms leadership before the lessor starts to renew and expire leases.
@@ -69,7 +71,9 @@ impl Core {
                 self.outbox.to_store.push(StoreJob::Query(query))
             }
             EngineRequest::Barrier(slot) if self.can_read_locally() => slot.put(Ok(())),
-            EngineRequest::Barrier(slot) => self.submit_read(RequestWaiter::Done(slot)),
+            EngineRequest::Barrier(slot) => {
+                self.submit_read(RequestWaiter::Barrier(slot, Instant::now()))
+            }
             EngineRequest::ChangeMembers(change, info, proposer) => {
                 self.change_members(change, info, proposer);
             }
@@ -104,7 +108,7 @@ impl Core {
     /// could have acknowledged one, and once an entry of the current term is applied, so are all
     /// entries of earlier terms. A removed member may have acknowledged writes before its removal,
     /// so its row must be gone too, which happens when the removal is applied.
-    pub(super) fn can_read_locally(&self) -> bool {
+    pub(crate) fn can_read_locally(&self) -> bool {
         let is_sole_member = self.is_alone() && !self.member_table.has_other_rows(self.id());
         if !is_sole_member || !self.is_leader() {
             return false;
@@ -158,7 +162,13 @@ impl Core {
         match waiter {
             RequestWaiter::Proposal(proposer) => self.complete_proposal(proposer, result),
             RequestWaiter::Read(query, submitted_at) => {
-                self.complete_read(query, submitted_at, result)
+                match self.to_read_result(submitted_at, result) {
+                    Ok(()) => self.outbox.to_store.push(StoreJob::Query(query)),
+                    Err(error) => query.fail(error),
+                }
+            }
+            RequestWaiter::Barrier(slot, submitted_at) => {
+                slot.put(self.to_read_result(submitted_at, result));
             }
             RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, result),
             RequestWaiter::LeaseBarrier => {
@@ -167,7 +177,7 @@ impl Core {
             }
             RequestWaiter::Autopilot(step, why) => self.handle_step_result(step, &why, &result),
             RequestWaiter::Done(slot) => match result {
-                RequestResult::ReadAt(_) | RequestResult::Accepted => slot.put(Ok(())),
+                RequestResult::Accepted => slot.put(Ok(())),
                 failure => slot.put(Err(to_error(failure))),
             },
         }
@@ -184,21 +194,16 @@ impl Core {
         proposer.slot.put(result);
     }
 
-    /// Sends the query to the store if Raft has confirmed the read, or else fails it.
-    fn complete_read(
+    /// Succeeds if Raft has confirmed the read. Also records the wait, to explain a slow read.
+    fn to_read_result(
         &mut self,
-        query: Box<dyn Query>,
         submitted_at: Instant,
         result: RequestResult,
-    ) {
+    ) -> Result<(), Error> {
         let is_confirmed = matches!(result, RequestResult::ReadAt(_));
         self.record_read_wait(submitted_at, is_confirmed);
 
-        if is_confirmed {
-            self.outbox.to_store.push(StoreJob::Query(query));
-        } else {
-            query.fail(to_error(result));
-        }
+        if is_confirmed { Ok(()) } else { Err(to_error(result)) }
     }
 
     /// Converts the result of a proposal, and attaches the pin if the outcome refers to history.

@@ -43,7 +43,7 @@ impl Engine {
     }
 
     /// Waits for a permit to query the store. The caller holds the permit until the result arrives.
-    async fn query_permit(&self) -> Result<BudgetPermit, Error> {
+    pub(super) async fn query_permit(&self) -> Result<BudgetPermit, Error> {
         self.check_serving()?;
 
         match self.budgets.queries.try_acquire(1) {

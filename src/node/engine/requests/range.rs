@@ -14,6 +14,8 @@
 //!
 //! For example, 2 KiB needs no share. 50 KiB is kept during the wait (an *eager* read), unless the
 //! member is busy. A value of 1 MiB is always read twice, so it uses no memory while it waits.
+//!
+//! A small key that was read recently needs no query (see `hot_keys`).
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -23,6 +25,7 @@ use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision};
 use solder_core::store::{RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, SliceLimits};
 
+use super::hot_keys::HotKeyRead;
 use crate::engine::Engine;
 use crate::threads::pins::HistoryPin;
 use crate::threads::store_thread::StoreThread;
@@ -51,7 +54,7 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
 const COLLECTED_BYTES_MAX: u64 = 8 << 20;
 
 /// Builds a cursor, and so decides whether Solder's internal keys are included.
-type CursorBuilder = fn(RangeAt) -> Result<RangeCursor, Error>;
+pub(super) type CursorBuilder = fn(RangeAt) -> Result<RangeCursor, Error>;
 
 /// A range that is being read, in slices of about 64 KiB. A large value makes its slice larger.
 pub struct RangeReader {
@@ -91,6 +94,15 @@ struct FirstSlice {
     remaining: Option<Box<PinnedRangeCursor>>,
 }
 
+impl SliceRead<Box<FirstSlice>> {
+    /// The only slice of a read from the cache of hot keys.
+    fn cached(range: RangeAt, slice: RangeSlice) -> Self {
+        let bytes = slice_bytes(&slice);
+        let first = FirstSlice { revision: range.at.main, range, slice, remaining: None };
+        SliceRead { bytes, data: Some(Box::new(first)) }
+    }
+}
+
 impl RangeReader {
     /// Reads the first slice. A `serializable` read uses the local store without asking Raft.
     pub(crate) async fn begin(
@@ -100,6 +112,7 @@ impl RangeReader {
         build_cursor: CursorBuilder,
     ) -> Result<RangeReader, Error> {
         let started_at = Instant::now();
+        let cached = engine.read_hot_key(&request, serializable, build_cursor).await;
 
         // The request is copied because it may be read twice. That is cheap: a range is two
         // reference counts.
@@ -111,11 +124,15 @@ impl RangeReader {
             }
         };
 
-        let query = first_slice_query(unreserved_limit(engine));
-        let initial = if serializable {
-            engine.query(query).await
-        } else {
-            engine.query_linearizable(query).await
+        let query = || first_slice_query(unreserved_limit(engine));
+        let initial = match cached {
+            Ok(HotKeyRead::Hit { range, slice }) => {
+                engine.with_core(|core| core.metrics.cached_reads += 1);
+                Ok(SliceRead::cached(range, slice))
+            }
+            Ok(HotKeyRead::Miss { needs_raft: true }) => engine.query_linearizable(query()).await,
+            Ok(HotKeyRead::Miss { needs_raft: false }) => engine.query(query()).await,
+            Err(error) => Err(error),
         };
         log_if_slow(engine, started_at, &request.range);
 

@@ -86,10 +86,13 @@ async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Opt
     }
 }
 
-/// Reads a single key.
+/// Reads a single key. `keys_only` bypasses the cache of hot keys, which would hide a stuck store.
 async fn probe_read(api: &Api, serializable: bool) -> Result<(), Error> {
-    let request =
-        RangeRequest { range: KeyRange::single(b"health"), limit: 1, ..RangeRequest::default() };
+    let request = RangeRequest {
+        range: KeyRange::single(b"health"),
+        keys_only: true,
+        ..RangeRequest::default()
+    };
     let mut reader = api.member.range(request, serializable).await?;
     reader.next().await?;
     Ok(())

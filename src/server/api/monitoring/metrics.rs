@@ -255,6 +255,7 @@ impl MetricsWriter {
             gauge "etcd_debugging_mvcc_slow_watcher_total" = figures.slow_watchers, "Total number of unsynced slow watchers.";
             gauge "etcd_debugging_mvcc_pending_events_total" = figures.pending_events, "Total number of pending events to be sent.";
             gauge "solder_store_pending_bytes" = figures.pending_bytes, "Bytes of changes that are in the WAL but not yet in the database.";
+            counter "solder_store_cached_reads_total" = figures.cached_reads, "Reads of a single key that were served from the cache of hot keys.";
             counter "solder_slow_requests_total" = figures.slow_requests, "Requests that took longer than --warning-unary-request-duration.";
         }
     }

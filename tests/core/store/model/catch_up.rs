@@ -21,6 +21,7 @@ use solder_core::store::{
 
 use super::driver::Driver;
 use super::faulty_store::{BackendKind, FaultyStore, Power};
+use super::hot_keys;
 use crate::store::commands::{clear_alarm, compact, put};
 use crate::store::fixture::{LATEST, LIMITS, hash_at};
 
@@ -37,6 +38,8 @@ pub(super) fn run(seed: u64, bugs: Bugs) {
         sim.flush_random_nodes();
     }
 
+    // The receiver has cached keys whose changes it will get only through the transfer.
+    hot_keys::check(sim.store(sim.receiver), &sim.driver.model);
     sim.fall_behind();
     sim.catch_up();
 

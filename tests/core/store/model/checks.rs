@@ -16,14 +16,16 @@ use solder_core::store::{RangeCursor, ReadError, RevRecord, Store, check_range};
 use super::driver::Driver;
 use super::faulty_store::FaultyStore;
 use super::generator::LEASE_IDS;
+use super::hot_keys;
 use crate::store::fixture::hash_at;
 
 impl Driver {
-    /// Checks the store's revisions and membership, and one random kind of read.
+    /// Checks the store's revisions, membership and cached keys, and one random kind of read.
     pub(super) fn check_random_read(&mut self, store: &Store) {
         assert_eq!(store.revision(), self.model.revision);
         assert_eq!(store.compacted(), self.model.compacted);
         assert_eq!(*store.membership(), self.model.membership);
+        hot_keys::check(store, &self.model);
 
         match self.generator.rng.u8(..9) {
             0..=4 => self.check_range_request(store),

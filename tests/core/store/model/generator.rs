@@ -20,7 +20,7 @@ pub(super) const LEASE_IDS: [LeaseId; 5] =
     [LeaseId(1), LeaseId(2), LeaseId(3), LeaseId(-4), LeaseId(i64::MAX)];
 
 /// Keys that are prefixes of each other, or have the lowest or highest byte. The last is invalid.
-const KEYS: [&[u8]; 14] = [
+pub(super) const KEYS: [&[u8]; 14] = [
     b"a",
     b"b",
     b"b\0",

@@ -10,6 +10,7 @@
 //! | `workload`, `catch_up` | The two simulations. Each has a `run` function for one seed |
 //! | `driver` | Applies entries to the model and the stores, and compares the outcomes |
 //! | `checks`, `pinned_reads` | Compare random reads with the model |
+//! | `hot_keys` | Compares the cache of hot keys with the model |
 //! | `faulty_store` | A store whose background jobs fail at random |
 //! | `generator` | Random commands and requests |
 //! | `reference` | The model |
@@ -21,6 +22,7 @@ mod checks;
 mod driver;
 mod faulty_store;
 mod generator;
+mod hot_keys;
 mod pinned_reads;
 mod reference;
 mod workload;
@@ -76,6 +78,20 @@ fn finds_bug_applied_twice() {
 #[test]
 fn finds_bug_compact_past_transfer() {
     assert_some_seed_fails(|seed| catch_up::run(seed, Bugs::only(Bug::CompactPastTransfer)));
+}
+
+/// The bug: the cache of hot keys ignores a delete, including the deletes of a revoked lease.
+#[test]
+fn finds_bug_hot_key_survives_delete() {
+    assert_some_seed_fails(|seed| {
+        workload::run(seed, Bugs::only(Bug::HotKeySurvivesDelete), OPERATIONS_PER_SEED);
+    });
+}
+
+/// The bug: the cache of hot keys is kept when a transfer replaces the store.
+#[test]
+fn finds_bug_hot_key_survives_transfer() {
+    assert_some_seed_fails(|seed| catch_up::run(seed, Bugs::only(Bug::HotKeySurvivesTransfer)));
 }
 
 /// Checks that a simulation detects a deliberate bug in the store.
