@@ -1,13 +1,10 @@
-//! Tests the Raft safety checker with hand-written reports from two members, A and B.
+//! Tests the Raft safety checker with scripted reports from two members, A and B.
 //!
-//! `3@2` means the entry with index 3 and term 2. The closure passed to `on_step` stands for the
-//! member's log: it returns whether the log has an entry.
+//! The first member to commit an index defines its entry, and the checker compares all later
+//! reports with that entry. `3@2` means the entry with index 3 and term 2. The reports are:
 //!
-//! The cluster simulator normally makes these reports. The first member to commit an index defines
-//! its entry, and the checker compares all later reports with that entry.
-//!
-//! - `on_commit(member, term, entry)`: the member, which is in `term`, has committed its next
-//!   entry.
+//! - `on_step(state, has_entry)`: a member is in this state, and its log has these entries.
+//! - `on_commit(member, term, entry)`: the member, now in `term`, has committed its next entry.
 //! - `on_start(member, index)`: the member has restarted, with the entries up to `index` applied.
 //! - `on_snapshot(member, index)`: the member has installed a snapshot that ends at `index`.
 //! - `on_apply(member, index, hash)`: the member's store has this hash after applying `index`.
@@ -22,10 +19,17 @@ use test_support::checkers::raft_safety::{RaftSafetyChecker, RaftState};
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
-/// Returns the entry `index@term`.
-fn entry(index: u64, term: u64, data: &str) -> Entry {
+fn entry(index: Index, term: Term, data: &str) -> Entry {
     let payload = Payload::Command { id: ProposalId::default(), data: Bytes::from(data) };
-    Entry { id: EntryId::new(term, index), payload }
+    Entry { id: EntryId { term, index }, payload }
+}
+
+fn has_every_entry(_: EntryId) -> bool {
+    true
+}
+
+fn has_no_entries(_: EntryId) -> bool {
+    false
 }
 
 /// Returns a follower that has committed and applied its whole log, which ends at `last`.
@@ -44,7 +48,11 @@ fn leader(node: NodeId, term: Term) -> RaftState {
 /// Returns a checker to which A, in term 2, has reported the commits of 1@1, 2@1 and 3@2.
 fn three_committed() -> RaftSafetyChecker {
     let mut checker = RaftSafetyChecker::default();
-    for entry in [entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 2, "c")] {
+    for entry in [
+        entry(Index(1), Term(1), "a"),
+        entry(Index(2), Term(1), "b"),
+        entry(Index(3), Term(2), "c"),
+    ] {
         checker.on_commit(A, Term(2), &entry).unwrap();
     }
     checker
@@ -53,26 +61,26 @@ fn three_committed() -> RaftSafetyChecker {
 #[test]
 fn rejects_second_leader_in_a_term() {
     let mut checker = RaftSafetyChecker::default();
-    checker.on_step(&leader(A, Term(1)), |_| true).unwrap();
-    checker.on_step(&leader(A, Term(1)), |_| true).unwrap();
-    checker.on_step(&leader(B, Term(2)), |_| true).unwrap();
+    checker.on_step(&leader(A, Term(1)), has_every_entry).unwrap();
+    checker.on_step(&leader(A, Term(1)), has_every_entry).unwrap();
+    checker.on_step(&leader(B, Term(2)), has_every_entry).unwrap();
 
     // The checker notices B's lower term first, unless B has restarted.
-    assert_anomaly(checker.on_step(&leader(B, Term(1)), |_| true), TermDecreased);
+    assert_anomaly(checker.on_step(&leader(B, Term(1)), has_every_entry), TermDecreased);
     checker.on_start(B, Index(0)).unwrap();
-    assert_anomaly(checker.on_step(&leader(B, Term(1)), |_| true), TwoLeadersInTerm);
+    assert_anomaly(checker.on_step(&leader(B, Term(1)), has_every_entry), TwoLeadersInTerm);
 }
 
 #[test]
 fn members_must_commit_the_same_entries() {
     let mut checker = three_committed();
-    checker.on_commit(B, Term(2), &entry(1, 1, "a")).unwrap();
+    checker.on_commit(B, Term(2), &entry(Index(1), Term(1), "a")).unwrap();
 
-    let other_payload = entry(2, 1, "other");
+    let other_payload = entry(Index(2), Term(1), "other");
     assert_anomaly_about(checker.on_commit(B, Term(2), &other_payload), DivergentEntry, "2@1");
 
     checker.on_start(B, Index(1)).unwrap();
-    let other_term = entry(2, 2, "b");
+    let other_term = entry(Index(2), Term(2), "b");
     assert_anomaly_about(checker.on_commit(B, Term(2), &other_term), DivergentEntry, "2@1");
 }
 
@@ -82,10 +90,14 @@ fn committed_entries_must_survive_restarts() {
 
     checker.on_start(A, Index(2)).unwrap();
     // After the restart, A commits 3@3. The violation names the entry that it should have kept.
-    assert_anomaly_about(checker.on_commit(A, Term(3), &entry(3, 3, "c")), DivergentEntry, "3@2");
+    assert_anomaly_about(
+        checker.on_commit(A, Term(3), &entry(Index(3), Term(3), "c")),
+        DivergentEntry,
+        "3@2",
+    );
 
     checker.on_start(A, Index(2)).unwrap();
-    checker.on_commit(A, Term(3), &entry(3, 2, "c")).unwrap();
+    checker.on_commit(A, Term(3), &entry(Index(3), Term(2), "c")).unwrap();
 }
 
 #[test]
@@ -97,15 +109,21 @@ fn rejects_start_beyond_the_commit_index() {
 fn rejects_repeated_or_skipped_entry() {
     let mut checker = three_committed();
     // The next index is 4 for A, and 1 for B, which has committed nothing.
-    assert_anomaly(checker.on_commit(A, Term(2), &entry(3, 2, "c")), EntryOutOfOrder);
-    assert_anomaly(checker.on_commit(A, Term(2), &entry(5, 2, "e")), EntryOutOfOrder);
-    assert_anomaly(checker.on_commit(B, Term(2), &entry(2, 1, "b")), EntryOutOfOrder);
+    assert_anomaly(checker.on_commit(A, Term(2), &entry(Index(3), Term(2), "c")), EntryOutOfOrder);
+    assert_anomaly(checker.on_commit(A, Term(2), &entry(Index(5), Term(2), "e")), EntryOutOfOrder);
+    assert_anomaly(checker.on_commit(B, Term(2), &entry(Index(2), Term(1), "b")), EntryOutOfOrder);
 }
 
 #[test]
 fn rejects_entry_with_impossible_term() {
-    assert_anomaly(three_committed().on_commit(A, Term(2), &entry(4, 3, "d")), EntryFromFutureTerm);
-    assert_anomaly(three_committed().on_commit(A, Term(2), &entry(4, 1, "d")), EntryTermDecreased);
+    assert_anomaly(
+        three_committed().on_commit(A, Term(2), &entry(Index(4), Term(3), "d")),
+        EntryFromFutureTerm,
+    );
+    assert_anomaly(
+        three_committed().on_commit(A, Term(2), &entry(Index(4), Term(1), "d")),
+        EntryTermDecreased,
+    );
 }
 
 #[test]
@@ -124,7 +142,7 @@ fn new_leader_must_have_entries_committed_in_earlier_terms() {
 /// committed in earlier terms, so a leader of term 2 may lack all three.
 #[test]
 fn leader_elected_by_delayed_votes_may_lack_later_commits() {
-    three_committed().on_step(&leader(B, Term(2)), |_| false).unwrap();
+    three_committed().on_step(&leader(B, Term(2)), has_no_entries).unwrap();
 }
 
 #[test]
@@ -132,7 +150,7 @@ fn new_leader_may_have_discarded_applied_entries() {
     let new_leader = RaftState { commit: Index(2), applied: Index(2), ..leader(B, Term(3)) };
     three_committed().on_step(&new_leader, |id| id.index == Index(3)).unwrap();
 
-    let without_unapplied = three_committed().on_step(&new_leader, |_| false);
+    let without_unapplied = three_committed().on_step(&new_leader, has_no_entries);
     assert_anomaly_about(without_unapplied, LeaderLacksCommittedEntry, "3@2");
 }
 
@@ -141,12 +159,12 @@ fn leader_completeness_uses_the_lowest_term_that_saw_the_commit() {
     let mut checker = RaftSafetyChecker::default();
 
     // So far, the entry may have been committed as late as term 5.
-    checker.on_commit(A, Term(5), &entry(1, 1, "a")).unwrap();
-    checker.on_step(&leader(B, Term(4)), |_| false).unwrap();
+    checker.on_commit(A, Term(5), &entry(Index(1), Term(1), "a")).unwrap();
+    checker.on_step(&leader(B, Term(4)), has_no_entries).unwrap();
 
     // Now it is known to have been committed by term 4.
-    checker.on_commit(B, Term(4), &entry(1, 1, "a")).unwrap();
-    let result = checker.on_step(&leader(B, Term(5)), |_| false);
+    checker.on_commit(B, Term(4), &entry(Index(1), Term(1), "a")).unwrap();
+    let result = checker.on_step(&leader(B, Term(5)), has_no_entries);
     assert_anomaly_about(result, LeaderLacksCommittedEntry, "1@1");
 }
 
@@ -154,23 +172,26 @@ fn leader_completeness_uses_the_lowest_term_that_saw_the_commit() {
 fn snapshot_must_be_committed_and_not_move_a_member_back() {
     let mut checker = three_committed();
     checker.on_start(B, Index(0)).unwrap();
-    checker.on_commit(B, Term(2), &entry(1, 1, "a")).unwrap();
+    checker.on_commit(B, Term(2), &entry(Index(1), Term(1), "a")).unwrap();
 
     assert_anomaly(checker.on_snapshot(B, Index(0)), AppliedDecreased);
     assert_anomaly(checker.on_snapshot(B, Index(4)), UncommittedEntry);
 
     // After a valid snapshot, B keeps its term and continues with the next entry.
-    checker.on_step(&follower(B, Term(2), Index(1)), |_| true).unwrap();
+    checker.on_step(&follower(B, Term(2), Index(1)), has_every_entry).unwrap();
     checker.on_snapshot(B, Index(2)).unwrap();
-    assert_anomaly(checker.on_step(&follower(B, Term(1), Index(2)), |_| true), TermDecreased);
-    checker.on_commit(B, Term(2), &entry(3, 2, "c")).unwrap();
+    assert_anomaly(
+        checker.on_step(&follower(B, Term(1), Index(2)), has_every_entry),
+        TermDecreased,
+    );
+    checker.on_commit(B, Term(2), &entry(Index(3), Term(2), "c")).unwrap();
 }
 
 #[test]
 fn term_and_indexes_must_be_ordered_and_monotonic_until_a_restart() {
     let mut checker = three_committed();
     let state = RaftState { commit: Index(3), applied: Index(2), ..follower(A, Term(2), Index(4)) };
-    checker.on_step(&state, |_| true).unwrap();
+    checker.on_step(&state, has_every_entry).unwrap();
 
     for (next_state, anomaly) in [
         (RaftState { applied: Index(4), ..state }, IndexesOutOfOrder),
@@ -179,11 +200,11 @@ fn term_and_indexes_must_be_ordered_and_monotonic_until_a_restart() {
         (RaftState { applied: Index(1), ..state }, AppliedDecreased),
         (RaftState { term: Term(1), ..state }, TermDecreased),
     ] {
-        assert_anomaly(checker.on_step(&next_state, |_| true), anomaly);
+        assert_anomaly(checker.on_step(&next_state, has_every_entry), anomaly);
     }
 
     checker.on_start(A, Index(1)).unwrap();
-    checker.on_step(&follower(A, Term(1), Index(1)), |_| true).unwrap();
+    checker.on_step(&follower(A, Term(1), Index(1)), has_every_entry).unwrap();
 }
 
 #[test]
@@ -217,21 +238,21 @@ fn counts_reports_about_evicted_entries() {
     // This checker remembers only the last two committed entries.
     let mut checker = RaftSafetyChecker::with_capacity(2);
     for index in 1..=5 {
-        checker.on_commit(A, Term(1), &entry(index, 1, "a")).unwrap();
+        checker.on_commit(A, Term(1), &entry(Index(index), Term(1), "a")).unwrap();
         checker.on_apply(A, Index(index), 0xaaaa).unwrap();
     }
     assert_eq!(checker.unchecked_reports(), 0);
 
     // Entries 1 to 3 are evicted, so wrong reports about them pass.
-    checker.on_commit(B, Term(1), &entry(1, 1, "other")).unwrap();
+    checker.on_commit(B, Term(1), &entry(Index(1), Term(1), "other")).unwrap();
     checker.on_start(B, Index(2)).unwrap();
     checker.on_apply(B, Index(2), 0xbbbb).unwrap();
     // The commit and the apply count. A start has nothing to compare.
     assert_eq!(checker.unchecked_reports(), 2);
-    checker.on_commit(B, Term(1), &entry(3, 1, "other")).unwrap();
+    checker.on_commit(B, Term(1), &entry(Index(3), Term(1), "other")).unwrap();
 
     // Entries 4 and 5 are still checked.
-    let result = checker.on_commit(B, Term(1), &entry(4, 1, "other"));
+    let result = checker.on_commit(B, Term(1), &entry(Index(4), Term(1), "other"));
     assert_anomaly_about(result, DivergentEntry, "4@1");
     let result = checker.on_step(&leader(NodeId(3), Term(2)), |id| id.index < Index(5));
     assert_anomaly_about(result, LeaderLacksCommittedEntry, "5@1");

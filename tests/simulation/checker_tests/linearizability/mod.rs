@@ -8,6 +8,7 @@
 mod compaction;
 mod deletes;
 mod generator;
+mod model_store;
 mod mutations;
 mod random;
 mod reads;

@@ -1,18 +1,15 @@
-//! Mutations that make a valid history non-linearizable. Each one imitates a bug in a store.
+//! Mutations that make a valid history of client calls non-linearizable. Each imitates a store's
+//! bug.
 //!
-//! The linearizability checker must detect every mutation when it has the event log. Without the
-//! log, some bugs are visible only if a client happened to read the affected key.
-//!
-//! A history lists the clients' calls and responses. The event log lists every change that the
-//! store really made. An `Execution` holds a generated valid history (`calls`), and the model store
-//! that produced the history and the log. `random.rs` applies each mutation to thousands of
-//! executions. A call without a completion is indeterminate: it got no response, and may have taken
-//! effect.
+//! A mutation edits an `Execution`: the `calls` with their responses, and the model `store` that
+//! produced them. `random.rs` then requires the linearizability checker to reject the result. The
+//! checker must always do so if it also gets the store's event log, which lists the real changes.
 
 use fastrand::Rng;
 use solder_base::types::{Bytes, Revision};
 
-use super::generator::{Execution, random_key};
+use super::generator::Execution;
+use super::model_store::random_key;
 use test_support::checkers::event_log::INITIAL_REVISION;
 use test_support::checkers::history::{Call, Completion, KeyValue, Op, ReadAt, Response};
 
@@ -21,9 +18,8 @@ pub(super) struct Mutation {
     /// Returns `None` if the history has no suitable call.
     pub(super) apply: fn(&mut Execution, &mut Rng) -> Option<()>,
     /// The share of mutated histories that the checker must reject without the event log. It is 100
-    /// where the responses alone always contradict each other. The lower values are calibrated for
-    /// the fixed seeds in `random.rs`. There, the damage may go unread, or an indeterminate call
-    /// may explain it. For example, an indeterminate delete can explain a missed key.
+    /// where the responses alone always contradict each other. Otherwise, the damage may go unread,
+    /// or a call that got no response may explain it, and the value is calibrated for fixed seeds.
     pub(super) detection_percent_min: usize,
 }
 
@@ -44,7 +40,7 @@ pub(super) const MUTATIONS: [Mutation; 11] = [
 /// A linearizable read returns a consistent state that was outdated before the read began.
 fn stale_read(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     let Execution { calls, store } = execution;
-    let index = choose(calls, rng, |call| {
+    let index = choose_call(calls, rng, |call| {
         is_linearizable_read(call) && highest_revision_before(calls, call) > INITIAL_REVISION
     })?;
 
@@ -58,21 +54,21 @@ fn stale_read(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
 
 /// A read returns the right metadata with the value of a different write.
 fn wrong_value(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Option<()> {
-    let read = choose(calls, rng, |call| returned_key(call).is_some())?;
-    let right_value = &returned_key(&calls[read]).unwrap().value;
-    let write = choose(calls, rng, |call| {
+    let read = choose_call(calls, rng, |call| returned_kv(call).is_some())?;
+    let right_value = &returned_kv(&calls[read]).unwrap().value;
+    let write = choose_call(calls, rng, |call| {
         is_acknowledged_put(call) && call.op.value() != Some(right_value)
     })?;
 
     let value = calls[write].op.value().unwrap().clone();
-    returned_key_mut(&mut calls[read]).as_mut().unwrap().value = value;
+    returned_kv_mut(&mut calls[read]).as_mut().unwrap().value = value;
     Some(())
 }
 
 /// A read returns a value that no client wrote.
 fn garbage_value(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Option<()> {
-    let read = choose(calls, rng, |call| returned_key(call).is_some())?;
-    returned_key_mut(&mut calls[read]).as_mut().unwrap().value = Bytes::from("?");
+    let read = choose_call(calls, rng, |call| returned_kv(call).is_some())?;
+    returned_kv_mut(&mut calls[read]).as_mut().unwrap().value = Bytes::from("?");
     Some(())
 }
 
@@ -97,7 +93,7 @@ fn reused_revision(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Op
 
 /// A put takes effect, but the client receives an error.
 fn false_rejection(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Option<()> {
-    let index = choose(calls, rng, is_acknowledged_put)?;
+    let index = choose_call(calls, rng, is_acknowledged_put)?;
     *response_mut(&mut calls[index]) = Response::Rejected;
     Some(())
 }
@@ -106,7 +102,8 @@ fn false_rejection(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Op
 fn lost_write(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Option<()> {
     // A rejected put has had no effect, so it is enough to replace its response. The claimed
     // revision either belongs to another write, or is one past the store's last revision.
-    let index = choose(calls, rng, |call| call.is_rejected() && matches!(call.op, Op::Put { .. }))?;
+    let index =
+        choose_call(calls, rng, |call| call.is_rejected() && matches!(call.op, Op::Put { .. }))?;
     let revision = Revision(rng.i64(INITIAL_REVISION.next().0..=store.revision.next().0));
     *response_mut(&mut calls[index]) = Response::Put { revision };
     Some(())
@@ -116,7 +113,8 @@ fn lost_write(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Opti
 fn duplicate_write(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     let event = rng.choice(&execution.store.events)?.clone();
     // The event of a delete has no value, so `?` skips this history.
-    execution.store.write(&event.key, Some(&event.value?));
+    let value = event.value?;
+    execution.store.put(&event.key, &value);
     append_final_read(execution, event.key);
     Some(())
 }
@@ -124,14 +122,14 @@ fn duplicate_write(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
 /// A read does not find a key that exists.
 fn missed_key(Execution { calls, .. }: &mut Execution, rng: &mut Rng) -> Option<()> {
     let read =
-        choose(calls, rng, |call| is_linearizable_read(call) && returned_key(call).is_some())?;
-    *returned_key_mut(&mut calls[read]) = None;
+        choose_call(calls, rng, |call| is_linearizable_read(call) && returned_kv(call).is_some())?;
+    *returned_kv_mut(&mut calls[read]) = None;
     Some(())
 }
 
 /// A read returns its data with the header of a later revision, at which the key had changed.
 fn torn_read(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Option<()> {
-    let index = choose(calls, rng, is_linearizable_read)?;
+    let index = choose_call(calls, rng, is_linearizable_read)?;
     let read = &mut calls[index];
     let key = read.op.key().unwrap().clone();
     let Response::Get { revision, kv } = response_mut(read) else { unreachable!() };
@@ -146,14 +144,14 @@ fn torn_read(Execution { calls, store }: &mut Execution, rng: &mut Rng) -> Optio
 fn spurious_delete(execution: &mut Execution, rng: &mut Rng) -> Option<()> {
     let key = random_key(rng);
     let delete = Op::Delete { key: key.clone() };
-    let has_indeterminate_delete =
+    let has_unanswered_delete =
         execution.calls.iter().any(|call| call.op == delete && call.completion.is_none());
     // A delete without a response would be a valid explanation for the missing key.
-    if has_indeterminate_delete || execution.store.get(&key).is_none() {
+    if has_unanswered_delete || execution.store.get(&key).is_none() {
         return None;
     }
 
-    execution.store.write(&key, None);
+    execution.store.delete(&key);
     append_final_read(execution, key);
     Some(())
 }
@@ -172,16 +170,17 @@ fn append_final_read(Execution { calls, store }: &mut Execution, key: Bytes) {
 }
 
 /// Returns the index of a random call that matches the predicate.
-fn choose(calls: &[Call], rng: &mut Rng, predicate: impl Fn(&Call) -> bool) -> Option<usize> {
+fn choose_call(calls: &[Call], rng: &mut Rng, predicate: impl Fn(&Call) -> bool) -> Option<usize> {
     let matching: Vec<usize> = (0..calls.len()).filter(|&index| predicate(&calls[index])).collect();
     rng.choice(matching)
 }
 
 /// Returns two acknowledged writes. The first completed before the second began.
 fn choose_sequential_writes(calls: &[Call], rng: &mut Rng) -> Option<(usize, usize)> {
-    let later = choose(calls, rng, |call| write_revision(call).is_some())?;
-    let earlier =
-        choose(calls, rng, |call| write_revision(call).is_some() && precedes(call, &calls[later]))?;
+    let later = choose_call(calls, rng, |call| write_revision(call).is_some())?;
+    let earlier = choose_call(calls, rng, |call| {
+        write_revision(call).is_some() && precedes(call, &calls[later])
+    })?;
     Some((earlier, later))
 }
 
@@ -220,11 +219,11 @@ fn set_write_revision(call: &mut Call, new_revision: Revision) {
     }
 }
 
-fn returned_key(call: &Call) -> Option<&KeyValue> {
+fn returned_kv(call: &Call) -> Option<&KeyValue> {
     call.response()?.key_value()
 }
 
-fn returned_key_mut(call: &mut Call) -> &mut Option<KeyValue> {
+fn returned_kv_mut(call: &mut Call) -> &mut Option<KeyValue> {
     match response_mut(call) {
         Response::Get { kv, .. } | Response::CasFailed { kv, .. } => kv,
         other => panic!("not a read: {other:?}"),
