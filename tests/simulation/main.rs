@@ -62,8 +62,7 @@ fn guarantees_hold_when_members_relay_entries() {
     if seed_count >= 500 {
         assert!(total.entries_relayed > 20_000, "{total:?}");
         assert!(total.entries_relayed_by_learners > 2_000, "{total:?}");
-        // These are requests by learners to get their entries from the leader again.
-        assert!(total.returns_to_leader > 1_000, "{total:?}");
+        assert!(total.fallbacks_from_relay_to_leader > 1_000, "{total:?}");
         // A rollback replaces a node's storage with an older backup.
         assert!(total.rollbacks > 50, "{total:?}");
         assert!(total.autopilot_changes > 100, "{total:?}");
@@ -138,15 +137,16 @@ fn finds_every_deliberate_bug() {
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn random_configs_find_a_rare_bug() {
     let seeds = random::seed_range(0..1000);
-    let passes = |seed, bugs| simulator::run(seed, Config::random(seed), bugs).is_ok();
-    let finds_bug =
-        |seed| !passes(seed, Bugs::only(Bug::CommitUnmatched)) && passes(seed, Bugs::default());
+    let finds_bug = |seed| {
+        let run = |bugs| simulator::run(seed, Config::random(seed), bugs);
+        run(Bugs::only(Bug::CommitUnmatched)).is_err() && run(Bugs::default()).is_ok()
+    };
 
     let mut found_by = Vec::new();
     random::run_seeds(
         seeds.clone(),
         |seed| Ok(finds_bug(seed).then_some(seed)),
-        |seed| found_by.extend(seed),
+        |seed_if_found| found_by.extend(seed_if_found),
     );
 
     eprintln!("{} of the seeds {seeds:?} find the bug: {found_by:?}", found_by.len());

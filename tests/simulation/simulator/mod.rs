@@ -1,7 +1,7 @@
 //! A deterministic simulator that runs a whole cluster in one thread, in virtual time.
 //!
-//! Each node runs Solder's real Raft, replica, WAL and store code. Everything around that code is
-//! simulated: the network, disks, clocks, threads and clients. All of it is driven by one event
+//! Each node runs Solder's real replica (its Raft core), WAL and store. Everything around that code
+//! is simulated: the network, disks, clocks, threads and clients. All of it is driven by one event
 //! queue and one seeded random number generator, so a seed always reproduces the same run.
 //!
 //! ```text
@@ -30,13 +30,9 @@
 //! | [`faults`] | Random faults |
 //! | [`scenarios`] | Scripted sequences of faults that are too rare to occur at random |
 //! | [`autopilot`] | Runs and checks the automatic choice of voters |
-//! | [`recovery`] | The recovery phase and the final checks |
+//! | [`recovery`], [`final_checks`] | The recovery phase, and the checks after it |
 //!
 //! Adding, removing or reordering a random draw changes the run that every seed produces.
-//!
-//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
-//! effects. A deliberate bug is a wrong line in Solder's code that a test can switch on, to prove
-//! that the checkers find it.
 
 #![allow(unreachable_pub, reason = "a test and a benchmark include this as a private module")]
 
@@ -44,6 +40,7 @@ mod autopilot;
 mod config;
 mod database;
 mod faults;
+mod final_checks;
 mod network;
 mod node;
 mod queue;
@@ -79,8 +76,8 @@ thread_local! {
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs one simulation, with the given deliberate bugs enabled in Solder's code. A panic in the
-/// code under test is returned as an error.
+/// Runs one simulation. `bugs` switches on deliberately wrong lines in Solder's code, to prove that
+/// the checkers find them. A panic in the code under test is returned as an error.
 pub fn run(seed: u64, config: Config, bugs: Bugs) -> SimResult<Stats> {
     static PANIC_HOOK: Once = Once::new();
     PANIC_HOOK.call_once(install_panic_hook);

@@ -1,9 +1,8 @@
 //! The network between the nodes. It can be partitioned, and it drops, duplicates and delays
 //! messages at the rates in [`NetworkConfig`]. Random delays also reorder messages.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! Sending a message schedules its arrival as an event. A partition affects only the messages that
-//! are sent while it exists.
+//! The cluster simulator has no connections: sending a message schedules its arrival in virtual
+//! time. A partition affects only the messages that are sent while it exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -109,7 +109,8 @@ impl Simulation {
 
     /// Runs the fault phase and the recovery phase.
     pub fn run(mut self) -> SimResult<Stats> {
-        let result = self.run_until(self.config.fault_phase).and_then(|()| self.run_recovery());
+        let result =
+            self.run_until(self.config.fault_phase_duration).and_then(|()| self.run_recovery());
         if let Err(reason) = result {
             return Err(format!("at {:.6} s: {reason}", self.now as f64 / SECOND as f64));
         }

@@ -50,7 +50,7 @@ define_stats! {
     entries_relayed,
     entries_relayed_by_learners,
     /// Requests by a learner to get its entries from the leader again.
-    returns_to_leader,
+    fallbacks_from_relay_to_leader,
 
     // Crashes.
     crashes,

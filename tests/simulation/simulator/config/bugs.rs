@@ -1,19 +1,13 @@
-//! Configs that are tuned to expose one deliberate bug each.
+//! Configs for the cluster simulator that are tuned to expose one deliberate bug each. A deliberate
+//! bug is a wrong line in Solder's code that a test switches on, to prove that the simulator finds
+//! it.
 //!
 //! Some bugs only cause harm when several conditions coincide, which is too rare in random configs
 //! for a quick test. Each function here changes a random config to make those conditions likely.
 //! Its comment describes the situation that exposes the bug.
 //!
-//! A deliberate bug is a wrong line in Solder's code that a test can switch on, to prove that the
-//! cluster simulator finds it. A `Config` describes one run of the cluster simulator. Each field of
-//! `faults` is the mean virtual time between two faults of that kind, or `None` to disable the
-//! kind. A `Scenario` is a scripted sequence of faults. A rollback replaces a node's storage with
-//! an older backup. Autopilot is the part of Solder that chooses which members are voters.
-//!
-//! In `Limits`, `append_bytes` limits the entries in one Append message, and `window_bytes` limits
-//! the unacknowledged entries in flight to one follower. `tail_bytes` is how much log Raft keeps in
-//! memory, so a follower that lags further needs a snapshot. The workload rarely reaches the limits
-//! of `Limits::GENEROUS`.
+//! Each field of `fault_intervals` is the mean virtual time between two faults of that kind. A
+//! `Scenario` is a scripted sequence of faults. A rollback restores a node's storage from a backup.
 
 use fastrand::Rng;
 use solder_base::types::Bug;
@@ -25,8 +19,8 @@ use crate::simulator::{MILLI, SECOND};
 
 impl Config {
     pub fn tuned_for_bug(bug: Bug, seed: u64) -> Config {
-        let mut config = Config::mixed(&mut Rng::with_seed(seed));
-        config.faults.rollback = None;
+        let mut config = Config::random_mixed(&mut Rng::with_seed(seed));
+        config.fault_intervals.rollback = None;
         config.autopilot = None;
 
         match bug {
@@ -55,7 +49,7 @@ fn reset_to_healthy(config: &mut Config) {
     config.clock_slowdown_percent_max = 0;
     config.network = NetworkConfig::healthy();
     config.disk = DiskConfig::healthy();
-    config.faults = FaultIntervals::default();
+    config.fault_intervals = FaultIntervals::default();
 }
 
 fn use_busy_clients(config: &mut Config, clients: usize) {
@@ -63,7 +57,8 @@ fn use_busy_clients(config: &mut Config, clients: usize) {
     config.workload.think_time_max = 20 * MILLI;
 }
 
-/// A leader crashes after it has replicated an entry of an older term, but none of the current term.
+/// A leader crashes after it has replicated an entry of an older term, but none of the current
+/// term.
 fn tune_for_figure_eight(config: &mut Config) {
     reset_to_healthy(config);
     use_busy_clients(config, 6);
@@ -73,8 +68,8 @@ fn tune_for_figure_eight(config: &mut Config) {
     config.network.notification_per_mille = 950;
 
     // Entries are replicated slowly and one at a time, so a crash can fall between two entries.
-    config.limits.append_bytes = 1;
-    config.limits.window_bytes = 1;
+    config.limits.append_message_bytes = 1;
+    config.limits.in_flight_bytes = 1;
     config.network.delay_min = 30 * MILLI;
     config.network.delay_max = 120 * MILLI;
 }
@@ -89,7 +84,7 @@ fn tune_for_overwrite_during_sync(config: &mut Config) {
     config.network.duplicate_per_mille = 400;
     config.disk.stall_max = 3 * SECOND;
     // A brownout isolates the leader and slows its disk, and later crashes all nodes.
-    config.faults.brownout = Some(2 * SECOND);
+    config.fault_intervals.brownout = Some(2 * SECOND);
 }
 
 /// A leader is paused with pending reads, while a new leader commits writes to the same key.
@@ -112,7 +107,7 @@ fn tune_for_reads_at_new_leader(config: &mut Config) {
     config.workload.keys = 1;
     config.network.delay_min = 5 * MILLI;
     config.network.delay_max = 50 * MILLI;
-    config.faults.leader_transfer = Some(300 * MILLI);
+    config.fault_intervals.leader_transfer = Some(300 * MILLI);
 }
 
 /// A voter crashes between the vote requests of two candidates in the same term.
@@ -120,7 +115,7 @@ fn tune_for_crash_after_vote(config: &mut Config) {
     reset_to_healthy(config);
     config.disk.sync_max = 500 * MILLI;
     config.network.delay_max = 120 * MILLI;
-    config.faults.crash = Some(400 * MILLI);
+    config.fault_intervals.crash = Some(400 * MILLI);
 }
 
 /// Nodes crash while they write WAL batches that span many sectors.
@@ -131,7 +126,7 @@ fn tune_for_torn_writes(config: &mut Config) {
     config.workload.value_bytes_max = 9_000;
     config.disk.sync_min = 20 * MILLI;
     config.disk.sync_max = 200 * MILLI;
-    config.faults.crash = Some(400 * MILLI);
+    config.fault_intervals.crash = Some(400 * MILLI);
 }
 
 /// An isolated leader appends entries, and crashes after the next leader has overwritten them.
@@ -139,7 +134,7 @@ fn tune_for_crash_after_truncation(config: &mut Config) {
     config.voters = 3;
     // Without handshakes, the leader assumes that a restarted follower still has the same log.
     config.network.handshakes = false;
-    config.faults = FaultIntervals {
+    config.fault_intervals = FaultIntervals {
         partition: Some(SECOND),
         crash: Some(400 * MILLI),
         brownout: Some(4 * SECOND),
@@ -151,22 +146,24 @@ fn tune_for_crash_after_truncation(config: &mut Config) {
 fn tune_for_compaction_during_snapshot(config: &mut Config) {
     reset_to_healthy(config);
     use_busy_clients(config, 6);
-    config.limits = Limits { tail_bytes: 500, snapshot_chunk_bytes: 200, ..Limits::GENEROUS };
+    config.limits =
+        Limits { log_in_memory_bytes: 500, snapshot_chunk_bytes: 200, ..Limits::GENEROUS };
     config.workload.keys = 6;
     config.workload.value_bytes_max = 2_000;
     config.workload.compaction_per_mille = 60;
     config.network.delay_max = 50 * MILLI;
     config.disk.flush_interval = 50 * MILLI;
-    config.disk.flush_max = 5 * MILLI;
-    config.faults.partition = Some(SECOND);
-    config.faults.crash = Some(2 * SECOND);
+    config.disk.flush_step_delay_max = 5 * MILLI;
+    config.fault_intervals.partition = Some(SECOND);
+    config.fault_intervals.crash = Some(2 * SECOND);
 }
 
-/// A voter is lost permanently, and autopilot has a learner to replace it with.
+/// A voter is lost permanently, and a learner can replace it. Autopilot is the part of Solder that
+/// makes such replacements.
 fn tune_for_voter_replacement(config: &mut Config) {
     reset_to_healthy(config);
-    config.fault_phase = 40 * SECOND;
-    config.faults.lost_disk = Some(4 * SECOND);
+    config.fault_phase_duration = 40 * SECOND;
+    config.fault_intervals.lost_disk = Some(4 * SECOND);
     config.enable_autopilot(AutopilotConfig {
         voters_max: 3,
         spare_learners: 1,
@@ -195,7 +192,7 @@ fn tune_for_relay_in_minority(config: &mut Config) {
     config.relay_learners = 4;
     config.limits = Limits::GENEROUS;
     config.workload.value_bytes_max = 0;
-    config.faults.partition = Some(4 * SECOND);
+    config.fault_intervals.partition = Some(4 * SECOND);
 }
 
 /// An isolated leader builds a long divergent log. Its storage is backed up when it rejoins, and
@@ -203,13 +200,14 @@ fn tune_for_relay_in_minority(config: &mut Config) {
 fn tune_for_rollback_to_divergent_log(config: &mut Config) {
     reset_to_healthy(config);
     use_busy_clients(config, 6);
-    config.limits = Limits { append_bytes: 300, window_bytes: 1_000, ..Limits::GENEROUS };
+    config.limits =
+        Limits { append_message_bytes: 300, in_flight_bytes: 1_000, ..Limits::GENEROUS };
     config.store.use_lmdb = false;
     config.workload.client_timeout = 300 * MILLI;
     config.workload.value_bytes_max = 0;
     config.network.delay_max = 120 * MILLI;
     // Aim a fault at every new leader, and at every node whose log conflicts with the leader's.
     config.targeted_fault_per_mille = 1000;
-    config.faults.partition = Some(3 * SECOND);
-    config.faults.rollback = Some(20 * SECOND);
+    config.fault_intervals.partition = Some(3 * SECOND);
+    config.fault_intervals.rollback = Some(20 * SECOND);
 }

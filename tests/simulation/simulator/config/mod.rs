@@ -23,7 +23,7 @@ pub struct Config {
     /// member other than the leader.
     pub relay_learners: u64,
     /// This node behaves like an older version of Solder, which does not support relaying.
-    pub legacy_node: Option<NodeId>,
+    pub old_version_node: Option<NodeId>,
     /// This many random nodes cannot reach each other.
     pub nodes_behind_nat: usize,
     /// If set, the cluster chooses its voters automatically.
@@ -38,9 +38,8 @@ pub struct Config {
     /// Each node's clock is slow by a random percentage up to this value.
     pub clock_slowdown_percent_max: u64,
 
-    /// The duration of the fault phase.
-    pub fault_phase: Micros,
-    pub faults: FaultIntervals,
+    pub fault_phase_duration: Micros,
+    pub fault_intervals: FaultIntervals,
     /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
     pub targeted_fault_per_mille: u32,
     /// A scripted sequence of faults, for a situation that is too rare to occur at random.
@@ -61,8 +60,8 @@ impl Config {
     fn enable_autopilot(&mut self, autopilot: AutopilotConfig) {
         self.autopilot = Some(autopilot);
         self.voters = self.voters.min(5);
-        // With a tiny window, a learner never catches up while clients write.
-        self.limits.window_bytes = 256_000;
+        // With few bytes in flight, a learner never catches up while clients write.
+        self.limits.in_flight_bytes = 256_000;
     }
 }
 
@@ -73,6 +72,13 @@ pub struct AutopilotConfig {
     pub spare_learners: u64,
     /// How long a voter must be unreachable before autopilot replaces it.
     pub replace_after: Micros,
+}
+
+impl AutopilotConfig {
+    /// Autopilot keeps the number of voters odd, and within the limit.
+    pub fn allows_voter_count(&self, count: usize) -> bool {
+        count % 2 == 1 && count <= self.voters_max
+    }
 }
 
 /// Cluster-wide timeouts, which can change during a run.
@@ -93,13 +99,13 @@ impl Timeouts {
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The entries in one Append message.
-    pub append_bytes: u64,
+    pub append_message_bytes: u64,
     /// The unacknowledged entries in flight to one follower.
-    pub window_bytes: u64,
+    pub in_flight_bytes: u64,
     /// The entries that a leader has appended, but not committed.
     pub uncommitted_bytes: u64,
     /// The log that Raft keeps in memory. A follower that lags further needs a snapshot.
-    pub tail_bytes: u64,
+    pub log_in_memory_bytes: u64,
     /// The committed entries that Raft has passed to the store, and that are not applied yet.
     pub unapplied_bytes: u64,
     pub snapshot_chunk_bytes: u64,
@@ -111,10 +117,10 @@ pub struct Limits {
 impl Limits {
     /// Limits that the workload rarely reaches.
     const GENEROUS: Limits = Limits {
-        append_bytes: 64_000,
-        window_bytes: 256_000,
+        append_message_bytes: 64_000,
+        in_flight_bytes: 256_000,
         uncommitted_bytes: 1 << 20,
-        tail_bytes: 256_000,
+        log_in_memory_bytes: 256_000,
         unapplied_bytes: 1 << 20,
         snapshot_chunk_bytes: 64_000,
         unflushed_bytes: 1 << 20,
@@ -176,11 +182,11 @@ pub struct DiskConfig {
     /// The longest extra delay of a sync during `Fault::SlowDisk`.
     pub stall_max: Micros,
     /// The longest delay before the store runs its next job, such as applying entries.
-    pub apply_max: Micros,
+    pub store_job_delay_max: Micros,
     /// How often the store starts to write its in-memory changes to the database.
     pub flush_interval: Micros,
     /// The longest delay between two steps of such a flush.
-    pub flush_max: Micros,
+    pub flush_step_delay_max: Micros,
     /// The longest delay until the replica learns that a sync or an apply has finished.
     pub completion_delay_max: Micros,
 }
@@ -192,9 +198,9 @@ impl DiskConfig {
             sync_min: MILLI,
             sync_max: 5 * MILLI,
             stall_max: SECOND,
-            apply_max: 200,
+            store_job_delay_max: 200,
             flush_interval: SECOND,
-            flush_max: 50 * MILLI,
+            flush_step_delay_max: 50 * MILLI,
             completion_delay_max: 100,
         }
     }
@@ -205,9 +211,17 @@ impl DiskConfig {
 pub struct StoreConfig {
     /// Uses the real LMDB instead of an in-memory database.
     pub use_lmdb: bool,
-    /// Nodes whose ID is a multiple of this flush only one page per transaction. Their crashes
-    /// often fall between two transactions of a flush.
-    pub tiny_flush_modulus: Option<u64>,
+    pub tiny_flushes: TinyFlushes,
+}
+
+/// Which nodes write only one page per database transaction. Their crashes often fall between two
+/// transactions of a flush.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum TinyFlushes {
+    #[default]
+    Never,
+    OnAllNodes,
+    OnEvenNodes,
 }
 
 /// The mean time between two faults of each kind. `None` disables the fault. The kinds are

@@ -1,9 +1,8 @@
-//! Configs that exercise one feature each.
+//! Configs for runs of the cluster simulator that exercise one feature each.
 //!
-//! A `Config` describes one run of the cluster simulator. Each field of `faults` is the mean
-//! virtual time between two faults of that kind, or `None` to disable the kind. A learner is a
-//! member that receives the log, but does not vote. Autopilot is the part of Solder that chooses
-//! which members are voters.
+//! Each field of `fault_intervals` is the mean virtual time between two faults of that kind, or
+//! `None` for no such faults. Autopilot is the part of Solder that chooses which members are
+//! voters.
 
 use fastrand::Rng;
 use solder_base::types::NodeId;
@@ -26,7 +25,7 @@ impl Config {
         Config {
             voters,
             relay_learners: 0,
-            legacy_node: None,
+            old_version_node: None,
             nodes_behind_nat: 0,
             autopilot: None,
             timeouts: Timeouts::DEFAULT,
@@ -49,8 +48,8 @@ impl Config {
             disk: DiskConfig::healthy(),
             store: StoreConfig::default(),
             clock_slowdown_percent_max: 0,
-            fault_phase: duration,
-            faults: FaultIntervals::default(),
+            fault_phase_duration: duration,
+            fault_intervals: FaultIntervals::default(),
             targeted_fault_per_mille: 0,
             scenario: None,
         }
@@ -60,62 +59,65 @@ impl Config {
     /// a member other than the leader.
     pub fn with_relays(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
-        // `mixed` chooses a random cluster size and a random mix of faults.
-        let mut config = Config::mixed(rng);
+        let mut config = Config::random_mixed(rng);
         // With the learners that exist for autopilot, there are 3 to 5 learners in total.
         let spare_learners = config.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
         config.voters = config.voters.min(3);
         config.relay_learners = rng.u64(3..=5) - spare_learners;
         // Sometimes, one node acts as an older version that does not support relays.
-        config.legacy_node = rng.one_in(4).then(|| NodeId(rng.u64(1..=6)));
+        config.old_version_node = rng.one_in(4).then(|| NodeId(rng.u64(1..=6)));
         config.store.use_lmdb = false;
-        config.fault_phase = rng.u64(10..20) * SECOND;
+        config.fault_phase_duration = rng.u64(10..20) * SECOND;
 
         // A learner only gets a relay if it keeps up with the leader.
         config.clock_slowdown_percent_max = config.clock_slowdown_percent_max.min(100);
         config.disk.sync_max = config.disk.sync_max.min(200 * MILLI);
-        // The window limits the unacknowledged entries in flight to one follower.
-        config.limits.window_bytes = config.limits.window_bytes.max(8_000);
+        config.limits.in_flight_bytes = config.limits.in_flight_bytes.max(8_000);
 
-        // Each election resets the relays, so elections must be less frequent.
-        // A straggler is a message that is delayed by up to three more seconds. A brownout isolates
-        // the leader and slows its disk, and later crashes all nodes.
-        config.network.loss_per_mille /= 3;
-        config.network.straggler_per_mille /= 3;
-        let FaultIntervals { partition, crash, leader_transfer, brownout, .. } = &mut config.faults;
-        for interval in [partition, crash, leader_transfer, brownout].into_iter().flatten() {
-            *interval *= 2;
-        }
+        // Each election resets the relays.
+        config.make_elections_rarer();
         config
+    }
+
+    /// Reduces the lost and very late messages, and the faults that replace the leader.
+    fn make_elections_rarer(&mut self) {
+        self.network.loss_per_mille /= 3;
+        self.network.straggler_per_mille /= 3;
+
+        let doubled = |interval: Option<Micros>| interval.map(|interval| 2 * interval);
+        let intervals = &mut self.fault_intervals;
+        intervals.partition = doubled(intervals.partition);
+        intervals.crash = doubled(intervals.crash);
+        intervals.leader_transfer = doubled(intervals.leader_transfer);
+        intervals.brownout = doubled(intervals.brownout);
     }
 
     /// A cluster with autopilot and a few faults, in which some nodes cannot reach each other.
     pub fn with_nat(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
         let voters = rng.pick(&[1, 3, 3, 5]);
-        // 5 requests per second, for 40 seconds.
-        let mut config = Config::fault_free(voters, 5, 40 * SECOND);
+        let ops_per_second = 5;
+        let mut config = Config::fault_free(voters, ops_per_second, 40 * SECOND);
 
         let spare_learners = rng.u64(2..=3);
         config.nodes_behind_nat = rng.usize(2..=3);
         config.enable_autopilot(AutopilotConfig { spare_learners, ..AutopilotConfig::random(rng) });
 
-        config.faults.partition = rng.bool().then_some(12 * SECOND);
-        config.faults.crash = rng.bool().then_some(12 * SECOND);
-        config.faults.leader_transfer = rng.bool().then_some(12 * SECOND);
+        config.fault_intervals.partition = rng.bool().then_some(12 * SECOND);
+        config.fault_intervals.crash = rng.bool().then_some(12 * SECOND);
+        config.fault_intervals.leader_transfer = rng.bool().then_some(12 * SECOND);
         config
     }
 
     /// The only fault is that a changing minority of the nodes has full disks.
     pub fn with_full_minority(voters: u64) -> Config {
-        // 50 requests per second, for 60 seconds.
-        let mut config = Config::fault_free(voters, 50, 60 * SECOND);
-        config.faults.full_minority = Some(8 * SECOND);
+        let ops_per_second = 50;
+        let mut config = Config::fault_free(voters, ops_per_second, 60 * SECOND);
+        config.fault_intervals.full_minority = Some(8 * SECOND);
 
         // A node whose disk stays full for long falls so far behind that it needs a snapshot.
         config.workload.value_bytes_max = 2_000;
-        // `tail_bytes` limits the log that Raft keeps in memory for followers that lag.
-        config.limits.tail_bytes = 64_000;
+        config.limits.log_in_memory_bytes = 64_000;
         config
     }
 }

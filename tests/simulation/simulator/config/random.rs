@@ -1,20 +1,18 @@
-//! Draws a random [`Config`] from a seed. There are two kinds:
+//! Draws a random [`Config`] for one run of the cluster simulator. There are two kinds:
 //!
 //! - A **mixed** config enables about half of all kinds of fault, in a long run.
 //! - A **swarm** config enables only a few kinds, at high rates, in a short run (Groce et al.,
 //!   "Swarm Testing", 2012). This finds bugs that other faults would mask. For example, a restart
 //!   after a storage backup makes the later rollback easy for Solder to detect.
 //!
-//! A `Config` describes one run of the cluster simulator. Each field of `faults` is the mean
-//! virtual time between two faults of that kind, or `None` to disable the kind. A rollback replaces
-//! a node's storage with an older backup. Autopilot is the part of Solder that chooses which
-//! members are voters. `rng.pick` chooses one element, so a repeated element is more likely.
+//! `FaultIntervals` has the mean virtual time between two faults of each kind, or `None` for no
+//! such faults. `rng.pick` chooses one element, so a repeated element is more likely.
 
 use fastrand::Rng;
 
 use super::{
     AutopilotConfig, Config, DiskConfig, FaultIntervals, Limits, NetworkConfig, StoreConfig,
-    Timeouts, WorkloadConfig,
+    Timeouts, TinyFlushes, WorkloadConfig,
 };
 use crate::simulator::rng::RngExt;
 use crate::simulator::{MILLI, Micros, SECOND};
@@ -23,28 +21,28 @@ impl Config {
     /// Returns a swarm config for three seeds in four, and a mixed config for the others.
     pub fn random(seed: u64) -> Config {
         let rng = &mut Rng::with_seed(seed);
-        let mut config = Config::mixed(rng);
+        let mut config = Config::random_mixed(rng);
         if !rng.one_in(4) {
             config.convert_to_swarm(rng);
         }
         config
     }
 
-    pub(super) fn mixed(rng: &mut Rng) -> Config {
+    pub(super) fn random_mixed(rng: &mut Rng) -> Config {
         let voters = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 5, 5, 7]);
         let mut config = Config {
             voters,
-            store: StoreConfig { use_lmdb: rng.one_in(10), tiny_flush_modulus: None },
-            fault_phase: rng.u64(15..40) * SECOND,
+            store: StoreConfig { use_lmdb: rng.one_in(10), ..StoreConfig::default() },
+            fault_phase_duration: rng.u64(15..40) * SECOND,
             clock_slowdown_percent_max: rng.pick(&[0, 10, 100, 300]),
             network: NetworkConfig::random(rng),
             disk: DiskConfig::random(rng),
-            faults: FaultIntervals::mixed(rng, voters),
+            fault_intervals: FaultIntervals::mixed(rng, voters),
             workload: WorkloadConfig::random(rng),
             limits: Limits::random(rng),
             timeouts: Timeouts::DEFAULT,
             relay_learners: 0,
-            legacy_node: None,
+            old_version_node: None,
             nodes_behind_nat: 0,
             autopilot: None,
             targeted_fault_per_mille: 0,
@@ -54,23 +52,27 @@ impl Config {
             config.enable_autopilot(AutopilotConfig::random(rng));
         }
 
-        // A rollback needs two intact voters, and a database that can be copied.
+        // A rollback restores a backup. It needs two intact voters, and an in-memory database.
         let rollback_interval = rng.pick(&[SECOND, 3 * SECOND]);
         if rng.bool() && voters > 2 && !config.store.use_lmdb {
-            config.faults.enable_rollbacks(rollback_interval);
+            config.fault_intervals.enable_rollbacks(rollback_interval);
         }
-        // No node, every node, or every second node flushes its store in one-page transactions.
-        config.store.tiny_flush_modulus = rng.pick(&[None, None, Some(1), Some(2)]);
+        config.store.tiny_flushes = rng.pick(&[
+            TinyFlushes::Never,
+            TinyFlushes::Never,
+            TinyFlushes::OnAllNodes,
+            TinyFlushes::OnEvenNodes,
+        ]);
         config
     }
 
     fn convert_to_swarm(&mut self, rng: &mut Rng) {
         self.voters = self.voters.clamp(2, 5);
         self.store.use_lmdb = false;
-        self.fault_phase = rng.u64(6..14) * SECOND;
+        self.fault_phase_duration = rng.u64(6..14) * SECOND;
         // Targeted faults hit a new leader, or a node whose log conflicts with the leader's log.
         self.targeted_fault_per_mille = rng.pick(&[500, 1000, 1000]);
-        self.faults = FaultIntervals::swarm(rng, self.voters);
+        self.fault_intervals = FaultIntervals::swarm(rng, self.voters);
         if !rng.one_in(4) {
             self.favor_leader_changes(rng);
         }
@@ -93,7 +95,7 @@ impl Config {
         self.workload.client_timeout = 300 * MILLI;
         self.workload.think_time_max = self.workload.think_time_max.min(100 * MILLI);
         let ten_entries_bytes = 10 * self.workload.value_bytes_max as u64 + 3_000;
-        self.limits.tail_bytes = self.limits.tail_bytes.max(ten_entries_bytes);
+        self.limits.log_in_memory_bytes = self.limits.log_in_memory_bytes.max(ten_entries_bytes);
     }
 }
 
@@ -199,9 +201,9 @@ impl DiskConfig {
         DiskConfig {
             sync_min: 200,
             sync_max: rng.pick(&[2 * MILLI, 20 * MILLI, 200 * MILLI, SECOND]),
-            apply_max: rng.pick(&[100, 2 * MILLI, 50 * MILLI]),
+            store_job_delay_max: rng.pick(&[100, 2 * MILLI, 50 * MILLI]),
             flush_interval: rng.pick(&[50 * MILLI, 300 * MILLI, 2 * SECOND]),
-            flush_max: rng.pick(&[5 * MILLI, 100 * MILLI, SECOND]),
+            flush_step_delay_max: rng.pick(&[5 * MILLI, 100 * MILLI, SECOND]),
             completion_delay_max: rng.pick(&[0, MILLI, 100 * MILLI]),
             stall_max: rng.pick(&[SECOND, 5 * SECOND]),
         }
@@ -225,10 +227,10 @@ impl WorkloadConfig {
 impl Limits {
     fn random(rng: &mut Rng) -> Limits {
         Limits {
-            append_bytes: rng.pick(&[1, 300, 2_000, 64_000]),
-            window_bytes: rng.pick(&[1, 1_000, 8_000, 256_000]),
+            append_message_bytes: rng.pick(&[1, 300, 2_000, 64_000]),
+            in_flight_bytes: rng.pick(&[1, 1_000, 8_000, 256_000]),
             uncommitted_bytes: rng.pick(&[2_000, 64_000]),
-            tail_bytes: rng.pick(&[500, 3_000, 50_000]),
+            log_in_memory_bytes: rng.pick(&[500, 3_000, 50_000]),
             unapplied_bytes: rng.pick(&[2_000, 64_000]),
             snapshot_chunk_bytes: rng.pick(&[200, 1_000, 16_000]),
             unflushed_bytes: rng.pick(&[4_000, 64_000]),

@@ -6,10 +6,8 @@
 //!    leader overwrites the old leader's entries.
 //! 3. All nodes crash. The new leader usually restarts last, so the others elect without it.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! Each function below performs one step, and schedules the next. `isolate` cuts a group of nodes
-//! off from the others, and `heal` ends all partitions. This file asserts nothing: the simulator's
-//! checkers detect a lost entry.
+//! Each function performs one step in the simulated cluster, and schedules the next. This file
+//! asserts nothing: the simulator's checkers detect a lost entry.
 
 use solder_base::types::NodeId;
 

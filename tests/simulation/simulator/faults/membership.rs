@@ -1,15 +1,11 @@
-//! Faults that change the members or the leader: lost disks, and the membership changes and leader
-//! transfers that a simulated operator requests.
+//! Faults that change the members or the leader of the simulated cluster: a voter's disk is lost
+//! for good, or a simulated operator changes the membership or moves the leadership.
 //!
 //! The cluster must never lose its quorum permanently. So a second disk is only lost after the
 //! first lost voter has been replaced. In a run with lost disks, the operator also never removes or
-//! demotes a healthy member, and adds new members only as learners.
+//! demotes a healthy member, and adds new members only as learners (members without a vote).
 //!
-//! The cluster simulator calls these methods when a fault is due. `target` is the node that the
-//! fault is aimed at. If it is `None`, `choose_victim` picks a node at random.
-//! `self.faults.membership` is the newest committed membership. A learner is a member that receives
-//! the log, but does not vote. Autopilot is the part of Solder that chooses which members are
-//! voters. An unchecked request is a request whose response the simulator ignores.
+//! Some runs enable autopilot, the part of Solder that promotes and demotes members automatically.
 
 use solder_base::types::{Bytes, Membership, MembershipChange, NodeId};
 use solder_core::replica::Event;
@@ -24,12 +20,13 @@ const NODES_MAX: usize = 12;
 const MEMBERS_MAX: usize = 8;
 
 impl Simulation {
+    /// Destroys `target`, or a random node if there is no target, provided that it is a voter.
     pub(super) fn lose_disk(&mut self, target: Option<NodeId>) {
         if self.faults.lost_voter.is_some_and(|id| self.is_replaced(id)) {
             self.faults.lost_voter = None;
         }
         // Fewer than three voters cannot lose one. A replacement also needs room for a new node.
-        let voters = self.faults.membership.voters.clone();
+        let voters = self.faults.committed_membership.voters.clone();
         if self.faults.lost_voter.is_some() || voters.len() < 3 || self.nodes.len() >= NODES_MAX {
             return;
         }
@@ -46,7 +43,7 @@ impl Simulation {
     /// Returns whether the cluster no longer counts on a lost voter: the operator has removed it,
     /// or autopilot has demoted it to a learner.
     fn is_replaced(&self, id: NodeId) -> bool {
-        let membership = &self.faults.membership;
+        let membership = &self.faults.committed_membership;
         let is_demoted = self.config.autopilot.is_some() && !membership.voters.contains(&id);
         membership.removed.contains(&id) || is_demoted
     }
@@ -56,12 +53,11 @@ impl Simulation {
     /// quorum would be lost permanently.
     fn autopilot_tolerates_lost_voter(&self) -> bool {
         let Some(autopilot) = self.config.autopilot else { return true };
-        let membership = &self.faults.membership;
+        let membership = &self.faults.committed_membership;
         let voters = &membership.voters;
 
         let is_up_to_date = |id| self.raft(id).is_some_and(|raft| raft.membership() == membership);
-        let has_valid_count = voters.len() % 2 == 1 && voters.len() <= autopilot.voters_max;
-        has_valid_count
+        autopilot.allows_voter_count(voters.len())
             && voters.iter().all(|&id| is_up_to_date(id) && !self.is_paused(id))
             && self.network.are_all_connected(voters)
     }
@@ -88,7 +84,7 @@ impl Simulation {
     }
 
     fn random_membership_change(&mut self) -> Option<MembershipChange> {
-        let membership = &self.faults.membership;
+        let membership = &self.faults.committed_membership;
         let members: Vec<NodeId> = membership.members().collect();
         let new_id = NodeId(self.nodes.len() as u64 + 1);
         let can_grow = self.nodes.len() < NODES_MAX && members.len() < MEMBERS_MAX;
@@ -101,8 +97,10 @@ impl Simulation {
             return Some(MembershipChange::Remove(lost));
         }
 
+        // Tosses a coin for each learner until one wins, so there may be no winner.
         let random_learner = membership.learners.iter().copied().find(|_| self.rng.bool());
-        let disks_can_be_lost = self.config.faults.lost_disk.is_some();
+        let disks_can_be_lost = self.config.fault_intervals.lost_disk.is_some();
+
         // Of six draws, two add a learner, one adds a voter, one removes or demotes a member, and
         // two promote a learner. A change that is not allowed now also becomes a promotion.
         match self.rng.u32(..6) {

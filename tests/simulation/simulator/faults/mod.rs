@@ -1,15 +1,11 @@
-//! Injects faults during the fault phase, like Jepsen's nemesis.
+//! Lists the faults of the cluster simulator, and decides when and where each one strikes.
 //!
-//! Each kind of [`Fault`] that the config enables repeats at random intervals, independently of the
-//! other kinds. [`targeted`] adds faults at the moments when they are most likely to do harm.
-//!
-//! Faults never exceed what Solder promises to tolerate. In particular, a quorum of voters is never
-//! lost permanently. [`membership`] and [`rollback`] describe their own limits.
-//!
-//! The fault phase is the first part of a simulated run. Afterwards, all faults are repaired, and
-//! the cluster must recover. The operator is a simulated administrator. A relay is a member that
-//! forwards entries to learners (members without a vote) in place of the leader.
+//! Each kind of [`Fault`] that the run's config enables repeats at random intervals, independently
+//! of the other kinds, as with Jepsen's nemesis. The submodules carry the faults out. Faults never
+//! exceed what Solder promises to tolerate. In particular, a quorum of voters is never lost
+//! permanently.
 
+mod basic;
 mod brownout;
 mod disk;
 mod membership;
@@ -19,11 +15,11 @@ mod targeted;
 use solder_base::types::{EntryId, Membership, NodeId};
 
 use self::rollback::RollbackState;
-use super::config::{FaultIntervals, Timeouts};
+use super::config::FaultIntervals;
 use super::queue::SimEvent;
 use super::rng::RngExt;
 use super::simulation::{Phase, Simulation};
-use super::{MILLI, Micros, SECOND, SimResult, trace};
+use super::{Micros, SimResult, trace};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
@@ -43,7 +39,7 @@ pub enum Fault {
     FullDatabase,
     /// Destroys a voter permanently.
     LostDisk,
-    /// The operator adds, removes, promotes or demotes a member.
+    /// A simulated operator adds, removes, promotes or demotes a member.
     MembershipChange,
     /// The operator moves the leadership to another node.
     LeaderTransfer,
@@ -117,7 +113,7 @@ impl Fault {
 #[derive(Default)]
 pub struct FaultState {
     /// The newest membership that any node has applied, and the entry that contained it.
-    membership: Membership,
+    committed_membership: Membership,
     membership_entry: EntryId,
     /// The voter whose disk was lost, until the cluster has replaced it.
     lost_voter: Option<NodeId>,
@@ -131,13 +127,13 @@ pub struct FaultState {
 
 impl FaultState {
     pub fn new(membership: Membership) -> FaultState {
-        FaultState { membership, ..FaultState::default() }
+        FaultState { committed_membership: membership, ..FaultState::default() }
     }
 
     /// Call this when a node has applied a membership change.
     pub fn record_membership(&mut self, entry: EntryId, membership: Membership) {
         if entry > self.membership_entry {
-            self.membership = membership;
+            self.committed_membership = membership;
             self.membership_entry = entry;
         }
     }
@@ -151,7 +147,7 @@ impl Simulation {
     }
 
     fn schedule_next_occurrence(&mut self, fault: Fault) {
-        if let Some(mean) = fault.mean_interval(&self.config.faults) {
+        if let Some(mean) = fault.mean_interval(&self.config.fault_intervals) {
             // A uniform draw below twice the mean averages to the mean.
             let delay = self.rng.u64(..2 * mean);
             self.schedule(delay, SimEvent::Fault(fault));
@@ -207,86 +203,28 @@ impl Simulation {
     }
 
     /// Returns the target if there is one. Otherwise, picks a node at random, but prefers the nodes
-    /// whose failure matters most: relays in a run that tests them, or else the leader.
+    /// whose failure matters most.
     fn choose_victim(&mut self, target: Option<NodeId>) -> NodeId {
         if let Some(target) = target {
             return target;
         }
 
-        let leader = self.leader();
         if self.config.relay_learners > 0 {
-            let node = self.random_node();
-            // A node's source is the member that sends it entries: the leader or a relay.
-            return match self.raft(node).and_then(|raft| raft.source()) {
-                Some(relay) if Some(relay) != leader && !self.nodes[&relay].is_disk_lost => relay,
-                _ => node,
-            };
+            return self.random_relay_or_node();
         }
-        match leader {
+        match self.leader() {
             Some(leader) if self.rng.bool() => leader,
             _ => self.random_node(),
         }
     }
 
-    fn partition(&mut self, target: Option<NodeId>) {
-        self.stats.partitions += 1;
-        // In the other half of the cases, partitions accumulate.
-        if self.rng.bool() {
-            self.network.heal();
-        }
+    /// Picks a random node. If that node gets its entries from a relay, which is a member other
+    /// than the leader, returns the relay instead.
+    fn random_relay_or_node(&mut self) -> NodeId {
+        let node = self.random_node();
+        let Some(source) = self.raft(node).and_then(|raft| raft.source()) else { return node };
 
-        let duration = if let Some(target) = target {
-            self.isolate(&[target]);
-            self.rng.u64(500 * MILLI..4 * SECOND)
-        } else {
-            let nodes = self.nodes_with_disk();
-            self.network.partition_randomly(&nodes, &mut self.rng);
-            self.rng.u64(200 * MILLI..8 * SECOND)
-        };
-        self.schedule(duration, SimEvent::Fault(Fault::HealNetwork));
-    }
-
-    fn crash_one_or_all(&mut self, target: Option<NodeId>) {
-        let crash_all = self.rng.one_in(6);
-        let victims =
-            if crash_all { self.nodes_with_disk() } else { vec![self.choose_victim(target)] };
-
-        for victim in victims {
-            self.crash_node(victim);
-            // After the short downtime, the node is back before its peers have noticed.
-            let downtime_max = if self.rng.bool() { 50 * MILLI } else { 4 * SECOND };
-            self.schedule_restart(victim, downtime_max);
-        }
-    }
-
-    fn schedule_restart(&mut self, id: NodeId, downtime_max: Micros) {
-        let downtime = self.rng.u64(..downtime_max);
-        self.schedule(downtime, SimEvent::StartNode(id));
-    }
-
-    fn pause(&mut self, target: Option<NodeId>) {
-        let victim = self.choose_victim(target);
-        let duration = self.rng.u64(100 * MILLI..5 * SECOND);
-        self.pause_node(victim, duration);
-    }
-
-    pub fn pause_node(&mut self, id: NodeId, duration: Micros) {
-        self.stats.pauses += 1;
-        self.node_mut(id).paused_until = self.now + duration;
-    }
-
-    fn reset_connections(&mut self, target: Option<NodeId>) {
-        self.stats.connection_resets += 1;
-        let victim = self.choose_victim(target);
-        self.notify_peers_of_disconnect(victim);
-    }
-
-    /// Each node applies the change at a different time, so their timeouts differ for a while.
-    fn change_timeouts(&mut self) {
-        self.timeouts = Timeouts::random(&mut self.rng);
-        for id in self.nodes_with_disk() {
-            let delay = self.rng.u64(..3 * SECOND);
-            self.schedule(delay, SimEvent::UpdateTimeouts(id));
-        }
+        let is_relay = Some(source) != self.leader();
+        if is_relay && !self.nodes[&source].is_disk_lost { source } else { node }
     }
 }

@@ -1,20 +1,11 @@
-//! A rollback replaces a node's storage with an older backup, as when a user restores an image of
-//! an SD card. The node forgets votes and entries that it has acknowledged.
+//! The rollback fault of the cluster simulator. It backs up a node's storage, and later restores
+//! that backup, as when a user restores an image of an SD card. The node forgets votes and entries
+//! that it has acknowledged.
 //!
-//! Plain Raft does not tolerate that. Solder does, for one node at a time, provided that the other
-//! nodes are running and connected. So a backup is only restored into a healthy cluster, and most
-//! other faults are suppressed until the node has caught up again.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! `self.faults.membership` is the newest committed membership. A relay is a member that forwards
-//! entries to learners (members without a vote) in place of the leader.
-//!
-//! A restarted node first waits for its peers to report the votes and acknowledgements that they
-//! remember from it. If its disk lacks any, it is rolled back (`is_rolled_back`), and stops voting
-//! until it has the entries again. It may have forgotten a newer leader, so it follows a leader
-//! only after a quorum has confirmed that leader. `is_leader_confirmed` is false during these two
-//! waits, and true otherwise. Peers keep their memory only in RAM, which is why they must not
-//! crash.
+//! Plain Raft does not tolerate that. Solder does, for one node at a time, because the node's peers
+//! remember its acknowledgements and tell it what it has lost. They keep that memory only in RAM.
+//! So a backup is only restored into a healthy cluster, and most other faults are skipped until the
+//! node has caught up again.
 
 use solder_base::types::{Index, NodeId};
 
@@ -60,7 +51,11 @@ impl Simulation {
         // A leader acknowledges its own entries without sending a message that a peer could
         // remember. That makes its rollback the hardest to detect, so prefer it.
         let victim = match self.leader() {
-            Some(id) if self.faults.membership.voters.contains(&id) && self.rng.bool() => id,
+            Some(id)
+                if self.faults.committed_membership.voters.contains(&id) && self.rng.bool() =>
+            {
+                id
+            }
             _ => {
                 let candidates = self.rollback_candidates();
                 self.rng.pick(&candidates)
@@ -94,9 +89,9 @@ impl Simulation {
         }
     }
 
-    /// Returns the voters, and also the learners in a run in which they act as relays.
+    /// Returns the voters, and also the learners in a run in which they forward entries to others.
     fn rollback_candidates(&self) -> Vec<NodeId> {
-        let membership = &self.faults.membership;
+        let membership = &self.faults.committed_membership;
         let mut candidates: Vec<NodeId> = membership.voters.iter().copied().collect();
         if self.config.relay_learners > 0 {
             candidates.extend(&membership.learners);
@@ -117,38 +112,53 @@ impl Simulation {
             node.clear_faults(self.now);
         }
 
-        // After restarts, no running node may know the commit index, so ask the checker. The leader
-        // can also still commit its last entries with acknowledgements that are about to be lost.
-        let leader = self.leader().and_then(|id| self.raft(id));
-        let leader_last_index = leader.map_or(Index(0), |raft| raft.last().index);
-        let required_index = self.checkers.raft_safety.commit_index().max(leader_last_index);
+        let required_index = self.highest_possibly_committed_index();
         self.faults.rollback.recovering = Some(RecoveringNode { id: backup.node, required_index });
 
         self.restore_backup(backup.node, backup.storage);
         self.schedule_restart(backup.node, SECOND);
     }
 
-    /// Returns whether the cluster is healthy enough for Solder's guarantee. The victim takes no
-    /// part in confirming the leader, so the other voters must form a quorum. That needs three
-    /// voters.
+    fn highest_possibly_committed_index(&self) -> Index {
+        // After restarts, no running node may know the commit index, so ask the checker.
+        let committed = self.checkers.raft_safety.commit_index();
+
+        // The leader can still commit the rest of its log with acknowledgements that it has
+        // received.
+        match self.leader() {
+            Some(leader) => committed.max(self.process(leader).raft().last().index),
+            None => committed,
+        }
+    }
+
+    /// Returns whether the cluster is healthy enough for Solder's guarantee.
     fn tolerates_rollback_of(&self, victim: NodeId) -> bool {
+        // The other voters must form a quorum without the victim.
+        let has_spare_voter = self.faults.committed_membership.voters.len() >= 3;
+
         let candidates = self.rollback_candidates();
-        let follows_leader = |id| self.raft(id).is_some_and(|raft| raft.is_leader_confirmed());
-        self.faults.membership.voters.len() >= 3
+        let is_healthy = |id| self.has_finished_rejoining(id) && !self.is_paused(id);
+        has_spare_voter
             && candidates.contains(&victim)
-            && candidates.iter().all(|&id| follows_leader(id) && !self.is_paused(id))
+            && candidates.iter().all(|&id| is_healthy(id))
             && self.network.are_all_connected(&candidates.into_iter().collect())
+    }
+
+    /// A restarted node first waits for its peers to report what they remember of it. If it has
+    /// been rolled back, it then waits for a quorum to confirm the leader. Returns whether the node
+    /// is running and past both waits.
+    fn has_finished_rejoining(&self, id: NodeId) -> bool {
+        self.raft(id).is_some_and(|raft| raft.is_leader_confirmed())
     }
 
     /// Returns the node that was last rolled back, until it has caught up.
     pub(super) fn node_recovering_from_rollback(&mut self) -> Option<NodeId> {
         let RecoveringNode { id, required_index } = self.faults.rollback.recovering?;
-        let has_recovered = self.raft(id).is_some_and(|raft| {
-            !raft.is_rolled_back()
-                && raft.is_leader_confirmed()
-                && raft.applied_index().min(raft.durable()) >= required_index
+        let has_caught_up = self.raft(id).is_some_and(|raft| {
+            let stored_and_applied = raft.durable().min(raft.applied_index());
+            !raft.is_rolled_back() && stored_and_applied >= required_index
         });
-        if has_recovered {
+        if has_caught_up && self.has_finished_rejoining(id) {
             self.faults.rollback.recovering = None;
             return None;
         }

@@ -1,12 +1,9 @@
-//! Aims faults at the moments when Raft is most fragile: right after an election, and while a
-//! node's log conflicts with the new leader's log. These moments last milliseconds, so faults at
-//! random times almost always miss them.
+//! Aims the cluster simulator's faults at the moments when Raft is most fragile: right after an
+//! election, and while a node's log is divergent, that is, ends with entries that the new leader
+//! will overwrite. These moments last milliseconds, so faults at random times almost always miss
+//! them.
 //!
 //! A targeted fault is always of a kind that the run's config has enabled.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
-//! log is divergent if it ends with an entry that the leader will overwrite. A targeted
-//! `Fault::Rollback` backs up the node's storage, and restores that backup shortly afterwards.
 
 use solder_base::types::NodeId;
 use solder_core::raft;
@@ -31,7 +28,7 @@ const TARGETABLE_FAULTS: [Fault; 9] = [
 
 impl Simulation {
     /// Called when node `id` learns of a new leader, which may be itself. May aim a fault at `id`.
-    pub fn on_leader_learned(&mut self, id: NodeId, leader: NodeId) {
+    pub fn maybe_aim_fault_after_election(&mut self, id: NodeId, leader: NodeId) {
         let rate = self.config.targeted_fault_per_mille;
         if rate == 0 || self.phase != Phase::Faults {
             return;
@@ -48,19 +45,23 @@ impl Simulation {
             return;
         }
 
-        if is_divergent && self.config.faults.rollback.is_some() {
+        if is_divergent && self.config.fault_intervals.rollback.is_some() {
             self.target_divergent_log(id);
-        } else if is_leader && self.config.faults.partition.is_some() && !self.rng.one_in(4) {
+        } else if is_leader
+            && self.config.fault_intervals.partition.is_some()
+            && !self.rng.one_in(4)
+        {
             self.target_new_leader(id);
         } else {
             self.target_with_random_fault(id);
         }
     }
 
-    /// Tries to make a backup between the node's next two syncs. The first sync stores the new
-    /// leader's term, and the second overwrites the conflicting entries. A backup in between has
-    /// the new term together with the conflicting entries. Restoring it brings those entries back
-    /// after the leader has learned that the node's log matches its own.
+    /// Schedules a rollback, which backs up the node's storage and soon restores that backup.
+    ///
+    /// The backup should fall between the node's next two syncs. The first sync stores the new
+    /// leader's term, and the second overwrites the conflicting entries. Restoring such a backup
+    /// brings those entries back after the leader has learned that the node's log matches its own.
     fn target_divergent_log(&mut self, id: NodeId) {
         let sync_time = self.config.disk.sync_max.min(200 * MILLI);
         let delay = self.rng.u64(..=2 * sync_time);
@@ -79,7 +80,7 @@ impl Simulation {
 
     fn target_with_random_fault(&mut self, id: NodeId) {
         let mut enabled = TARGETABLE_FAULTS.to_vec();
-        enabled.retain(|fault| fault.mean_interval(&self.config.faults).is_some());
+        enabled.retain(|fault| fault.mean_interval(&self.config.fault_intervals).is_some());
         let Some(fault) = self.rng.choice(enabled) else { return };
 
         // Strike before the first message, in the first round trips, or after the first commit.

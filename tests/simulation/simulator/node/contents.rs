@@ -1,11 +1,15 @@
-//! Reads everything in a store that clients can observe, so that two stores can be compared.
+//! Reads everything in a store that clients can observe.
 //!
-//! At the end of a simulated run, all members must have equal contents.
+//! The cluster simulator compares the [`StoreContents`] of all members at the end of a run. During
+//! the run, it collects the changes to keys with [`read_events_from`].
 
 use std::error::Error;
 
-use solder_base::types::{KeyRange, Membership, RangeRequest, Revision};
+use solder_base::types::{KeyRange, KeyRev, Membership, RangeRequest, Revision};
 use solder_core::store::{RangeCursor, RevRecord, SliceLimits, Store};
+use test_support::checkers::event_log::Event;
+
+use crate::simulator::workload::to_logged_event;
 
 type ReadResult<T> = Result<T, Box<dyn Error>>;
 
@@ -70,5 +74,20 @@ fn hash_history(store: &Store) -> ReadResult<u32> {
         if let Some(result) = store.hash(&mut cursor, SLICE_LIMITS)? {
             return Ok(result.hash);
         }
+    }
+}
+
+/// Returns every change to a key in `first_revision` and all later revisions.
+pub fn read_events_from(store: &Store, first_revision: Revision) -> ReadResult<Vec<Event>> {
+    // `sub` is the position of a change within its revision.
+    let mut cursor = KeyRev { main: first_revision, sub: 0 };
+    let mut events = Vec::new();
+    loop {
+        let slice = store.history(cursor, &KeyRange::all(), SLICE_LIMITS)?;
+        events.extend(slice.events.into_iter().map(to_logged_event));
+        if slice.done {
+            return Ok(events);
+        }
+        cursor = slice.next;
     }
 }

@@ -1,13 +1,9 @@
 //! Simulates a node's flush thread, which periodically writes the store's in-memory changes to the
 //! database.
 //!
-//! A flush has three steps, with random delays between them: the store creates a job, the thread
-//! writes the job to the database, and the store receives the result. The store keeps applying
-//! entries in the meantime.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! Each step is a scheduled `Task`. The replica is Solder's Raft core for one member, which does no
-//! I/O: it takes events and returns effects.
+//! A flush has three steps: the store creates a job, the thread writes the job to the database, and
+//! the store receives the result. The cluster simulator schedules each step as a `Task` with a
+//! random delay, so the store keeps applying entries in between, and the node may crash.
 
 use std::sync::Arc;
 
@@ -25,7 +21,7 @@ pub struct FlushThread {
     backend: Arc<dyn Backend>,
     /// The flush in progress. Only one runs at a time.
     flush: Option<FlushState>,
-    /// Whether the database has free space. This is the last value reported to the replica.
+    /// Whether the database has free space. This is the last value reported to Raft.
     has_space: bool,
 }
 
@@ -51,17 +47,17 @@ impl FlushThread {
     pub fn write_partially(&self, database: &Database, rng: &mut Rng) {
         let Some(FlushState::Started(job)) = &self.flush else { return };
 
-        // A job cannot be stopped from outside, but it calls a hook between two transactions. The
-        // hook counts down and then marks the database as full. That aborts the next transaction,
-        // as a crash would, and ends the job with an error that is ignored. The job does not call
-        // the hook before its first transaction, so that call is made here.
+        // A job cannot be interrupted, so a full database stands in for the crash: it aborts the
+        // next transaction, and ends the job with an error.
         let mut transactions_left = rng.u32(..8);
-        let mut before_transaction = || {
+        let mut fill_database_when_due = || {
             database.set_full(transactions_left == 0);
             transactions_left = transactions_left.saturating_sub(1);
         };
-        before_transaction();
-        let _ = job.run_with_pauses(&*self.backend, &mut before_transaction);
+
+        // The job calls the closure between its transactions, but not before the first.
+        fill_database_when_due();
+        let _ = job.run_with_pauses(&*self.backend, &mut fill_database_when_due);
         database.set_full(false);
     }
 }
@@ -114,11 +110,11 @@ impl Simulation {
     }
 
     fn schedule_flush_step(&mut self, id: NodeId, step: Task) {
-        let delay = self.rng.u64(..=self.config.disk.flush_max);
+        let delay = self.rng.u64(..=self.config.disk.flush_step_delay_max);
         self.schedule_task(id, delay, step);
     }
 
-    /// Notifies the replica if the database has run out of space, or has space again.
+    /// Tells the node's Raft core if the database has run out of space, or has space again.
     fn report_database_space(&mut self, id: NodeId) -> SimResult {
         let process = self.process_mut(id);
         let has_space = process.store.reserve_space().is_ok();

@@ -1,35 +1,21 @@
-//! Creates, starts and crashes nodes. A start runs Solder's real recovery code on whatever the last
-//! crash left on the disk.
+//! Creates, starts and crashes the nodes of the simulated cluster.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
-//! effects. A `NodeProcess` holds the replica and everything else that a crash erases. A node's
-//! incarnation increases with each start and crash, which cancels the tasks that its previous
-//! process had scheduled.
+//! A crash is a power cut: it drops the node's process, and damages the writes in progress. A start
+//! recovers from what is left on the disk, and checks that nothing committed was lost. Both
+//! increase the node's `incarnation`, which cancels the events that were scheduled for its previous
+//! process.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use solder_base::types::{ClusterId, Membership, NodeId, StartHistory};
-use solder_core::raft;
-use solder_core::replica::{self, Replica, boot};
-use solder_core::store::{self, Store, StoreError};
-use solder_core::wal::{self, Record, Recovered, Wal, WalError};
+use solder_base::types::{Membership, NodeId, StartHistory};
 use test_support::checkers::commit_marker::CommitMarkerChecker;
-use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 
-use super::flush::FlushThread;
-use super::store::StoreThread;
-use super::wal::WalThread;
+use super::boot::BootError;
 use super::{NodeProcess, SimNode, Storage, Task};
-use crate::simulator::autopilot::AutopilotDriver;
 use crate::simulator::database::Database;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::workload::Probe;
 use crate::simulator::{MILLI, SECOND, SimResult, trace};
-
-const CLUSTER_ID: ClusterId = ClusterId(0x50_1d);
 
 impl Simulation {
     /// Adds a node with an empty disk, without starting it.
@@ -93,11 +79,12 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks that the store has only committed entries, and that the node has restored the commit
-    /// index that its WAL recorded. A node that is receiving a snapshot is exempt from the second
-    /// check.
     fn check_recovered_state(&mut self, id: NodeId, process: &NodeProcess) -> SimResult {
+        // The store must contain only committed entries.
         self.checkers.raft_safety.on_start(id, process.store.applied().index)?;
+
+        // The node must know the commit index that its WAL recorded, unless it is in the middle of
+        // receiving a snapshot.
         if process.raft().is_catching_up() {
             return Ok(());
         }
@@ -105,82 +92,6 @@ impl Simulation {
         markers
             .check_start(process.raft().commit())
             .map_err(|violation| format!("{id} {violation}"))
-    }
-
-    /// Recovers the store and the WAL from disk, and creates a replica from them.
-    fn boot(&mut self, id: NodeId) -> Result<NodeProcess, BootError> {
-        let node = self.node_mut(id);
-        node.incarnation += 1;
-        // A rollback replaces the storage with an older backup. To detect that, a node lists its
-        // starts on disk, each with a sequence number and a mark, and its peers remember the latest
-        // start. A real server uses a random mark. The incarnation serves here, because a rollback
-        // does not reset it: a start after a rollback differs from the lost start with the same
-        // number.
-        node.storage.starts.record_start(node.incarnation);
-        let starts = node.storage.starts.clone();
-        let start = starts.last();
-
-        let backend = node.storage.database.open()?;
-        let mut store = Store::open(backend.clone(), self.store_options(id))?;
-        if !store.is_initialised() {
-            store.init(CLUSTER_ID, self.nodes[&id].initial_membership.clone())?;
-        }
-
-        let (mut wal, log) = self.open_wal(id, &store)?;
-        let hard_state = log.hard_state;
-        let mut boot =
-            boot::reconcile(&store, log).map_err(|gap| BootError::Fatal(gap.to_string()))?;
-        // Peers compare the history of starts in handshakes, to detect storage that was restored
-        // from a backup. An empty history turns that off.
-        boot.restored.starts =
-            if self.config.network.handshakes { starts } else { StartHistory::default() };
-        // The WAL is older than a snapshot in the store, so it restarts after that snapshot.
-        if let Some(log_start) = boot.log_start {
-            wal.write(&[Record::LogStart(log_start)], store.membership())?;
-            wal.sync()?;
-        }
-
-        let durable_entries = boot.restored.entries.iter().map(|entry| entry.id);
-        let durability = DurabilityChecker::new(store.applied().index, durable_entries, hard_state);
-        Ok(NodeProcess {
-            replica: Replica::new(self.replica_options(id), boot, self.rng.fork()),
-            store,
-            autopilot: AutopilotDriver::default(),
-            wal_thread: WalThread::new(wal, durability),
-            store_thread: StoreThread::new(),
-            flush_thread: FlushThread::new(backend),
-            completions: VecDeque::new(),
-            last_completion_at: 0,
-            start,
-            peer_memories: BTreeMap::new(),
-        })
-    }
-
-    fn open_wal(
-        &mut self,
-        id: NodeId,
-        store: &Store,
-    ) -> Result<(Wal<SimDisk>, boot::RecoveredLog), WalError> {
-        let options = wal::Options {
-            segment_bytes: self.config.limits.wal_segment_bytes,
-            cluster: CLUSTER_ID,
-            member: id,
-            bugs: self.bugs,
-        };
-        let checkpoint = wal::StoreCheckpoint {
-            applied: store.applied().index,
-            // The store has a receive mark while a snapshot is partly received. Such a store may
-            // end before the WAL starts, which recovery must then accept.
-            catching_up: store.receive_mark().is_some(),
-            members: store.membership(),
-        };
-        let disk = self.nodes[&id].storage.wal_disk.clone();
-        let (wal, recovered) = Wal::open(disk, options, checkpoint, self.rng.fork())?;
-
-        let Recovered { hard_state, start, entries, committed, warning, .. } = recovered;
-        // The WAL returns a warning if it has dropped a partly written batch.
-        self.stats.torn_wal_batches += u64::from(warning.is_some());
-        Ok((wal, boot::RecoveredLog { hard_state, start, entries, committed }))
     }
 
     /// Cuts a node's power. Its memory is lost, and unsynced writes may be lost or torn.
@@ -195,9 +106,9 @@ impl Simulation {
         stats.crashes_during_partial_apply += u64::from(process.store.partly_applied().is_some());
         stats.crashes_during_snapshot += u64::from(process.is_receiving_snapshot());
 
-        // If a flush has started, half of the crashes strike while it is being written, and the
-        // others before it has written anything.
-        if self.rng.bool() {
+        // If the store has started a flush to its database, a part of it may still be written.
+        let is_flush_partly_written = self.rng.bool();
+        if is_flush_partly_written {
             process.flush_thread.write_partially(&node.storage.database, &mut self.rng);
         }
         drop(process);
@@ -233,81 +144,6 @@ impl Simulation {
             let options = self.replica_options(id);
             self.process_mut(id).replica.set_timeouts(&options);
             self.stats.timeout_updates += 1;
-        }
-    }
-
-    fn store_options(&self, id: NodeId) -> store::Options {
-        // Some nodes flush one page per transaction, so that crashes interrupt their flushes.
-        let modulus = self.config.store.tiny_flush_modulus;
-        let has_tiny_flushes = modulus.is_some_and(|modulus| id.0.is_multiple_of(modulus));
-        store::Options {
-            pending_bytes_max: self.config.limits.unflushed_bytes,
-            flush_pages_max: if has_tiny_flushes { 1 } else { 64 },
-            bugs: self.bugs,
-        }
-    }
-
-    /// The counts are small, so that a short run reaches them. A relay is a member that forwards
-    /// entries to learners, and the fanout is the number of learners that it serves.
-    fn replica_options(&self, id: NodeId) -> replica::Options {
-        let limits = self.config.limits;
-        let timeouts = self.nodes[&id].timeouts;
-        replica::Options {
-            raft: raft::Options {
-                id,
-                election_ticks: timeouts.election_ticks,
-                heartbeat_ticks: 1,
-                append_bytes_max: limits.append_bytes,
-                window_bytes: limits.window_bytes,
-                uncommitted_bytes_max: limits.uncommitted_bytes,
-                tail_bytes_max: limits.tail_bytes,
-                lag_bytes_max: limits.tail_bytes,
-                apply_bytes_max: limits.unapplied_bytes,
-                reads_max: 64,
-                // With a fanout of 1 or 2, even a few learners form chains of relays.
-                relay_fanout: 1 + id.0 as usize % 2,
-                // How often the leader asks a learner that has a relay for its position.
-                relay_check_ticks: 40,
-                // At this many commits per tick, a large cluster relays only once per tick.
-                relay_busy_entries: 2,
-                bugs: self.bugs,
-            },
-            // The idle time after which the commit index is written to the WAL. It is far below the
-            // real value, because a run lasts seconds instead of hours.
-            mark_idle_ticks: 20,
-            request_timeout_ticks: timeouts.request_ticks,
-            requests_max: 256,
-            // A transfer sends a snapshot to a member, in chunks. The sender repeats a message that
-            // gets no response, and gives up after a time without progress.
-            transfers_max: 2,
-            transfer_chunk_bytes: limits.snapshot_chunk_bytes,
-            transfer_resend_ticks: 3,
-            transfer_give_up_ticks: 50,
-        }
-    }
-}
-
-enum BootError {
-    /// An injected disk fault prevented the start. The node tries again later.
-    Transient,
-    /// Recovery failed, which is a bug.
-    Fatal(String),
-}
-
-impl From<WalError> for BootError {
-    fn from(error: WalError) -> BootError {
-        match error {
-            WalError::Full { .. } | WalError::Io { .. } => BootError::Transient,
-            error => BootError::Fatal(error.to_string()),
-        }
-    }
-}
-
-impl From<StoreError> for BootError {
-    fn from(error: StoreError) -> BootError {
-        match error {
-            StoreError::Full { .. } => BootError::Transient,
-            error => BootError::Fatal(error.to_string()),
         }
     }
 }

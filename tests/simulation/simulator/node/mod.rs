@@ -14,18 +14,21 @@
 //!                            wal, store <--> flush --> database
 //! ```
 //!
-//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
-//! effects. A completion is an event in which a thread reports finished work to the replica. A
-//! rollback replaces a node's storage with an older backup.
-//!
-//! A flush writes the store's in-memory changes to the database. A commit marker is a record in the
-//! write-ahead log (WAL) that says that an entry is committed.
+//! The replica is Solder's Raft core, which does no I/O. The other threads do the I/O that it
+//! requests, and report finished work in events called completions. The flush thread writes the
+//! store's in-memory changes to the database.
 
+mod boot;
 mod connections;
 mod contents;
 mod flush;
+mod handshakes;
+mod idle_ticks;
 mod lifecycle;
+mod options;
+mod outgoing;
 mod replica;
+mod snapshots;
 mod store;
 mod wal;
 
@@ -39,9 +42,9 @@ use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::raft_safety::RaftState;
 use test_support::sim_disk::{Faults, SimDisk};
 
-pub use self::connections::Handshake;
 pub use self::contents::StoreContents;
 use self::flush::FlushThread;
+pub use self::handshakes::Handshake;
 use self::store::StoreThread;
 use self::wal::WalThread;
 use super::autopilot::AutopilotDriver;
@@ -82,13 +85,13 @@ pub struct SimNode {
     pub probe: Probe,
 }
 
-/// Everything on a node's disk. A rollback replaces all of it with an older copy.
+/// Everything on a node's disk. The rollback fault replaces all of it with an older backup.
 pub struct Storage {
     pub wal_disk: SimDisk,
     pub database: Database,
     /// The node's past starts. Solder compares them with its peers' memory to detect a rollback.
     starts: StartHistory,
-    /// Tracks the commit markers in the WAL.
+    /// Tracks the WAL records which say that an entry is committed.
     commit_markers: CommitMarkerChecker,
 }
 
@@ -185,14 +188,18 @@ impl NodeProcess {
 }
 
 impl Simulation {
+    /// Returns whether the node is running, and has not crashed since it had this incarnation.
+    fn is_still_running(&self, id: NodeId, incarnation: u64) -> bool {
+        self.is_running(id) && self.nodes[&id].incarnation == incarnation
+    }
+
     fn schedule_task(&mut self, id: NodeId, delay: Micros, task: Task) {
         let incarnation = self.nodes[&id].incarnation;
         self.schedule(delay, SimEvent::RunTask { node: id, incarnation, task });
     }
 
     pub fn run_task(&mut self, id: NodeId, incarnation: u64, task: Task) -> SimResult {
-        // The process that scheduled this task has crashed since.
-        if self.nodes[&id].incarnation != incarnation || !self.is_running(id) {
+        if !self.is_still_running(id, incarnation) {
             return Ok(());
         }
         match task {

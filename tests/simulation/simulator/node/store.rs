@@ -1,24 +1,20 @@
-//! Simulates a node's store thread. It applies committed entries, and sends and receives snapshots
-//! (which Solder's code calls transfers). It runs one job at a time, each after a random delay.
+//! Simulates a node's store thread, which applies committed entries to Solder's real store.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
-//! effects. It queues the jobs, and gets their results as completion events. The store keeps
-//! applied changes in memory until a flush writes them to the database, and stops applying while
-//! that memory is full.
+//! The node's replica (its Raft core) queues jobs. The thread runs one job at a time, each after a
+//! random delay, and sends the result back as a completion event. The store keeps applied changes
+//! in memory until a flush writes them to the database, and accepts no entries while that memory is
+//! full.
 //!
-//! The checkers get the store's hash after each entry, which must be equal on all nodes. They also
-//! get every change to a key, in the event log.
+//! After each entry, the simulator checks that the store agrees with the stores of the other nodes.
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Entry, EntryId, Index, KeyRange, KeyRev, NodeId, Payload};
-use solder_core::replica::{Event, TransferDone, TransferJob, jobs};
-use solder_core::store::{SliceLimits, StoreError};
+use solder_base::types::{Entry, Index, NodeId, Payload};
+use solder_core::replica::{Event, TransferJob, jobs};
 
 use super::Task;
+use super::contents::read_events_from;
 use crate::simulator::simulation::Simulation;
-use crate::simulator::workload::to_logged_event;
 use crate::simulator::{MILLI, Micros, SimResult};
 
 /// How long the thread waits before it continues a job that it could not finish.
@@ -28,9 +24,8 @@ pub struct StoreThread {
     pub queue: VecDeque<StoreJob>,
     /// Whether a `Task::RunStoreJob` is in the event queue.
     is_scheduled: bool,
-    /// Whether the store accepts more entries. This is about its memory for unflushed changes, not
-    /// about the disk. It is the last value reported to the replica.
-    pub has_space: bool,
+    /// The last value reported to the replica.
+    pub accepts_entries: bool,
 }
 
 pub enum StoreJob {
@@ -41,7 +36,7 @@ pub enum StoreJob {
 
 impl StoreThread {
     pub fn new() -> StoreThread {
-        StoreThread { queue: VecDeque::new(), is_scheduled: false, has_space: true }
+        StoreThread { queue: VecDeque::new(), is_scheduled: false, accepts_entries: true }
     }
 }
 
@@ -52,7 +47,7 @@ impl Simulation {
         let thread = &mut process.store_thread;
         if !thread.is_scheduled && !thread.queue.is_empty() {
             thread.is_scheduled = true;
-            let delay = self.rng.u64(..=self.config.disk.apply_max);
+            let delay = self.rng.u64(..=self.config.disk.store_job_delay_max);
             self.schedule_task(id, delay, Task::RunStoreJob);
         }
     }
@@ -67,7 +62,7 @@ impl Simulation {
         }
     }
 
-    fn retry_store_job_later(&mut self, id: NodeId, job: StoreJob) {
+    pub(super) fn retry_store_job_later(&mut self, id: NodeId, job: StoreJob) {
         let thread = &mut self.process_mut(id).store_thread;
         thread.queue.push_front(job);
         thread.is_scheduled = true;
@@ -99,14 +94,14 @@ impl Simulation {
         }
 
         // Entries remain if the store waits for a flush, or is in the middle of a large command.
-        let has_space = entries.is_empty();
-        if !has_space {
+        let accepts_entries = entries.is_empty();
+        if !accepts_entries {
             self.retry_store_job_later(id, StoreJob::Apply(entries));
         }
         let index = self.process(id).store.applied().index;
         self.send_completion(id, Event::Applied { index, outcomes });
         self.wake_store_thread(id);
-        self.report_store_space(id, has_space)
+        self.report_store_readiness(id, accepts_entries)
     }
 
     fn on_entry_applied(&mut self, id: NodeId, entry: &Entry, index: Index) -> SimResult {
@@ -117,12 +112,14 @@ impl Simulation {
         }
         self.stats.committed_entries = self.stats.committed_entries.max(index.0);
 
+        // All nodes must have the same hash at the same index.
         let hash = self.process(id).store.state_hash();
         self.checkers.raft_safety.on_apply(id, index, hash)?;
         self.extend_event_log(id)
     }
 
-    /// If this node is the first to reach a revision, copies the new events to the event log.
+    /// The event log lists every change to a key, and the clients' results are checked against it.
+    /// The first node that reaches a revision adds that revision's events.
     fn extend_event_log(&mut self, id: NodeId) -> SimResult {
         let store = &self.process(id).store;
         let last_logged = self.checkers.event_log.last_revision();
@@ -130,68 +127,19 @@ impl Simulation {
             return Ok(());
         }
 
-        let mut events = Vec::new();
-        // `main` is the revision, and `sub` is the position of a change within that revision.
-        let mut from = KeyRev { main: last_logged.next(), sub: 0 };
-        loop {
-            let slice = store
-                .history(from, &KeyRange::all(), SliceLimits { rows: 1000, bytes: 1 << 20 })
-                .map_err(|error| format!("{id} cannot read what it has just applied: {error}"))?;
-            events.extend(slice.events.into_iter().map(to_logged_event));
-            if slice.done {
-                break;
-            }
-            from = slice.next;
-        }
+        let events = read_events_from(store, last_logged.next())
+            .map_err(|error| format!("{id} cannot read what it has just applied: {error}"))?;
         self.checkers.event_log.merge(&events)?;
         Ok(())
     }
 
     /// Notifies the replica if the store has stopped or resumed accepting entries.
-    fn report_store_space(&mut self, id: NodeId, has_space: bool) -> SimResult {
+    fn report_store_readiness(&mut self, id: NodeId, accepts_entries: bool) -> SimResult {
         let thread = &mut self.process_mut(id).store_thread;
-        if thread.has_space == has_space {
+        if thread.accepts_entries == accepts_entries {
             return Ok(());
         }
-        thread.has_space = has_space;
-        self.step_replica(id, Event::StoreSpace(has_space))
-    }
-
-    fn run_snapshot_job(&mut self, id: NodeId, job: TransferJob) -> SimResult {
-        let chunk_bytes = self.config.limits.snapshot_chunk_bytes;
-        let process = self.process_mut(id);
-        // Opening a snapshot and receiving one change data that a flush works on, so Solder
-        // requires that no flush is in progress during those steps.
-        if jobs::conflicts_with_flush(&job) && process.flush_thread.is_flushing() {
-            self.retry_store_job_later(id, StoreJob::Snapshot(job));
-            return Ok(());
-        }
-
-        match jobs::transfer(&mut process.store, job.clone(), chunk_bytes) {
-            // This step has no result for the replica.
-            Ok(None) => {}
-            Ok(Some(done)) => {
-                if let TransferDone::Finished { at, .. } = &done {
-                    self.on_snapshot_installed(id, *at)?;
-                }
-                self.send_completion(id, Event::Transfer(done));
-            }
-            Err(StoreError::Full { .. }) => self.retry_store_job_later(id, StoreJob::Snapshot(job)),
-            Err(error) => return Err(format!("{id} cannot run {job:?}: {error}")),
-        }
-        self.wake_store_thread(id);
-        Ok(())
-    }
-
-    fn on_snapshot_installed(&mut self, id: NodeId, last_entry: EntryId) -> SimResult {
-        let hash = self.process(id).store.state_hash();
-        self.checkers.raft_safety.on_apply(id, last_entry.index, hash)?;
-
-        let process = self.process_mut(id);
-        // Installing a snapshot bypasses the WAL, so the store must have flushed it. The node may
-        // then acknowledge those entries although its WAL lacks them.
-        assert_eq!(process.store.flushed().index, last_entry.index, "the snapshot is not on disk");
-        process.wal_thread.durability.on_snapshot_synced(last_entry);
-        Ok(())
+        thread.accepts_entries = accepts_entries;
+        self.step_replica(id, Event::StoreSpace(accepts_entries))
     }
 }

@@ -1,13 +1,11 @@
-//! Simulates a node's WAL thread.
+//! Simulates the thread that writes a node's write-ahead log (WAL), with Solder's real WAL code on
+//! a simulated disk. Each step is a `Task` that the cluster simulator schedules in virtual time.
 //!
-//! The thread writes all queued appends as one batch, and syncs the batch after a random delay. A
-//! crash during that delay can lose or tear the batch. After the sync, the thread tells the
-//! durability checker which records are on disk, and sends a completion to the replica.
+//! 1. The node's replica (its Raft core) queues appends. The thread writes them as one batch.
+//! 2. The sync takes a random time. A crash during that time can lose or tear the batch.
+//! 3. The thread tells the checkers what is on disk, and sends `Event::Persisted` to the replica.
 //!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! Each step of the thread is a scheduled `Task`, and runs Solder's real WAL code on a simulated
-//! disk. The replica is Solder's Raft core for one member, which does no I/O: it takes events and
-//! returns effects. A completion is the event that tells the replica that its appends are durable.
+//! While the disk is full, the thread keeps the appends and retries periodically.
 
 use std::mem;
 
@@ -81,7 +79,8 @@ impl Simulation {
             Err(WalError::Full { .. }) => {
                 // Keep the appends for `retry_wal_write`, which `report_wal_space` schedules.
                 thread.queue = appends;
-                self.report_wal_space(id, false)?;
+                let has_space = false;
+                self.report_wal_space(id, has_space)?;
             }
             Err(WalError::Io { .. }) => self.restart_after_io_error(id),
             Err(error) => return Err(format!("{id} cannot write its WAL: {error}")),
@@ -123,10 +122,8 @@ impl Simulation {
                 Record::HardState(hard_state) => durability.on_hard_state_synced(hard_state),
                 Record::LogStart(start) => durability.on_log_start_synced(start),
                 Record::Entry(entry) => durability.on_entry_synced(entry.id),
+                // The marked entry must be on disk, and the next start must treat it as committed.
                 Record::Committed(marker) => {
-                    // A commit marker names a committed entry. The next start must restore a commit
-                    // index from it, so this checker is kept with the storage, which survives
-                    // crashes.
                     markers.on_marker_synced(marker, |entry| durability.is_durable(entry))?;
                 }
             }

@@ -10,11 +10,10 @@
 //! 4. B and C restart. B wins the election, because its last entry has a higher term, and
 //!    overwrites the entry that A and C had.
 //!
-//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
-//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
-//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
-//! creates the situation: the simulator's checkers detect any violation. `DRAIN_TIME` is long
-//! enough for all messages in flight to arrive.
+//! Each stage waits for a state of the simulated cluster, which has three voters and busy clients,
+//! and then injects the next faults. `scenarios/mod.rs` polls `advance`, and starts over if a stage
+//! takes too long. This file only creates the situation: the simulator's checkers detect any
+//! violation.
 //!
 //! The scenario's config limits each Append message, and the entries in flight, to one entry.
 //! Otherwise, C would get A's old entry together with the first entry of A's new term, and step 3
@@ -51,14 +50,14 @@ pub struct Roles {
 impl Stage {
     /// Returns the next stage, or `None` to keep waiting.
     pub fn advance(self, sim: &mut Simulation, elapsed: Micros) -> SimResult<Option<Stage>> {
-        let is_drained = elapsed > DRAIN_TIME;
+        let messages_have_arrived = elapsed > DRAIN_TIME;
         match self {
             Stage::Start => Ok(isolate_a(sim)),
-            Stage::AIsolated { a } if is_drained => Ok(crash_a(sim, a)),
+            Stage::AIsolated { a } if messages_have_arrived => Ok(crash_a(sim, a)),
             Stage::ACrashed { a, contested } => Ok(isolate_b(sim, a, contested)),
-            Stage::BIsolated(roles) if is_drained => crash_b_and_restart_a(sim, roles),
+            Stage::BIsolated(roles) if messages_have_arrived => crash_b_and_restart_a(sim, roles),
             Stage::ARestarted(roles) => Ok(crash_a_and_c(sim, roles)),
-            Stage::AllCrashed(roles) if is_drained => {
+            Stage::AllCrashed(roles) if messages_have_arrived => {
                 sim.start_node(roles.b)?;
                 sim.start_node(roles.c)?;
                 Ok(Some(Stage::BRestarted(roles)))

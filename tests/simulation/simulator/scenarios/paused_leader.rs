@@ -7,10 +7,10 @@
 //! 4. The old leader resumes, and finds both the heartbeat responses and new reads waiting. It must
 //!    not serve those reads from its stale store.
 //!
-//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
-//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
-//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
-//! creates the situation: the simulator's checkers detect any violation.
+//! Each stage waits for a state of the simulated cluster, which has three voters and busy clients,
+//! and then injects the next faults. `scenarios/mod.rs` polls `advance`, and starts over if a stage
+//! takes too long. This file only creates the situation: the simulator's checkers detect any
+//! violation.
 //!
 //! A paused node keeps its memory, and handles the events that were due when it resumes. The
 //! scenario's config uses a single key, so any stale read concerns a key that the new leader
@@ -29,8 +29,8 @@ const SLOW_NODE: NodeId = NodeId(1);
 pub enum Stage {
     Start,
     TransferRequested,
-    /// The slow node is the leader. `ticks` is its tick count when this stage began.
-    Leading {
+    /// The slow node is the leader, and has ticked `ticks` times so far.
+    AwaitingTick {
         ticks: u64,
     },
     Paused,
@@ -51,17 +51,17 @@ impl Stage {
         let ticks = sim.nodes[&SLOW_NODE].ticks;
 
         let next = match self {
-            Stage::Start | Stage::TransferRequested if is_leader => Stage::Leading { ticks },
+            Stage::Start | Stage::TransferRequested if is_leader => Stage::AwaitingTick { ticks },
             Stage::Start => return request_transfer(sim),
-            Stage::Leading { .. } if !is_leader => Stage::Start,
+            Stage::AwaitingTick { .. } if !is_leader => Stage::Start,
             // The leader has just ticked, and so it has just sent heartbeats.
-            Stage::Leading { ticks: ticks_before } if ticks > ticks_before => {
+            Stage::AwaitingTick { ticks: ticks_before } if ticks > ticks_before => {
                 // Without a pending read, wait for the next tick.
                 if sim.workload.has_pending_read(SLOW_NODE) {
                     pause_leader(sim);
                     Stage::Paused
                 } else {
-                    Stage::Leading { ticks }
+                    Stage::AwaitingTick { ticks }
                 }
             }
             Stage::Paused if elapsed > SECOND => Stage::Start,

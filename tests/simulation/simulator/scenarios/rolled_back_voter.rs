@@ -7,12 +7,10 @@
 //! 4. The two followers now form a majority in which neither has those entries. The victim has
 //!    learned of its rollback from the leader's handshake, and must not vote.
 //!
-//! This is a scripted scenario for a simulated cluster of three voters, whose clients keep sending
-//! requests. The simulator calls `advance` every virtual millisecond, with the time `elapsed` in
-//! the current stage, and restarts the scenario if a stage takes too long. The scenario only
-//! creates the situation: the simulator's checkers detect any violation. A handshake is the first
-//! message on a connection, and says what the sender remembers about the receiver. `DRAIN_TIME` is
-//! long enough for all messages in flight to arrive.
+//! Each stage waits for a state of the simulated cluster, which has three voters and busy clients,
+//! and then injects the next faults. `scenarios/mod.rs` polls `advance`, and starts over if a stage
+//! takes too long. This file only creates the situation: the simulator's checkers detect any
+//! violation.
 
 use solder_base::types::{Index, NodeId};
 use solder_core::raft::Role;
@@ -21,6 +19,9 @@ use super::{DRAIN_TIME, STAGE_TIMEOUT};
 use crate::simulator::node::Storage;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::{Micros, SECOND, SimResult};
+
+/// The rollback erases at least this many committed entries.
+const LOST_ENTRIES_MIN: u64 = 3;
 
 pub enum Stage {
     Start,
@@ -68,7 +69,8 @@ fn back_up_follower(sim: &mut Simulation) -> Option<Stage> {
 /// Waits until the leader has committed a few entries that are not in the backup.
 fn roll_back(sim: &mut Simulation, backup: &mut Backup) -> SimResult<Option<Stage>> {
     let Some(leader) = sim.raft(backup.leader) else { return Ok(None) };
-    if leader.role() != Role::Leader || leader.commit().0 <= backup.commit.0 + 2 {
+    let committed_since_backup = leader.commit().0.saturating_sub(backup.commit.0);
+    if leader.role() != Role::Leader || committed_since_backup < LOST_ENTRIES_MIN {
         return Ok(None);
     }
 
@@ -77,7 +79,8 @@ fn roll_back(sim: &mut Simulation, backup: &mut Backup) -> SimResult<Option<Stag
     sim.network.heal();
     sim.start_node(backup.victim)?;
 
-    // The victim receives the leader's handshake, and nothing else from it.
+    // The victim receives the leader's handshake, and nothing else from it. The handshake says what
+    // the victim had acknowledged, and so reveals the rollback.
     sim.exchange_handshakes(backup.leader, backup.victim)?;
     sim.isolate(&[backup.leader]);
     Ok(Some(Stage::LeaderIsolated))

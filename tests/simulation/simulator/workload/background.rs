@@ -1,12 +1,9 @@
-//! Writes that the linearizability checker does not model: leases, range deletes and transactions
-//! with several operations.
+//! Random writes that the linearizability checker does not model: leases, range deletes and
+//! transactions with several operations. The simulated clients send them between their own
+//! requests.
 //!
 //! They use separate keys (`x0` to `x4`, and `y`), and their responses are ignored. They are still
 //! checked, because all nodes must reach the same state, and watchers must see the same events.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time. A
-//! quarter of the simulated clients' requests are accompanied by one of these writes, which goes
-//! directly to the node's Raft code.
 
 use fastrand::Rng;
 use solder_base::types::{

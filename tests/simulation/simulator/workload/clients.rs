@@ -1,13 +1,10 @@
-//! Clients that send random operations on a few keys, one request at a time.
+//! Simulated clients that send random operations on a few keys, while faults are being injected.
+//!
+//! A client sends one request, waits for the response, and pauses for a random think time. If the
+//! call times out, its result stays unknown, and the client continues with another node.
 //!
 //! Every call and response is recorded in the history for the linearizability checker. Its
-//! timestamps are event counts, because several events can have the same virtual time. If a call
-//! times out, its result stays unknown, and the client continues with another node.
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! Clients send requests only in the fault phase, the first part of a run. The think time is a
-//! client's pause between a response and its next request. A background write is an extra request
-//! on other keys, which is not recorded in the history.
+//! timestamps are event counts, because several events can have the same virtual time.
 
 use solder_base::types::{Bytes, Revision};
 use test_support::checkers::history::{CallId, Op, ReadAt, Response};
@@ -74,6 +71,7 @@ impl Simulation {
         let request = Request { node, sender: Sender::Client(ClientCall { client, id }), op };
         self.send_over_client_link(SimEvent::Request(Box::new(request)));
 
+        // This extra write uses other keys, and is not recorded in the history.
         if self.rng.one_in(4) {
             self.send_background_write(node)?;
         }
@@ -95,15 +93,19 @@ impl Simulation {
         let after_call = client.calls;
 
         if self.phase == Phase::Faults && matches!(response, Response::Put { .. }) {
-            // Tests use the longest gap between two acknowledged puts as a measure of downtime.
-            let gap = self.now - self.workload.last_put_acked_at;
-            self.stats.longest_write_gap = self.stats.longest_write_gap.max(gap);
-            self.workload.last_put_acked_at = self.now;
+            self.record_write_gap();
         }
         self.checkers.history.complete(call.id, response, self.stats.events);
 
         let think_time = self.rng.u64(..=self.config.workload.think_time_max);
         self.schedule(think_time, SimEvent::WakeClient { client: call.client, after_call });
+    }
+
+    /// Tests use the longest gap between two acknowledged puts as a measure of downtime.
+    fn record_write_gap(&mut self) {
+        let gap = self.now - self.workload.last_put_acked_at;
+        self.stats.longest_write_gap = self.stats.longest_write_gap.max(gap);
+        self.workload.last_put_acked_at = self.now;
     }
 
     fn random_op(&mut self, client: usize) -> Op {

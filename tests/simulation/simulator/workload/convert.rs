@@ -2,8 +2,6 @@
 //! replaces the API server, which the simulator does not run.
 //!
 //! `Op` and `Response` are the types in which the linearizability checker records a client's calls.
-//! The store's `receive_mark` is set while the store receives a snapshot, and its contents are
-//! incomplete during that time.
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange,
@@ -75,7 +73,7 @@ fn outcome_to_response(store: &Store, op: &Op, outcome: Outcome) -> SimResult<Op
             [OpOutcome::Range { range, .. }] if !txn.succeeded => {
                 // Since the transaction was applied, a snapshot or a compaction may have removed
                 // the version that it read.
-                if store.receive_mark().is_some() {
+                if is_receiving_snapshot(store) {
                     return Ok(None);
                 }
                 let Ok(kv) = read_first(store, range.clone()) else { return Ok(None) };
@@ -90,7 +88,7 @@ fn outcome_to_response(store: &Store, op: &Op, outcome: Outcome) -> SimResult<Op
 
 /// Reads a key from the local store. Returns `None` while the store is receiving a snapshot.
 pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> SimResult<Option<Response>> {
-    if store.receive_mark().is_some() {
+    if is_receiving_snapshot(store) {
         return Ok(None);
     }
     let revision = match at {
@@ -111,6 +109,11 @@ pub fn read_key(store: &Store, key: &Bytes, at: ReadAt) -> SimResult<Option<Resp
         Err(error) => return Err(format!("a get was rejected: {error}")),
     };
     Ok(Some(response))
+}
+
+/// The store's contents are incomplete until the snapshot has arrived in full.
+fn is_receiving_snapshot(store: &Store) -> bool {
+    store.receive_mark().is_some()
 }
 
 fn read_first(store: &Store, range: RangeAt) -> Result<Option<KeyValue>, ReadError> {

@@ -1,25 +1,24 @@
-//! The requests that the cluster receives, and the routing of their responses.
+//! Carries requests to the nodes of the simulated cluster, and their results back to the senders.
+//!
+//! A request goes to the node's replica (Solder's Raft core), and is pending until the replica
+//! responds. The submodules decide what is sent:
 //!
 //! | Sender | Requests | How the results are checked |
 //! |---|---|---|
 //! | [`clients`] | Gets, puts, deletes, compare-and-swaps, compactions | Linearizability |
-//! | [`watchers`] | Reads of the change history | Compared with the event log |
+//! | [`watchers`] | Reads of the change history | Each change arrives once, in order |
 //! | [`background`] | Leases, range deletes, transactions | All stores must be equal |
-//! | Probes | One put to each member in the recovery phase | It must be acknowledged |
-//!
-//! This file is part of the simulator, which runs a whole cluster in one thread, in virtual time.
-//! The replica is Solder's Raft core for one member, which does no I/O: it takes events and returns
-//! effects. The event log is the simulator's record of all committed changes. The recovery phase is
-//! the end of a run, after all faults have been repaired.
+//! | [`probes`] | One put to each member after the faults have ended | It must be acknowledged |
 
 mod background;
 mod clients;
 mod convert;
+mod probes;
 mod watchers;
 
 use std::collections::BTreeMap;
 
-use solder_base::types::{Bytes, NodeId, Outcome, Revision};
+use solder_base::types::{NodeId, Revision};
 use solder_core::replica::{Event, RequestId, RequestResult};
 use solder_core::store::Store;
 use test_support::checkers::history::Op;
@@ -27,14 +26,13 @@ use test_support::checkers::history::Op;
 pub use self::clients::ClientResponse;
 use self::clients::{Client, ClientCall};
 pub use self::convert::to_logged_event;
+pub use self::probes::Probe;
 use self::watchers::Watcher;
 use super::node::SimNode;
 use super::queue::SimEvent;
 use super::rng::RngExt;
 use super::simulation::{Phase, Simulation};
-use super::{MILLI, Micros, SECOND, SimResult};
-
-const PROBE_TIMEOUT: Micros = 10 * SECOND;
+use super::{MILLI, Micros, SimResult};
 
 pub struct Workload {
     clients: Vec<Client>,
@@ -89,37 +87,14 @@ pub struct PendingRequest {
 enum Sender {
     Client(ClientCall),
     Probe,
-    /// The operator, autopilot or a background write. The response is ignored.
+    /// A membership change, a leader transfer or a background write. The response is ignored.
     Unchecked,
-}
-
-/// The state of the write which proves that a node serves requests again after the faults.
-#[derive(Default)]
-pub struct Probe {
-    pub is_acked: bool,
-    /// When the outstanding probe was sent.
-    sent_at: Option<Micros>,
 }
 
 impl Simulation {
     pub fn start_workload(&mut self) {
         self.start_clients();
         self.start_watchers();
-    }
-
-    /// Sends a probe to a node, unless an earlier probe is outstanding and has not timed out.
-    pub fn send_probe(&mut self, id: NodeId) {
-        let now = self.now;
-        let probe = &mut self.node_mut(id).probe;
-        if probe.sent_at.is_some_and(|sent_at| now - sent_at <= PROBE_TIMEOUT) {
-            return;
-        }
-        probe.sent_at = Some(now);
-
-        let key = Bytes::from(format!("probe{id}").as_str());
-        let value = Bytes::from(format!("{id} at {now}").as_str());
-        let request = Request { node: id, sender: Sender::Probe, op: Op::Put { key, value } };
-        self.send_over_client_link(SimEvent::Request(Box::new(request)));
     }
 
     /// Delivers a request or a response after a short delay. In the fault phase, it may be lost.
@@ -195,12 +170,7 @@ impl Simulation {
                     self.send_response(call, response);
                 }
             }
-            Sender::Probe => {
-                let probe = &mut self.node_mut(node).probe;
-                probe.is_acked |= matches!(result, RequestResult::Applied(Outcome::Put(_)));
-                // If the probe has failed, this lets `send_probe` try again immediately.
-                probe.sent_at = None;
-            }
+            Sender::Probe => self.node_mut(node).probe.record_result(&result),
             Sender::Unchecked => {}
         }
         Ok(())

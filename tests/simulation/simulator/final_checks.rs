@@ -1,0 +1,93 @@
+//! The checks at the end of a simulated run, after the cluster has recovered from all faults.
+//!
+//! The members must agree with each other, no write or request may be lost, and the responses that
+//! the clients received must be linearizable. An `Err` describes the guarantee that Solder broke.
+
+use solder_base::types::NodeId;
+use test_support::checkers::linearizability;
+use test_support::checkers::liveness::MemberStatus;
+use test_support::checkers::raft_safety::RaftState;
+
+use super::SimResult;
+use super::node::StoreContents;
+use super::simulation::Simulation;
+
+/// The longest request timeout (100 ticks), plus rounding for when the timeouts change.
+const REQUEST_TICKS_MAX: u64 = 110;
+
+impl Simulation {
+    pub fn check_final_state(&self, members: &[MemberStatus]) -> SimResult {
+        self.check_stores_are_equal(members)?;
+        self.check_acknowledged_entries_are_applied(members)?;
+        self.check_last_revision_is_reached(members)?;
+        self.check_no_entry_was_skipped()?;
+        self.check_no_request_is_stuck()?;
+        linearizability::check(&self.checkers.history, Some(&self.checkers.event_log))?;
+        Ok(())
+    }
+
+    fn check_stores_are_equal(&self, members: &[MemberStatus]) -> SimResult {
+        let Some((first, others)) = members.split_first() else { return Ok(()) };
+
+        // The store applies a large command in several parts, and may be between two of them.
+        // A partly applied command may already have changed which keys are attached to a lease.
+        let compare_lease_keys =
+            self.processes().all(|process| process.store.partly_applied().is_none());
+        let read = |id: NodeId| {
+            StoreContents::read(&self.process(id).store, compare_lease_keys)
+                .map_err(|error| format!("{id} cannot read its store: {error}"))
+        };
+
+        let expected = read(first.node)?;
+        for other in others {
+            let actual = read(other.node)?;
+            if actual != expected {
+                let (a, b) = (first.node, other.node);
+                return Err(format!("the stores of {a} and {b} differ:\n{expected:?}\n{actual:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_acknowledged_entries_are_applied(&self, members: &[MemberStatus]) -> SimResult {
+        let mut states = Vec::new();
+        for member in members {
+            let state = self.process(member.node).raft_state();
+            // Use the store's applied index, because Raft learns of it only after a delay.
+            states.push(RaftState { applied: member.applied, ..state });
+        }
+        self.checkers.raft_safety.check_all_applied(&states)?;
+        Ok(())
+    }
+
+    /// The event log has every change that any node has ever applied.
+    fn check_last_revision_is_reached(&self, members: &[MemberStatus]) -> SimResult {
+        let expected = self.checkers.event_log.last_revision();
+        for member in members {
+            let revision = self.process(member.node).store.revision();
+            if revision != expected {
+                return Err(format!("{} is at revision {revision}, not {expected}", member.node));
+            }
+        }
+        Ok(())
+    }
+
+    /// The safety checker remembers a limited number of entries, and cannot check older ones.
+    fn check_no_entry_was_skipped(&self) -> SimResult {
+        match self.checkers.raft_safety.unchecked_reports() {
+            0 => Ok(()),
+            count => Err(format!("{count} entries were reported too late to be checked")),
+        }
+    }
+
+    /// A running node must respond to every request by its timeout, if only with "result unknown".
+    fn check_no_request_is_stuck(&self) -> SimResult {
+        for request in self.workload.pending.values() {
+            let ticks = self.nodes[&request.node].ticks - request.received_at_tick;
+            if ticks > REQUEST_TICKS_MAX {
+                return Err(format!("{} has not responded in {ticks} ticks", request.node));
+            }
+        }
+        Ok(())
+    }
+}

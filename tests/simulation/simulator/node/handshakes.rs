@@ -1,0 +1,130 @@
+//! Simulates the handshake, the first message on a connection between two nodes.
+//!
+//! Handshakes let a node detect a rollback, in which its storage was replaced with an older backup:
+//!
+//! 1. Each node lists its own process starts on disk.
+//! 2. Its peers remember the node's latest start, and its latest vote or acknowledgement.
+//! 3. A peer sends that `PeerMemory` in a handshake. If the node's disk lacks any of it, the node
+//!    was rolled back, and stops voting until it has caught up.
+//!
+//! Solder's replica (its Raft core) draws that conclusion. This file stands in for the transport of
+//! a real server, which keeps the memories and sends them.
+
+use solder_base::types::{NodeId, ProcessStart, Term};
+use solder_core::raft::PeerMemory;
+use solder_core::replica::{Event, PeerMessage};
+
+use super::NodeProcess;
+use crate::simulator::queue::SimEvent;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{MILLI, Micros, SimResult};
+
+const RECONNECT_INTERVAL: Micros = 200 * MILLI;
+
+/// A handshake that has not been delivered yet. It is dropped if either node crashes.
+pub struct Handshake {
+    from: NodeId,
+    from_incarnation: u64,
+    pub to: NodeId,
+    to_incarnation: u64,
+}
+
+impl Simulation {
+    pub(super) fn schedule_handshake(&mut self, from: NodeId, to: NodeId) {
+        let handshake = Handshake {
+            from,
+            from_incarnation: self.nodes[&from].incarnation,
+            to,
+            to_incarnation: self.nodes[&to].incarnation,
+        };
+        self.schedule(MILLI, SimEvent::Handshake(handshake));
+    }
+
+    /// Delivers a scheduled handshake, or retries later if the nodes cannot connect yet.
+    pub fn try_handshake(&mut self, handshake: Handshake) -> SimResult {
+        let Handshake { from, from_incarnation, to, to_incarnation } = handshake;
+        if !self.is_still_running(from, from_incarnation)
+            || !self.is_still_running(to, to_incarnation)
+        {
+            return Ok(());
+        }
+
+        if self.is_paused(from) || !self.network.are_connected(from, to) {
+            self.schedule(RECONNECT_INTERVAL, SimEvent::Handshake(handshake));
+            return Ok(());
+        }
+        self.deliver_handshake(from, to)
+    }
+
+    /// Immediately delivers any handshakes that are outstanding between two nodes. The simulated
+    /// network has no connections, so it calls this before it delivers each message.
+    pub fn exchange_handshakes(&mut self, a: NodeId, b: NodeId) -> SimResult {
+        for (from, to) in [(a, b), (b, a)] {
+            if self.config.network.handshakes && self.is_running(from) && self.is_running(to) {
+                self.deliver_handshake(from, to)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers a handshake between two running nodes, unless the sender has nothing new to say.
+    fn deliver_handshake(&mut self, from: NodeId, to: NodeId) -> SimResult {
+        let receiver_start = self.process(to).start;
+        let Some(mut memory) = self.process_mut(from).next_handshake(to, receiver_start) else {
+            return Ok(());
+        };
+        if self.config.old_version_node.is_some_and(|id| id == from || id == to) {
+            memory = without_newer_fields(memory);
+        }
+        self.step_replica(to, Event::Handshake { by: from, memory })
+    }
+
+    /// The peers still remember the starts that the rollback erased. They must not cause a second
+    /// alarm, so the node begins a new list of starts. It ignores any start older than that list.
+    pub(super) fn on_recovered_from_rollback(&mut self, id: NodeId) {
+        self.node_mut(id).storage.starts.reset();
+    }
+}
+
+impl NodeProcess {
+    /// If an incoming message is a vote or an acknowledgement, adds it to the memory of its sender.
+    pub(super) fn remember_for_handshake(&mut self, message: &PeerMessage) {
+        let PeerMessage::Raft(envelope) = message else { return };
+        let first_entry_as_leader = self.raft().term_start();
+        let memory = self.peer_memories.entry(envelope.from).or_default();
+        memory.observe(envelope, first_entry_as_leader);
+    }
+
+    /// Returns what this process must tell a peer, or `None` if it has already done so. A handshake
+    /// is due when either node has restarted, and when one of the two flags below has changed.
+    fn next_handshake(&mut self, peer: NodeId, peer_start: ProcessStart) -> Option<PeerMemory> {
+        let raft = self.replica.node();
+        let memory = self.peer_memories.entry(peer).or_default();
+        let previous = *memory;
+
+        memory.start = peer_start;
+        // With only two voters, a rolled-back peer is needed for a quorum, so it may keep voting.
+        memory.is_one_of_two = raft.two_voters().is_some_and(|voters| voters.contains(&peer));
+        // This flag is about the sender's own storage.
+        memory.is_rolled_back = raft.is_rolled_back();
+        if *memory == previous {
+            return None;
+        }
+
+        Some(PeerMemory {
+            // The peer looks for this earlier start in the list on its disk.
+            start: previous.start,
+            // These three fields describe the sender: the end of its log, the last term in which it
+            // may have campaigned, and that its version can relay entries to other members.
+            last: raft.last(),
+            last_candidacy: raft.last_candidacy(),
+            relays: true,
+            ..*memory
+        })
+    }
+}
+
+/// Clears the fields that an older version of Solder neither sends nor reads.
+fn without_newer_fields(memory: PeerMemory) -> PeerMemory {
+    PeerMemory { relays: false, is_entry_of_term: false, last_candidacy: Term(0), ..memory }
+}
