@@ -47,7 +47,7 @@ use self::sim::{RunResult, World};
 const SEEDS: Range<u64> = 0..500;
 
 /// A pass means little unless the seeds have produced each of these events often enough.
-/// The names are those that the simulator passes to `World::count`.
+/// The names are those that the simulator passes to `World::record_coverage`.
 const REQUIRED_EVENTS: [&str; 19] = [
     // The store rejects writes: it is over its quota, is corrupt, or has no space for its WAL.
     "full stores",
@@ -84,9 +84,9 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
         world.add_random_boards();
         world.run_faults_and_recovery();
         // Commands and inputs must now take effect within a second, even with noisy inputs.
-        world.probe_latency();
+        world.run_latency_phase();
         // While the store rejects writes, outputs must stay safe. Afterwards, they must recover.
-        world.probe_full_store();
+        world.run_full_store_phase();
     })
 }
 

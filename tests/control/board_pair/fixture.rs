@@ -40,7 +40,7 @@ pub(crate) struct BoardPair {
     /// The time zone and the location in which both boards evaluate schedules.
     pub(crate) calendar: Calendar,
     /// The Unix time that the wall clocks showed at time zero, or `None` if they are not trusted.
-    pub(crate) clock_s: Option<i64>,
+    pub(crate) wall_clock_start_s: Option<i64>,
     /// How often a controller's timer has fired.
     pub(crate) wakeup_count: u64,
     /// The last reply to a command, which `failing_command` reads.
@@ -54,7 +54,7 @@ pub(crate) struct PairMember {
     /// The board receives watch events.
     pub(crate) is_connected: bool,
     /// The board gets no response when it requests a snapshot of its keys.
-    pub(crate) cannot_sync: bool,
+    pub(crate) gets_no_snapshot: bool,
 
     /// `None` while Solder is not running.
     controller: Option<Controller>,
@@ -90,7 +90,7 @@ impl BoardPair {
             hardware: Hardware::default(),
             now: Duration::ZERO,
             calendar: calendar("UTC0", ""),
-            clock_s: Some(unix_s("2026-01-05T12:00Z")),
+            wall_clock_start_s: Some(unix_s("2026-01-05T12:00Z")),
             wakeup_count: 0,
             last_outcome: None,
         }
@@ -227,16 +227,17 @@ impl BoardPair {
     fn try_command(&mut self, board: usize, output: &str, command: &str) -> Result<(), Failure> {
         let action = Action::parse(command).unwrap();
         self.with_controller(board, |controller, now| {
-            // The last two arguments are the client's name and the ID of the reply.
-            controller.command(now, output, action, "a test", 1)
+            let client_name = "a test";
+            let reply_id = 1;
+            controller.command(now, output, action, client_name, reply_id)
         })
     }
 
     pub(crate) fn set_input(&mut self, board: usize, name: &str, level: Level) {
         self.hardware.levels.insert(name.to_owned(), level.is_on());
         self.with_controller(board, |controller, now| {
-            // The last argument is the number of edges in this event.
-            controller.input_changed(now, name, level.is_on(), 1);
+            let edge_count = 1;
+            controller.input_changed(now, name, level.is_on(), edge_count);
         });
     }
 
@@ -259,8 +260,9 @@ impl BoardPair {
     }
 
     /// Moves the wall clocks without letting time pass.
-    pub(crate) fn step_clock(&mut self, seconds: i64) {
-        self.clock_s = self.clock_s.map(|clock_s| clock_s + seconds);
+    pub(crate) fn move_wall_clock_s(&mut self, seconds: i64) {
+        self.wall_clock_start_s =
+            self.wall_clock_start_s.map(|wall_clock_start_s| wall_clock_start_s + seconds);
         self.run_until_idle();
     }
 
@@ -292,7 +294,7 @@ impl BoardPair {
     }
 
     /// Returns the part of an output's report that explains its level.
-    pub(crate) fn control(&self, output: &str) -> Control {
+    pub(crate) fn level_explanation(&self, output: &str) -> Control {
         self.report(output).control.unwrap()
     }
 }
@@ -356,8 +358,8 @@ impl BoardPair {
     }
 
     fn wall_clock(&self, board: usize) -> WallClock {
-        let Some(clock_s) = self.clock_s else { return WallClock::Untrusted };
-        let start_ms = clock_s * 1000 + self.boards[board].started_at.as_millis() as i64;
+        let Some(wall_clock_start_s) = self.wall_clock_start_s else { return WallClock::Untrusted };
+        let start_ms = wall_clock_start_s * 1000 + self.boards[board].started_at.as_millis() as i64;
         WallClock::Trusted(start_ms, self.calendar.clone())
     }
 
@@ -373,7 +375,7 @@ impl BoardPair {
             Effect::OpenInput(name) => controller.opened(uptime, &name, Ok(hardware.is_on(&name))),
             Effect::Measure(name) => controller.measured(uptime, &name, hardware.measure(&name)),
             // A sync requests a snapshot of the keys. The watch continues from that snapshot.
-            Effect::Sync if member.cannot_sync => {}
+            Effect::Sync if member.gets_no_snapshot => {}
             Effect::Sync => {
                 member.watched_revision = store.history.len();
                 controller.synced(uptime, &store.snapshot());

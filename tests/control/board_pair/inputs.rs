@@ -26,8 +26,14 @@ fn setup_button() -> BoardPair {
     pair
 }
 
-/// The hall has a counter `meter`, whose value is `offset + scale * pulses`.
-fn setup_meter(offset: f64, scale: f64) -> BoardPair {
+/// A counter's value is `offset + scale * pulses`.
+struct Calibration {
+    offset: f64,
+    scale: f64,
+}
+
+/// The hall has a counter `meter`.
+fn setup_meter(Calibration { offset, scale }: Calibration) -> BoardPair {
     let spec = CounterSpec { unit: "L".into(), scale, offset, interval: secs(60) };
     let mut pair = BoardPair::new();
     pair.add(HALL, "meter", Role::Counter(spec));
@@ -35,18 +41,23 @@ fn setup_meter(offset: f64, scale: f64) -> BoardPair {
     pair
 }
 
-/// Switches an input of the hall on for `on_time`, and then off for `off_time`.
-fn pulse(pair: &mut BoardPair, input: &str, on_time: Duration, off_time: Duration) {
+struct Pulse {
+    on: Duration,
+    then_off: Duration,
+}
+
+/// Switches an input of the hall on, and off again.
+fn send(pair: &mut BoardPair, input: &str, pulse: Pulse) {
     pair.set_input(HALL, input, Level::ON);
-    pair.wait(on_time);
+    pair.wait(pulse.on);
     pair.set_input(HALL, input, Level::OFF);
-    pair.wait(off_time);
+    pair.wait(pulse.then_off);
 }
 
 /// Sends pulses to the meter, 100 a second.
 fn pulse_meter(pair: &mut BoardPair, count: u32) {
     for _ in 0..count {
-        pulse(pair, "meter", millis(5), millis(5));
+        send(pair, "meter", Pulse { on: millis(5), then_off: millis(5) });
     }
 }
 
@@ -62,32 +73,32 @@ fn each_gesture_toggles_only_its_own_output() {
     pair.put("shed/fan/wire/hall/button", "toggle on double-press");
 
     // A short press.
-    pulse(&mut pair, "button", millis(100), secs(1));
+    send(&mut pair, "button", Pulse { on: millis(100), then_off: secs(1) });
     assert_eq!(outputs_on(&pair), ["chime"]);
 
     // A long press.
-    pulse(&mut pair, "button", secs(3), secs(1));
+    send(&mut pair, "button", Pulse { on: secs(3), then_off: secs(1) });
     assert_eq!(outputs_on(&pair), ["chime", "heater"]);
 
     // A double press.
-    pulse(&mut pair, "button", millis(60), millis(60));
-    pulse(&mut pair, "button", millis(60), secs(1));
+    send(&mut pair, "button", Pulse { on: millis(60), then_off: millis(60) });
+    send(&mut pair, "button", Pulse { on: millis(60), then_off: secs(1) });
     assert_eq!(outputs_on(&pair), ["chime", "heater", "fan"]);
 
     // Just under 800 ms is still short, and a pause of just over 400 ms separates two presses. So
     // the chime toggles twice.
-    pulse(&mut pair, "button", millis(790), millis(410));
-    pulse(&mut pair, "button", millis(100), secs(1));
+    send(&mut pair, "button", Pulse { on: millis(790), then_off: millis(410) });
+    send(&mut pair, "button", Pulse { on: millis(100), then_off: secs(1) });
     assert_eq!(outputs_on(&pair), ["chime", "heater", "fan"]);
 
     // A pause of just under 400 ms makes a double press, even if the second press is long.
-    pulse(&mut pair, "button", millis(100), millis(390));
-    pulse(&mut pair, "button", secs(2), secs(1));
+    send(&mut pair, "button", Pulse { on: millis(100), then_off: millis(390) });
+    send(&mut pair, "button", Pulse { on: secs(2), then_off: secs(1) });
     assert_eq!(outputs_on(&pair), ["chime", "heater"]);
 
     // A long press that reaches the other board 20 s late is dropped. The maximum age is 10 s.
     pair.disconnect(HALL);
-    pulse(&mut pair, "button", secs(1), secs(20));
+    send(&mut pair, "button", Pulse { on: secs(1), then_off: secs(20) });
     pair.connect(HALL);
     // The heater was on, so this shows that it has not toggled.
     assert!(pair.is_on_after("heater", secs(5)));
@@ -111,8 +122,7 @@ fn rocker_switch_toggles_on_both_edges_but_not_at_a_restart() {
 
 #[test]
 fn counter_is_written_once_a_minute_and_survives_restarts() {
-    // The meter starts at 100, and each pulse adds 0.5.
-    let mut pair = setup_meter(100.0, 0.5);
+    let mut pair = setup_meter(Calibration { offset: 100.0, scale: 0.5 });
 
     // Five minutes of pulses cause one write a minute to the store, and none to the disk.
     let old_revision = pair.store.history.len();
@@ -146,8 +156,7 @@ fn counter_is_written_once_a_minute_and_survives_restarts() {
 #[test]
 fn count_survives_a_start_without_its_counter() {
     for has_quorum in [true, false] {
-        // With no offset and a scale of 1, the meter's value is its number of pulses.
-        let mut pair = setup_meter(0.0, 1.0);
+        let mut pair = setup_meter(Calibration { offset: 0.0, scale: 1.0 });
         if !has_quorum {
             pair.disconnect(HALL);
         }

@@ -8,8 +8,7 @@
 //! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
 //! an output has gone on. The key `OUTPUT/wire/SOURCE` is a *wire*, which makes the output react to
 //! another device. Wires and schedules are the *rules*. `follow` copies an input. The command
-//! `auto` returns control to the rules. `control` is the part of an output's report that explains
-//! its level.
+//! `auto` returns control to the rules.
 
 use std::time::Duration;
 
@@ -68,7 +67,7 @@ fn floor_limit_takes_priority_over_the_thermostat() {
     // The room is cold, but the floor is too hot.
     assert!(!is_on_at(&mut pair, "far", 40.0));
     assert!(!is_on_at(&mut pair, "near", 15.0));
-    assert_eq!(pair.control("shed/relay").decided_by, Priority::Limit);
+    assert_eq!(pair.level_explanation("shed/relay").decided_by, Priority::Limit);
 
     // The limit has its own hysteresis.
     assert!(!is_on_at(&mut pair, "far", 29.0));
@@ -129,8 +128,8 @@ fn plain_off_lasts_an_hour_and_off_keep_lasts_until_auto() {
     // It is 12:01.
     pair.command(SHED, "relay", "off");
     assert!(!pair.is_on_after("relay", secs(10)));
-    let control = pair.control("shed/relay");
-    let reported_end = &control.row(Priority::Override).unwrap().until_time;
+    let explanation = pair.level_explanation("shed/relay");
+    let reported_end = &explanation.row(Priority::Override).unwrap().until_time;
     assert_eq!(unix_s(reported_end), unix_s("2026-01-05T13:01Z"));
     assert!(pair.is_on_after("relay", HOUR));
 
@@ -194,11 +193,11 @@ fn sump_pump_without_a_rest_time_reports_that_it_is_blocked() {
     assert!(!pair.is_on_after("relay", secs(60)));
     // `CatchUp` means that the float switch wants the pump on, but an output with `longest_on` does
     // not restart on its own after a power cut.
-    assert_eq!(pair.control("shed/relay").blocked, Some(Blocked::CatchUp));
+    assert_eq!(pair.level_explanation("shed/relay").blocked, Some(Blocked::CatchUp));
 
     pair.command(SHED, "relay", "auto");
     assert!(pair.is_on_after("relay", secs(60)));
-    assert_eq!(pair.control("shed/relay").blocked, None);
+    assert_eq!(pair.level_explanation("shed/relay").blocked, None);
 }
 
 #[test]

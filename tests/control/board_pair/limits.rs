@@ -19,7 +19,7 @@ use crate::time::secs;
 
 /// The hall has a running pump, a float switch that is off, and a floor sensor at 27 degrees.
 /// `heater_board` has a heater with this limit.
-fn setup(heater_board: usize, limit: &str) -> BoardPair {
+fn setup_heater_with_limit(heater_board: usize, limit: &str) -> BoardPair {
     let mut pair = BoardPair::new();
     pair.add(HALL, "pump", Role::Program(OutputRules::default()));
     pair.add(HALL, "float", INPUT);
@@ -37,7 +37,7 @@ fn setup(heater_board: usize, limit: &str) -> BoardPair {
 #[test]
 fn failed_program_trips_a_limit() {
     for board in [HALL, SHED] {
-        let mut pair = setup(board, "hall/pump on");
+        let mut pair = setup_heater_with_limit(board, "hall/pump on");
         pair.command(board, "heater", "on");
 
         // The pump may still be on, but that is no longer certain.
@@ -52,7 +52,7 @@ fn failed_program_trips_a_limit() {
 fn change_smaller_than_min_change_trips_a_limit() {
     for board in [HALL, SHED] {
         // The condition is true from below 28 degrees until the floor reaches 30 degrees.
-        let mut pair = setup(board, "hall/floor below 28 until 30");
+        let mut pair = setup_heater_with_limit(board, "hall/floor below 28 until 30");
         pair.command(board, "heater", "on");
 
         // Only changes of two degrees are published, except for one that crosses the limit.
@@ -69,7 +69,7 @@ fn change_smaller_than_min_change_trips_a_limit() {
 
 #[test]
 fn pigpio_write_trips_a_remote_limit_immediately() {
-    let mut pair = setup(HALL, "hall/float off");
+    let mut pair = setup_heater_with_limit(HALL, "hall/float off");
     // Give the running shed a fan, which is a plain output like the heater.
     let spec = pair.boards[HALL].devices["heater"].clone();
     pair.with_controller(SHED, |controller, now| controller.add(now, "fan", spec));
@@ -86,11 +86,15 @@ fn pigpio_write_trips_a_remote_limit_immediately() {
 
 #[test]
 fn press_that_has_already_ended_does_not_satisfy_a_limit() {
-    let mut pair = setup(SHED, "hall/float on");
+    let mut pair = setup_heater_with_limit(SHED, "hall/float on");
     pair.put("shed/heater/schedule", "11:00 to 13:00");
 
     // The driver reports two edges in one event: on, and off again.
-    pair.with_controller(HALL, |controller, now| controller.input_changed(now, "float", false, 2));
+    let is_on = false;
+    let edge_count = 2;
+    pair.with_controller(HALL, |controller, now| {
+        controller.input_changed(now, "float", is_on, edge_count)
+    });
     // The schedule wants the heater on, but the float is off again by the time anyone sees it.
     pair.wait(secs(5));
 
@@ -99,7 +103,7 @@ fn press_that_has_already_ended_does_not_satisfy_a_limit() {
 
 #[test]
 fn trip_within_one_batch_of_reports_cancels_a_manual_on() {
-    let mut pair = setup(SHED, "hall/float off");
+    let mut pair = setup_heater_with_limit(SHED, "hall/float off");
     pair.command(SHED, "heater", "on");
 
     // The shed keeps its quorum, but receives both edges of the press together.
@@ -109,22 +113,22 @@ fn trip_within_one_batch_of_reports_cancels_a_manual_on() {
 
     // The limit is satisfied again, but it has tripped in between, which cancels the command.
     assert!(!pair.is_on("heater"));
-    let control = pair.control("shed/heater");
-    golden::assert_message("reason", &control.row(Priority::Command).unwrap().reason);
+    let explanation = pair.level_explanation("shed/heater");
+    golden::assert_message("reason", &explanation.row(Priority::Command).unwrap().reason);
 }
 
 #[test]
 fn new_remote_condition_cancels_a_manual_on_only_if_it_is_false() {
     for (new_limit, is_satisfied) in [("hall/float off", true), ("hall/float on", false)] {
-        let mut pair = setup(SHED, "hall/pump on");
+        let mut pair = setup_heater_with_limit(SHED, "hall/pump on");
         pair.command(SHED, "heater", "on");
 
         // The heater is off until the shed has read the float switch.
-        pair.boards[SHED].cannot_sync = true;
+        pair.boards[SHED].gets_no_snapshot = true;
         pair.put("shed/heater/limit", new_limit);
         assert!(!pair.is_on("heater"));
 
-        // Deliver the snapshot that `cannot_sync` has withheld.
+        // Deliver the snapshot that `gets_no_snapshot` has withheld.
         let snapshot = pair.store.snapshot();
         pair.with_controller(SHED, |controller, now| controller.synced(now, &snapshot));
 

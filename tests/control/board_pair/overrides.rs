@@ -48,12 +48,12 @@ fn off_for_counts_downtime_only_with_a_trusted_clock() {
         pair.command(SHED, "relay", "off for 10m");
 
         // A jump of the clock does not count. Solder runs for 100 s, and is then down for 200 s.
-        pair.step_clock(3600);
+        pair.move_wall_clock_s(3600);
         pair.wait(secs(100));
         pair.stop(SHED);
         pair.wait(secs(200));
         if !is_clock_trusted {
-            pair.clock_s = None;
+            pair.wall_clock_start_s = None;
         }
         pair.start(SHED);
 
@@ -139,7 +139,7 @@ fn reported_end_of_an_override_names_longest_on_only_if_that_comes_first() {
 
         pair.command(SHED, "relay", command);
 
-        let control = pair.control("shed/relay");
-        golden::assert_message(command, &control.row(Priority::Override).unwrap().end());
+        let explanation = pair.level_explanation("shed/relay");
+        golden::assert_message(command, &explanation.row(Priority::Override).unwrap().end());
     }
 }

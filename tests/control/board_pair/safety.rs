@@ -72,7 +72,7 @@ fn invalid_limit_keeps_the_output_off_and_is_reported() {
 
     pair.put("shed/relay/limit", "nonsense");
     assert!(!pair.is_on_after("relay", secs(1)));
-    assert_eq!(pair.control("shed/relay").blocked, Some(Blocked::UnreadableLimit));
+    assert_eq!(pair.level_explanation("shed/relay").blocked, Some(Blocked::UnreadableLimit));
 
     pair.delete("shed/relay/limit");
     assert!(pair.is_on("relay"));
@@ -145,5 +145,5 @@ fn takeover_that_longest_on_cancels_is_reported() {
     pair.command(SHED, "relay", "on");
 
     assert!(!pair.is_on_after("relay", HOUR + secs(100)));
-    assert_eq!(pair.control("shed/relay").blocked, Some(Blocked::LongestOn));
+    assert_eq!(pair.level_explanation("shed/relay").blocked, Some(Blocked::LongestOn));
 }

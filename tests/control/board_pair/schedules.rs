@@ -85,7 +85,7 @@ fn momentary_output_does_not_pulse_for_a_missed_start() {
     pair.cut_power(SHED);
     pair.wait(HOUR);
     pair.start(SHED);
-    pair.step_clock(3600);
+    pair.move_wall_clock_s(3600);
     assert_eq!(pair.on_count("heater"), 1);
 }
 
@@ -101,7 +101,7 @@ fn momentary_output_pulses_once_per_window() {
 
     // The clock steps back, so that 12:01 happens again.
     pair.power_cycle(SHED);
-    pair.step_clock(-60);
+    pair.move_wall_clock_s(-60);
     pair.wait(secs(120));
     assert_eq!(pair.on_count("heater"), 1);
 
@@ -159,7 +159,7 @@ fn schedule_that_cannot_run_reports_why() {
     assert_off_with_note(&mut pair, "no window");
 
     // The wall clock is no longer trusted.
-    pair.clock_s = None;
+    pair.wall_clock_start_s = None;
     pair.put("shed/heater/schedule", "00:00 to 24:00");
     assert_off_with_note(&mut pair, "no clock");
 
@@ -174,7 +174,7 @@ fn idle_board_with_twenty_automations_neither_writes_nor_wakes_up() {
     let mut pair = BoardPair::new();
     // At 51° north in January, the sun sets at about 16:00, so no window opens during the test.
     pair.calendar = calendar("UTC0", "51, 0");
-    pair.clock_s = Some(unix_s("2026-01-05T01:00Z"));
+    pair.wall_clock_start_s = Some(unix_s("2026-01-05T01:00Z"));
     pair.add(HALL, "temp", sensor(24 * HOUR));
     pair.set_reading("temp", 22.0);
     for lamp in &lamps {

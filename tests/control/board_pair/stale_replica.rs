@@ -63,12 +63,9 @@ fn stale_on_override_ends_when_the_board_reconnects() {
     pair.command(HALL, "heater", "off");
     pair.wait(secs(5));
 
-    // A board saves each output's level and the results of its rules in the store, with a version.
-    // After a restart, the state with the higher version normally wins. The first command or change
-    // of a rule before the board reconnects makes the version jump above all versions of earlier
-    // starts (`next_epoch`). So moving the switch makes the stale "on" outrank the cluster's "off".
-    // The override must end anyway, because the cluster's state is newer than the state that the
-    // board restored at its start (`sync_guard`).
+    // Moving the switch makes the board save its stale "on" again, with a higher version than the
+    // cluster's "off". The higher version normally wins, but the override must end anyway: the
+    // "off" is newer than the state that the board started with.
     pair.cut_power(HALL);
     pair.start_offline(HALL, &stale_replica);
     pair.set_input(HALL, "switch", Level::ON);

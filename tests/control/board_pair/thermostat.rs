@@ -44,7 +44,7 @@ fn heats_at(pair: &mut BoardPair, degrees: f64) -> bool {
 }
 
 /// Returns what the heater's report says about the automation with this source.
-fn note(pair: &BoardPair, source: &str) -> String {
+fn heater_note_about(pair: &BoardPair, source: &str) -> String {
     pair.report("shed/heater").progress[source].note.clone()
 }
 
@@ -113,13 +113,13 @@ fn reports_an_override_after_a_restart_and_after_a_sensor_failure() {
     pair.stop(SHED);
     pair.start(SHED);
     assert!(!heats_at(&mut pair, 22.0));
-    golden::assert_message("restart", &note(&pair, "schedule"));
+    golden::assert_message("restart", &heater_note_about(&pair, "schedule"));
 
     pair.put(THRESHOLD, "below 20 until 21");
     pair.command(SHED, "heater", "on");
     pair.break_sensor("temp");
     pair.wait(secs(60));
-    golden::assert_message("sensor failure", &note(&pair, "hall/temp"));
+    golden::assert_message("sensor failure", &heater_note_about(&pair, "hall/temp"));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn sensor_fails_only_after_its_retries() {
     pair.wait(secs(14));
     assert!(!pair.is_on("heater"));
     assert!(pair.is_on("fan"));
-    golden::assert_message("note", &note(&pair, "hall/temp"));
+    golden::assert_message("note", &heater_note_about(&pair, "hall/temp"));
 }
 
 #[test]
@@ -200,13 +200,13 @@ fn timed_override_lasts_for_its_whole_time_and_then_returns_control() {
     heats_at(&mut pair, 22.0);
     pair.command(SHED, "heater", "on for 3h");
     assert!(pair.is_on_after("heater", 3 * HOUR - secs(1)));
-    golden::assert_message("on", &note(&pair, "hall/temp"));
+    golden::assert_message("on", &heater_note_about(&pair, "hall/temp"));
     assert!(!pair.is_on_after("heater", secs(1)));
 
     heats_at(&mut pair, 19.0);
     pair.command(SHED, "heater", "off for 3h");
     assert!(!pair.is_on_after("heater", 3 * HOUR - secs(1)));
-    golden::assert_message("off", &note(&pair, "hall/temp"));
+    golden::assert_message("off", &heater_note_about(&pair, "hall/temp"));
     assert!(pair.is_on_after("heater", secs(1)));
 
     // If the threshold also wants the heater on, it takes over without a gap.
@@ -225,7 +225,7 @@ fn remote_sensor_becomes_unknown_while_the_store_cannot_be_read() {
 
     // The shed keeps its quorum, but it cannot see that the hall is offline.
     pair.cut_power(HALL);
-    pair.boards[SHED].cannot_sync = true;
+    pair.boards[SHED].gets_no_snapshot = true;
     pair.with_controller(SHED, |controller, _| controller.watch_lost());
 
     // After one lease TTL without a watch, the hall's reading may have expired unnoticed.

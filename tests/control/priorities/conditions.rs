@@ -1,14 +1,12 @@
-//! The model of one condition of a rule or a limit, such as `b0/float on`, `b1/cellar below 1 until
-//! 2` or `12:00:10 to 12:00:40`.
+//! The model of one condition, such as `b0/float on`, `b1/cellar below 1 until 2` or `12:00:10 to
+//! 12:00:40`.
+//!
+//! In the `priorities` tests, a *rule* switches an output on while its conditions are true, and a
+//! *limit* keeps it off unless they are. The `View` holds the readings that the board has received.
+//! A sensor reads `COLD` (0), `WARM` (2), or 1, at which a comparison keeps its last result.
 //!
 //! A condition on an unknown device is neither true nor false. That is separate from the model's
 //! own uncertainty, which a [`Fact`] expresses as `Maybe`.
-//!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. A *rule* switches the boiler while its conditions are true, and a *limit* keeps it off
-//! unless they are. The `View` holds the readings that the board has received. A sensor reads
-//! `COLD` (0), `WARM` (2), or 1, at which a comparison keeps its last result.
 
 use super::logic::{Fact, Maybe, No, Yes};
 use super::settings::{COLD, Condition, WARM};
@@ -50,16 +48,18 @@ impl ConditionState {
     }
 
     fn evaluate(&self) -> Fact {
+        let is_cold = self.reading == Reading::Number(COLD.into());
+        let is_warm = self.reading == Reading::Number(WARM.into());
         match (self.condition, self.reading) {
             (_, Reading::Ambiguous | Reading::Fetching) => Maybe,
             (Condition::Level(_, expected), Reading::Level(is_on)) => (is_on == expected).into(),
             (Condition::Window { start_s, end_s }, Reading::Number(now_s)) => {
                 (start_s..end_s).contains(&now_s).into()
             }
-            (Condition::Below(_), Reading::Number(COLD)) => Yes,
-            (Condition::Below(_), Reading::Number(WARM)) => No,
-            (Condition::Above(_), Reading::Number(COLD)) => No,
-            (Condition::Above(_), Reading::Number(WARM)) => Yes,
+            (Condition::Below(_), _) if is_cold => Yes,
+            (Condition::Below(_), _) if is_warm => No,
+            (Condition::Above(_), _) if is_cold => No,
+            (Condition::Above(_), _) if is_warm => Yes,
             // The value is unknown, or between the two bounds of the hysteresis.
             _ => self.last_result,
         }

@@ -43,19 +43,19 @@ impl Fact {
     }
 
     /// Returns what is known about a value that may be either of the two.
-    pub(crate) fn either(self, other: Fact) -> Fact {
+    pub(crate) fn same_or_maybe(self, other: Fact) -> Fact {
         if self == other { self } else { Maybe }
     }
 
     pub(crate) fn differs_from(self, other: Fact) -> Fact {
-        self.select(!other, other)
+        self.if_else(!other, other)
     }
 
     /// `if self { then } else { otherwise }`
-    pub(crate) fn select(self, then: Fact, otherwise: Fact) -> Fact {
+    pub(crate) fn if_else(self, then: Fact, otherwise: Fact) -> Fact {
         match self {
             Yes => then,
-            Maybe => then.either(otherwise),
+            Maybe => then.same_or_maybe(otherwise),
             No => otherwise,
         }
     }
@@ -71,6 +71,6 @@ impl Not for Fact {
     type Output = Fact;
 
     fn not(self) -> Fact {
-        self.select(No, Yes)
+        self.if_else(No, Yes)
     }
 }

@@ -8,24 +8,25 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`settings`], [`workload`] | Generate the settings, and change them during a run |
-//! | [`observation`], [`observer`], [`view`] | Record what each board has received |
-//! | [`model`], [`rules`], [`conditions`], [`overrides`] | Derive the boiler's level from that |
-//! | [`compare`] | Check the hardware against the model |
+//! | [`observation`], [`timeouts`], [`observer`], [`view`] | Record what each board knows |
+//! | [`model`], [`rules`], [`conditions`], [`commands`] | Derive the boiler's level from that |
+//! | [`compare`], [`final_checks`] | Check the hardware against the model |
 //!
 //! A *rule* switches an output by an input (a *wire*), a sensor (a *threshold*) or the time of day
 //! (a *schedule*). A *limit* keeps an output off unless its condition is known to be true. A
-//! *sample* is a comparison that the simulator makes once a second. Each seed gives one
-//! reproducible run.
+//! *sample* is a comparison that the simulator makes once a second.
 
+mod commands;
 mod compare;
 mod conditions;
+mod final_checks;
 mod logic;
 mod model;
 mod observation;
 mod observer;
-mod overrides;
 mod rules;
 mod settings;
+mod timeouts;
 mod view;
 mod workload;
 
@@ -35,9 +36,11 @@ use std::time::Duration;
 use solder_base::types::{Bug, Bugs};
 use test_support::random;
 
+use self::logic::Yes;
 pub(crate) use self::model::Row;
 pub(crate) use self::observation::Observation;
 pub(crate) use self::observer::Observer;
+use crate::sim::cluster::NO_RESERVE;
 use crate::sim::invariants::Invariant;
 use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
 use crate::sim::{Counts, RunResult, World};
@@ -84,13 +87,37 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.schedule_boiler_workload();
         world.expire_leases_every_second();
-        world.schedule(millis(500), World::sample_every_second);
+        world.schedule(millis(500), sample_every_second);
 
         world.run_until(RUN_TIME);
         for board_id in world.board_ids() {
-            world.check_final_view(board_id);
+            world.check_final_readings(board_id);
+            world.check_limit_is_saved(board_id);
         }
     })
+}
+
+/// Compares each boiler with the model, and counts how often the model requires a level. This does
+/// not poll the controllers, so it reveals a timer that they have forgotten to set.
+fn sample_every_second(world: &mut World) {
+    world.schedule(secs(1), sample_every_second);
+    for board_id in world.board_ids() {
+        if world.is_down_or_stopping(board_id) {
+            continue;
+        }
+        world.update_model(board_id);
+        world.record_coverage("samples");
+
+        let Some(required) = world.compare_level_with_model(board_id) else { continue };
+        world.record_coverage(required.reason.name());
+        world.record_coverage(if required.is_on == Yes { "required on" } else { "required off" });
+        if world.check_space(NO_RESERVE).is_err() {
+            world.record_coverage("required in a full store");
+        }
+        if !world.is_connected(board_id) {
+            world.record_coverage("required without a quorum");
+        }
+    }
 }
 
 #[test]
@@ -109,10 +136,7 @@ fn hardware_matches_the_model() {
 
 /// A model that always allows both levels would pass every seed.
 /// So it must require a level in most samples, and "on" in a fair share of them.
-///
-/// The simulator counts each sample under `samples`, and also under `required on` or `required off`
-/// if the model required that level and the boiler had it. The bounds guard against a change that
-/// makes the model lenient. They are not product rules.
+/// The bounds only guard against a change that makes the model lenient.
 fn assert_model_is_strict(counts: &Counts) {
     let on_percent = 100 * counts["required on"] / counts["samples"];
     let off_percent = 100 * counts["required off"] / counts["samples"];

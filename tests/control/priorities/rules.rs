@@ -1,16 +1,16 @@
-//! The model of an output's rules: which level each wire, threshold or schedule wants, and how
-//! those levels combine.
+//! The model of an output's automation rules: which level each rule wants, and how those levels
+//! combine.
+//!
+//! | Kind of rule | Wants "on" |
+//! |---|---|
+//! | `follow` wire | While its input is on |
+//! | `hold` wire | While its input is on, and for `HOLD_TIME` afterwards |
+//! | Threshold | While a sensor is beyond a bound, optionally with a minimum time in each state |
+//! | Schedule | During a window of the day |
 //!
 //! In the modes `any` and `all`, the result depends only on what the rules want now. In the mode
-//! `latest`, the rule that has *acted* last decides, which usually means the rule that changed
-//! last. A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
-//!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. A `follow` *wire* copies an input, and a `hold` wire stays on for a time after the
-//! input's release. A *threshold* compares a sensor with two bounds, and may have a minimum time in
-//! each state. A *schedule* is on during a window of the day. A rule's *trigger* is its input,
-//! comparison or window. The `View` holds the settings and readings that the board has received.
+//! `latest`, the rule that has *acted* (asked for a level) last decides. The `View` is what the
+//! board has received. A [`Fact`] is `Yes`, `No`, or `Maybe` if the model cannot tell.
 
 use std::time::Duration;
 
@@ -27,13 +27,12 @@ pub(crate) struct Rules {
     pub(crate) mode: CombineMode,
     /// Whether the rules together want the output on.
     pub(crate) level: Fact,
-    /// In the mode `latest`, the level may be one that no rule wants, until a rule acts. `model.rs`
-    /// sets this after an edit of the rules or an `on for` command, which can leave a level behind.
-    pub(crate) may_diverge: bool,
+    /// In the mode `latest`, the level may be one that no rule wants, until a rule acts. An edit of
+    /// the rules or an `on for` command can leave such a level behind.
+    pub(crate) may_have_leftover_level: bool,
     /// In the mode `latest`, the last action may be the "off" of a rule that a restart has lost.
-    may_stay_off: bool,
-    /// Some rule may have acted in the last update. `model.rs` then stops requiring "off" from an
-    /// output that had reached its maximum on time.
+    may_be_off_by_lost_rule: bool,
+    /// Some rule may have acted in the last update.
     pub(crate) has_acted: bool,
 }
 
@@ -88,7 +87,10 @@ impl Rules {
         let new_rules = view.rules();
         let has_lost_rule = self.iter().any(|rule| !new_rules.contains(&rule));
 
-        *self = Rules { may_stay_off: self.may_stay_off || has_lost_rule, ..Rules::default() };
+        *self = Rules {
+            may_be_off_by_lost_rule: self.may_be_off_by_lost_rule || has_lost_rule,
+            ..Rules::default()
+        };
         self.replace(view);
     }
 
@@ -109,9 +111,8 @@ impl Rules {
             CombineMode::Any => any_wants_on,
             CombineMode::All => all_want_on,
             CombineMode::Latest => {
-                // `either` gives `Maybe` unless both facts are equal, that is, unless all rules
-                // agree.
-                return self.follow_latest(&actions, any_wants_on.either(all_want_on));
+                let consensus = any_wants_on.same_or_maybe(all_want_on);
+                return self.follow_latest(&actions, consensus);
             }
         };
 
@@ -133,17 +134,20 @@ impl Rules {
     /// the level on which all rules agree, or else `Maybe`.
     fn follow_latest(&mut self, actions: &[RuleAction], consensus: Fact) -> Fact {
         let has_acted = Fact::any(actions.iter().map(|action| action.has_happened));
-        if let Some(new_level) = actions.iter().map(|action| action.is_on).reduce(Fact::either) {
-            self.level = has_acted.select(new_level, self.level);
+        // The order of simultaneous actions is unknown, so their level counts only if they agree.
+        let requested_levels = actions.iter().map(|action| action.is_on);
+        if let Some(new_level) = requested_levels.reduce(Fact::same_or_maybe) {
+            self.level = has_acted.if_else(new_level, self.level);
         }
         if has_acted == Yes {
-            self.may_diverge = false;
-            self.may_stay_off = false;
+            self.may_have_leftover_level = false;
+            self.may_be_off_by_lost_rule = false;
         }
 
         // If all rules agree, it does not matter which of them has acted last.
-        if self.level == Maybe && !self.may_diverge {
-            self.level = if self.may_stay_off { consensus.at_most_maybe() } else { consensus };
+        if self.level == Maybe && !self.may_have_leftover_level {
+            self.level =
+                if self.may_be_off_by_lost_rule { consensus.at_most_maybe() } else { consensus };
         }
         has_acted
     }
@@ -152,6 +156,7 @@ impl Rules {
 #[derive(Debug)]
 struct RuleState {
     rule: Rule,
+    /// The rule's input, comparison or window.
     trigger: ConditionState,
     /// The rule's `while` conditions.
     conditions: Vec<ConditionState>,
@@ -209,9 +214,8 @@ impl RuleState {
         let trigger = &self.trigger;
         let are_all_true = Fact::all(self.conditions.iter().map(ConditionState::is_true));
         let is_any_false = Fact::any(self.conditions.iter().map(ConditionState::is_false));
-        // `driven_at` is the last time at which the output's driver was running or failing. Any
-        // switch was no later than that, so afterwards a minimum time runs for at most this long.
-        let may_be_in_minimum_time = view.now < view.driven_at + MINIMUM_TIME;
+        // The output's last switch was no later than `driver_busy_at`.
+        let may_be_in_minimum_time = view.now < view.driver_busy_at + MINIMUM_TIME;
 
         match (self.rule.kind, self.rule.if_unknown) {
             (RuleKind::Hold, _) => self.hold.update(view.now, trigger.is_true(), are_all_true),
@@ -219,7 +223,7 @@ impl RuleState {
             // Without `if-unknown`, a wire keeps its last level while its input is unknown.
             (RuleKind::Follow, None) if self.conditions.is_empty() => trigger.last_result,
             (RuleKind::Follow, None) => {
-                trigger.is_known.select(trigger.last_result, Maybe).and(are_all_true)
+                trigger.is_known.if_else(trigger.last_result, Maybe).and(are_all_true)
             }
             // `if_unknown` is the option that sets the level for when a device has no value. With
             // `if-unknown on`, only something that is known to be false switches off.
@@ -273,6 +277,6 @@ impl HoldTimer {
         self.is_pressed = is_input_on.and(is_enabled);
         let is_surely_held = Fact::from(now < self.surely_held_until);
         let may_be_held = Fact::from(now < self.maybe_held_until);
-        self.is_pressed.or(is_surely_held.either(may_be_held))
+        self.is_pressed.or(is_surely_held.same_or_maybe(may_be_held))
     }
 }

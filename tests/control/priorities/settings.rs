@@ -1,16 +1,9 @@
-//! Random rules, limits and safety settings for the *boiler*, the output that the model predicts.
+//! Random settings for the *boiler*, the output whose level a model predicts in the `priorities`
+//! tests.
 //!
-//! The controller gets a setting as text, which the `Display` implementations produce. The model
-//! gets these types, so the two do not even share a parser.
-//!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. A *rule* switches the boiler by an input (a *wire*), a sensor (a *threshold*) or the time
-//! of day (a *schedule*). `below 1 until 2` is true from a value below 1 until the value reaches 2.
-//!
-//! The safety settings are `longest_on` (a maximum on time), `rest` (a pause after that time), an
-//! *interlock* (only one output of a group is on) and a *failsafe* (a level for when the board has
-//! no quorum).
+//! A *rule* switches the boiler by an input (a *wire*), a sensor (a *threshold*) or the time of day
+//! (a *schedule*). The real controller gets a setting as text, which the `Display` implementations
+//! produce. The model gets these types, so the two do not even share a parser.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -25,13 +18,15 @@ use crate::time::{millis, secs};
 /// The output that the model predicts. Each board has one.
 pub(crate) const BOILER: &str = "boiler";
 /// An output that only commands switch, and that rules read.
-pub(crate) const MODE_OUTPUT: &str = "mode";
-/// The other member of a boiler's interlock.
-pub(crate) const RIVAL: &str = "rival";
-/// Reads `COLD`, `WARM`, or the value 1, which is inside the hysteresis of every comparison.
+pub(crate) const MANUAL_OUTPUT: &str = "mode";
+/// The other member of a boiler's *interlock*, a group of outputs of which only one may be on.
+pub(crate) const INTERLOCK_PARTNER: &str = "rival";
+/// Reads `COLD`, `MILD` or `WARM`.
 pub(crate) const SENSOR: &str = "cellar";
-pub(crate) const COLD: i64 = 0;
-pub(crate) const WARM: i64 = 2;
+pub(crate) const COLD: u8 = 0;
+/// This is between the two bounds of every comparison, which then keeps its last result.
+pub(crate) const MILD: u8 = 1;
+pub(crate) const WARM: u8 = 2;
 pub(crate) const INPUTS: [&str; 2] = ["float", "motion"];
 /// The `min-on` and `min-off` of the thresholds that have them.
 pub(crate) const MINIMUM_TIME: Duration = secs(2);
@@ -107,10 +102,15 @@ pub(crate) fn other_board(board_id: BoardId) -> BoardId {
     1 - board_id
 }
 
+pub(crate) fn limit_key(board_id: BoardId) -> String {
+    format!("devices/b{board_id}/{BOILER}/limit")
+}
+
 /// Returns the settings that a boiler has in the config file. These never change during a run.
-pub(crate) fn random_safety(rng: &mut Rng) -> OutputRules {
+pub(crate) fn random_safety_settings(rng: &mut Rng) -> OutputRules {
     let mut rules = OutputRules::default();
     match rng.u8(..10) {
+        // A maximum on time, without or with a pause after it.
         0 => rules.longest_on = Some(secs(6)),
         1 | 2 => {
             rules.longest_on = Some(secs(6));
@@ -125,11 +125,12 @@ pub(crate) fn random_safety(rng: &mut Rng) -> OutputRules {
         _ => {}
     }
 
+    // A failsafe forces a level once the board has had no quorum for the time `after`.
     if one_in(rng, 3) {
         // The other safety settings do not allow a failsafe level of "on".
         let level = Level::from(rules == OutputRules::default() && rng.bool());
-        rules.failsafe =
-            Some(Failsafe { level, after: pick(rng, &[None, Some(secs(4)), Some(secs(4))]) });
+        let after = pick(rng, &[None, Some(secs(4)), Some(secs(4))]);
+        rules.failsafe = Some(Failsafe { level, after });
     }
     rules
 }
@@ -147,7 +148,7 @@ impl Condition {
             }
             // Only the second boiler reads the first, so there is no cycle.
             4 if board < board_id => Condition::Level(Source { board, name: BOILER }, rng.bool()),
-            4 => Condition::Level(Source { board, name: MODE_OUTPUT }, rng.bool()),
+            4 => Condition::Level(Source { board, name: MANUAL_OUTPUT }, rng.bool()),
             _ => Condition::Level(Source { board, name: pick(rng, &INPUTS) }, rng.bool()),
         }
     }
@@ -223,7 +224,7 @@ impl Setting {
                 Some(source) => &format!("wire/{source}"),
                 None => "schedule",
             },
-            Setting::Limit(_) | Setting::InvalidLimit => "limit",
+            Setting::Limit(_) | Setting::InvalidLimit => return limit_key(board_id),
             Setting::Combine(_) => "combine",
         };
         format!("devices/b{board_id}/{BOILER}/{part}")

@@ -1,14 +1,10 @@
-//! What one board can know about its *boiler*, the output that the model predicts: the settings,
-//! readings and driver results that the simulator has delivered to the board.
+//! What one board knows about its *boiler*, an output whose level a model predicts in the
+//! `priorities` tests: the settings, readings and driver results that the board has received.
 //!
-//! This is the model's only input. None of it is read from the board's controller. A [`Fact`] is
-//! `Yes`, `No` or `Maybe`.
-//!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. A *rule* switches the boiler by an input (a *wire*), a sensor or the time of day. A
-//! *limit* keeps an output off unless its condition is known to be true. An *interlock* allows only
-//! one output of a group to be on. `longest-on` is the boiler's maximum on time.
+//! This is the model's only input. None of it is read from the real controller under test. The
+//! settings are *rules*, which switch the boiler by an input (a *wire*), a sensor or the time of
+//! day, and a *limit*, which keeps it off. `longest-on` is the boiler's maximum on time. A [`Fact`]
+//! is `Yes`, `No` or `Maybe`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,32 +66,31 @@ pub(crate) struct View {
     /// has failed. Such a level does not satisfy a limit.
     pub(crate) uncertain: BTreeSet<Source>,
     /// The input of a wire has changed since the last update of the model.
-    pub(crate) has_edge: bool,
+    pub(crate) has_wire_input_changed: bool,
     /// The same, for a wire that gives commands (`toggle` or `set`).
-    pub(crate) has_button_edge: bool,
+    pub(crate) has_button_changed: bool,
 
     pub(crate) has_quorum: bool,
     /// The failsafe's delay counts from this time, both for its start and for its end.
     pub(crate) quorum_changed_at: Duration,
     /// The process has read a snapshot of its keys from the cluster.
-    pub(crate) has_synced: bool,
+    pub(crate) has_snapshot: bool,
     /// The board started with a saved "on" that the cluster had already replaced. The model then
-    /// allows "on" against the rules, until `has_synced`.
-    pub(crate) has_stale_on: bool,
+    /// allows "on" against the rules, until `has_snapshot`.
+    pub(crate) has_restored_outdated_on: bool,
 
     /// Whether the other member of the boiler's interlock keeps it off.
     pub(crate) is_interlocked: Fact,
     /// The last time at which the boiler's driver was running or failing. For `MINIMUM_TIME`
     /// afterwards, the model does not predict a rule that has a minimum on and off time.
-    pub(crate) driven_at: Duration,
+    pub(crate) driver_busy_at: Duration,
     /// When the boiler's driver first finished an "on". `longest-on` counts from this time.
     pub(crate) on_since: Option<Duration>,
     /// When the boiler went from on to off. A threshold's minimum off time counts from this time.
     pub(crate) off_since: Option<Duration>,
-    /// The driver was called with "off" before `longest-on` expired (`compare_drive` records that),
-    /// or it failed to switch on. In both cases, the controller may not count `longest-on` as
-    /// expired when its time comes. A successful "on" clears this.
-    pub(crate) is_switching_off: bool,
+    /// The controller may not count `longest-on` as expired when its time comes, because an "off"
+    /// was already on its way, or because the "on" has failed.
+    pub(crate) is_longest_on_in_doubt: bool,
     pub(crate) rest: Rest,
 }
 
@@ -104,7 +99,7 @@ impl View {
         self.readings.get(&source).copied().unwrap_or_default()
     }
 
-    /// Stores a reading, and records an edge if it may have changed the input of a wire.
+    /// Stores a reading, and records if it may have changed the input of a wire.
     pub(crate) fn set_reading(&mut self, source: Source, reading: Reading) {
         let old_reading = self.readings.insert(source, reading);
         if old_reading == Some(reading) && reading != Reading::Ambiguous {
@@ -115,15 +110,15 @@ impl View {
             if let Setting::Rule(rule) = setting
                 && rule.trigger.source() == Some(source)
             {
-                self.has_edge |= !matches!(rule.kind, RuleKind::Threshold { .. });
-                self.has_button_edge |= matches!(rule.kind, RuleKind::Button(_));
+                self.has_wire_input_changed |= !matches!(rule.kind, RuleKind::Threshold { .. });
+                self.has_button_changed |= matches!(rule.kind, RuleKind::Button(_));
             }
         }
     }
 
-    pub(crate) fn clear_edges(&mut self) {
-        self.has_edge = false;
-        self.has_button_edge = false;
+    pub(crate) fn clear_input_changes(&mut self) {
+        self.has_wire_input_changed = false;
+        self.has_button_changed = false;
     }
 
     pub(crate) fn limit(&self) -> Option<&Setting> {
@@ -163,7 +158,7 @@ impl View {
 
         if self.now < on_since + longest_on {
             No
-        } else if self.is_switching_off {
+        } else if self.is_longest_on_in_doubt {
             Maybe
         } else {
             Yes
@@ -175,15 +170,25 @@ impl View {
         self.rest.is_due.and(!has_ended)
     }
 
+    /// Records the start of a call to the boiler's driver.
+    pub(crate) fn drive_started(&mut self, safety: &OutputRules, level: Level) {
+        if level.is_on() {
+            self.off_since = None;
+        } else if self.has_exceeded_longest_on(safety) == No {
+            // A slow "off" can begin before `longest-on` expires, and end afterwards.
+            self.is_longest_on_in_doubt = true;
+        }
+    }
+
     /// Records the result of a call to the boiler's driver.
     ///
     /// Even a failed "on" may have switched the hardware, so it starts the on time. Only a
     /// successful "off" ends the on time.
     pub(crate) fn drive_finished(&mut self, safety: &OutputRules, level: Level, is_ok: bool) {
-        self.driven_at = self.now;
+        self.driver_busy_at = self.now;
         if level.is_on() {
             self.on_since.get_or_insert(self.now);
-            self.is_switching_off = !is_ok;
+            self.is_longest_on_in_doubt = !is_ok;
         } else if is_ok {
             self.switched_off(safety);
         } else if self.rest.ends_at.is_some_and(|end| self.now < end) {

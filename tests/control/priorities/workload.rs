@@ -1,15 +1,10 @@
-//! The random workload of the `priorities` tests.
+//! The random workload of the `priorities` tests, which run two boards in the fault simulator
+//! (`World`).
 //!
-//! Each board has a *boiler*, the output that the model predicts, and the devices that its rules
-//! can read. During a run, those devices change, clients send commands, and users edit the boiler's
-//! settings: its rules, its limit, and how the rules combine.
-//!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. A *rule* switches the boiler by an input, a sensor or the time of day. A *limit* keeps an
-//! output off unless its condition is known to be true. Rules can also read `MODE_OUTPUT`, which
-//! only commands switch. `RIVAL` shares an *interlock* with the boiler, so only one of them may be
-//! on. Each board's `Observer` holds its model.
+//! Each board has a *boiler*, the output that its `Observer` predicts, and the devices that the
+//! boiler's settings can read. The settings are automation *rules*, the mode in which they combine,
+//! and a *limit*, a condition that must be true for the boiler to be on. During a run, the devices
+//! change, clients send commands, and users edit the settings.
 
 use std::time::Duration;
 
@@ -19,11 +14,13 @@ use solder_control::device::{Action, Level, OutputRules};
 use super::observation::Observation;
 use super::observer::Observer;
 use super::settings::{
-    BOILER, INPUTS, MODE_OUTPUT, RIVAL, Rule, SENSOR, Setting, other_board, random_safety,
+    BOILER, COLD, INPUTS, INTERLOCK_PARTNER, MANUAL_OUTPUT, MILD, Rule, SENSOR, Setting, WARM,
+    other_board, random_safety_settings,
 };
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
 use crate::sim::clients::Delivery;
-use crate::sim::process::Exit;
+use crate::sim::cluster::NO_RESERVE;
+use crate::sim::process::{Exit, SHORT_DOWNTIME};
 use crate::sim::{BoardId, World, one_in, pick};
 use crate::store::{delete_op, put_op, unconditional};
 use crate::time::{millis, secs};
@@ -53,22 +50,22 @@ impl World {
     fn add_boiler_board(&mut self) {
         // These are the boiler's settings from the config file, such as its longest time on and its
         // interlock. They never change during a run.
-        let safety = random_safety(&mut self.rng);
+        let safety = random_safety_settings(&mut self.rng);
         let mut board = SimBoard::default();
         board.inputs.extend(INPUTS.map(|name| (name, SimInput::default())));
-        // The value is the time at which the sensor was last read.
-        board.sensors.insert(SENSOR, Duration::ZERO);
-        // The sensor starts cold (0) or warm (2).
-        board.temperature = Some(pick(&mut self.rng, &[0, 2]));
+        board.sensor_read_times.insert(SENSOR, Duration::ZERO);
+        board.temperature = Some(pick(&mut self.rng, &[COLD, WARM]));
 
         // An external program, which takes time, may switch the boiler instead of a GPIO line.
         let is_program = one_in(&mut self.rng, 4);
         board.outputs.insert(BOILER, SimOutput { is_program, ..SimOutput::new(safety.clone()) });
-        board.outputs.insert(MODE_OUTPUT, SimOutput::default());
+        // Only commands switch this output, and the boiler's settings can read it.
+        board.outputs.insert(MANUAL_OUTPUT, SimOutput::default());
+        // An interlock keeps two outputs from being on together.
         if safety.interlock.is_some() {
             let rules =
                 OutputRules { interlock: safety.interlock.clone(), ..OutputRules::default() };
-            board.outputs.insert(RIVAL, SimOutput::new(rules));
+            board.outputs.insert(INTERLOCK_PARTNER, SimOutput::new(rules));
         }
 
         self.observers.push(Observer::new(self.boards.len(), safety));
@@ -101,9 +98,9 @@ impl World {
             });
         }
         self.schedule_repeatedly(ACTIVE_TIME, secs(8), move |world| {
-            // `None` is a failed read, 0 is cold and 2 is warm. At 1, a comparison keeps its last
-            // result.
-            let values = [None, Some(0), Some(0), Some(0), Some(1), Some(1), Some(2), Some(2)];
+            let (cold, mild, warm) = (Some(COLD), Some(MILD), Some(WARM));
+            let failed_read = None;
+            let values = [failed_read, cold, cold, cold, mild, mild, warm, warm];
             world.boards[board_id].temperature = pick(&mut world.rng, &values);
         });
 
@@ -123,9 +120,9 @@ impl World {
         let plain = Action::Level(level);
 
         if one_in(&mut self.rng, 4) {
-            self.send_command(board_id, board_id, MODE_OUTPUT, plain, Delivery::Confirmed);
-        } else if self.boards[board_id].outputs.contains_key(RIVAL) && self.rng.bool() {
-            self.send_command(board_id, board_id, RIVAL, timed, Delivery::Confirmed);
+            self.send_command(board_id, board_id, MANUAL_OUTPUT, plain, Delivery::AwaitOutcome);
+        } else if self.boards[board_id].outputs.contains_key(INTERLOCK_PARTNER) && self.rng.bool() {
+            self.send_command(board_id, board_id, INTERLOCK_PARTNER, timed, Delivery::AwaitOutcome);
         } else {
             let rng = &mut self.rng;
             // `Keep` holds the level until the next command, whatever the rules want. `Auto` ends
@@ -134,7 +131,7 @@ impl World {
                 pick(rng, &[plain, plain, timed, timed, Action::Keep(level), Action::Auto]);
             let client_board = pick(rng, &[board_id, board_id, other_board(board_id)]);
             // A raw put only writes the command's key, so the model never learns its outcome.
-            let delivery = if one_in(rng, 20) { Delivery::RawPut } else { Delivery::Confirmed };
+            let delivery = if one_in(rng, 20) { Delivery::RawPut } else { Delivery::AwaitOutcome };
             self.send_command(client_board, board_id, BOILER, action, delivery);
         }
     }
@@ -159,7 +156,7 @@ impl World {
         if one_in(&mut self.rng, 8) {
             let delay = self.random_duration(millis(60));
             self.schedule(delay, move |world| {
-                world.exit_process(board_id, Exit::PowerCut, secs(1))
+                world.exit_process(board_id, Exit::PowerCut, SHORT_DOWNTIME)
             });
         }
     }
@@ -175,7 +172,7 @@ impl World {
 
     /// The edit is lost if the store rejects writes.
     fn try_write(&mut self, op: TxnOp) {
-        if self.commit(&unconditional(vec![op]), None).is_ok() {
+        if self.commit(&unconditional(vec![op]), NO_RESERVE).is_ok() {
             self.replicate();
         }
     }
@@ -183,10 +180,10 @@ impl World {
     /// Sets the wall clocks to a new offset in seconds, or makes them untrusted (`None`).
     fn jump_clock(&mut self) {
         self.clock_offset_s = pick(&mut self.rng, &[None, Some(-20), Some(0), Some(20)]);
-        self.count("clock jumps");
+        self.record_coverage("clock jumps");
         self.trace(|| format!("the offset of the clocks is {:?}", self.clock_offset_s));
         for board_id in self.board_ids() {
-            self.observe(board_id, Observation::ClockJumped);
+            self.notify_model(board_id, Observation::ClockJumped);
             self.poll_controller(board_id);
         }
     }

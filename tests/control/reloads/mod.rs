@@ -5,12 +5,14 @@
 //! definitions, or cancels the reload.
 //!
 //! The tests in this file add random reloads ([`workload`]) to the fault simulator in `sim`. All of
-//! the simulator's invariants must still hold, as well as those in [`invariants`]. [`scenarios`]
-//! has step-by-step tests.
+//! the simulator's invariants must still hold, as well as those in [`invariants`], [`fan`] and
+//! [`counter`]. [`scenarios`] has step-by-step tests.
 //!
 //! The *controller* is the logic that switches a board's outputs. The simulator runs the real
 //! controllers of several boards in virtual time, and each seed gives one reproducible run.
 
+mod counter;
+mod fan;
 mod invariants;
 mod renames;
 mod scenarios;
@@ -21,7 +23,8 @@ use std::ops::Range;
 use solder_base::types::{Bug, Bugs};
 use test_support::random;
 
-pub(crate) use self::workload::{ReloadState, counter_role};
+pub(crate) use self::counter::counter_role;
+pub(crate) use self::workload::ReloadState;
 use crate::sim::invariants::Invariant;
 use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
 use crate::sim::{RunResult, World};
@@ -53,8 +56,8 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
 
         // Each remaining fan must follow its input. An unused name must have no published state.
         world.check_final_fans();
-        world.probe_latency();
-        world.probe_full_store();
+        world.run_latency_phase();
+        world.run_full_store_phase();
     })
 }
 
@@ -73,7 +76,9 @@ fn invariants_hold_across_random_reloads() {
 #[test]
 fn finds_every_deliberate_bug() {
     for (bug, invariant) in [
+        // A reload also switches the outputs that it does not change.
         (Bug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
+        // A reload drops the old driver of an output that is still on.
         (Bug::RetiredWhileOn, Invariant::OffBeforeRedefinition),
         // A redefined counter loses the pulses that it has not yet published.
         (Bug::ReloadLosesCount, Invariant::ReloadKeepsCount),

@@ -1,12 +1,10 @@
-//! Renamed devices in the fault simulator. This file does what the real server does after a rename:
-//! it moves the device's keys before it reads a snapshot, and it starts the controller as if the
-//! keys and the files already had the new name.
+//! Renamed devices in the fault simulator (`World`), where a config reload may rename each board's
+//! fan and pulse counter.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. In the `reloads`
-//! tests, each board has a fan and a pulse counter, which a config reload may rename. Three kinds
-//! of keys move with them: the fan's *wire* (which input it follows), the fan's *limit* (a
-//! condition that keeps it off), and the counter's saved count. A `KeyRow` is a key with its value.
+//! A device's keys in the store, and its entries in the board's state files, contain its name. This
+//! file does what the real server does after a rename: it moves the keys once it reaches the
+//! cluster, and until then it presents both to the device controller as if they already had the new
+//! name.
 
 use std::collections::BTreeMap;
 
@@ -17,29 +15,33 @@ use solder_control::device::{DeviceName, KeyPart, KeyRow};
 use crate::sim::{BoardId, World};
 use crate::store::unconditional;
 
+/// The first write of a run stores the fans' safety conditions. They count as set long ago, so no
+/// replica lacks them.
+const FAN_LIMITS_REVISION: usize = 1;
+
 /// The names of a board's fan and counter. A rename switches between the two sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Names {
+pub(crate) enum DeviceNames {
     #[default]
-    First,
-    Second,
+    Original,
+    Renamed,
 }
 
-impl Names {
+impl DeviceNames {
     pub(crate) fn fan(self) -> &'static str {
-        if self == Names::First { "fan" } else { "blower" }
+        if self == DeviceNames::Original { "fan" } else { "blower" }
     }
 
     pub(crate) fn counter(self) -> &'static str {
-        if self == Names::First { "gas" } else { "water" }
+        if self == DeviceNames::Original { "gas" } else { "water" }
     }
 
-    pub(crate) fn other(self) -> Names {
-        if self == Names::First { Names::Second } else { Names::First }
+    pub(crate) fn other(self) -> DeviceNames {
+        if self == DeviceNames::Original { DeviceNames::Renamed } else { DeviceNames::Original }
     }
 
-    /// Maps the other names to these names.
-    pub(crate) fn renames(self) -> BTreeMap<String, String> {
+    /// Returns the renames that lead to these names.
+    pub(crate) fn old_to_new(self) -> BTreeMap<String, String> {
         BTreeMap::from([
             (self.other().fan().to_owned(), self.fan().to_owned()),
             (self.other().counter().to_owned(), self.counter().to_owned()),
@@ -48,15 +50,15 @@ impl Names {
 
     /// Gives these names to the entries of a state file, which is a map from device names.
     fn rename_entries<T>(self, file: &mut BTreeMap<String, T>) {
-        for (old, new) in self.renames() {
+        for (old, new) in self.old_to_new() {
             if let Some(entry) = file.remove(&old) {
                 file.insert(new, entry);
             }
         }
     }
 
-    /// Returns the row under its new key, if it belongs to this board and has one of the other
-    /// names.
+    /// Returns the row (a key with its value) under its new key, or `None` if it does not move.
+    /// Only this board's keys move: the fan's two stored rules, and the counter's saved count.
     fn renamed_row(self, board_id: BoardId, row: &KeyRow) -> Option<KeyRow> {
         let (device, part) = DeviceName::from_key(&row.key)?;
         if device.board != format!("b{board_id}") {
@@ -80,8 +82,8 @@ impl World {
             return self.store.rows_at(board.applied_revision).into_values().collect();
         };
 
-        // Revision 1 holds the fans' limits. They count as set long ago, so no replica lacks them.
-        let rows = self.store.rows_at(board.applied_revision.max(1)).into_values();
+        let revision = board.applied_revision.max(FAN_LIMITS_REVISION);
+        let rows = self.store.rows_at(revision).into_values();
         rows.map(|row| reloads.names.renamed_row(board_id, &row).unwrap_or(row)).collect()
     }
 
@@ -90,13 +92,10 @@ impl World {
         let board = &mut self.boards[board_id];
         let Some(reloads) = &mut board.reloads else { return };
 
-        // A crash may lose the counter's last pulses, so `check_saved_count` must accept any count
-        // at the next save.
-        reloads.count_min = 0;
+        // A crash may lose the counter's last pulses, so the next save may have any count.
+        reloads.saved_pulses_min = 0;
 
         // The board's three state files may still have the names from before the last reload.
-        // The volatile file has the saved state of the outputs, and the durable file has the part
-        // that was synced to the disk. The guard file has the limits and overrides.
         reloads.names.rename_entries(&mut board.volatile_file);
         reloads.names.rename_entries(&mut board.durable_file);
         reloads.names.rename_entries(&mut board.guard_file);

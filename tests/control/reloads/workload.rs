@@ -1,49 +1,41 @@
-//! Random config reloads for the fault simulator. This file plays the part of the server.
+//! Random config reloads for the fault simulator (`World`). This file plays the part of the server.
 //!
-//! Each board gets two extra devices: a fan with a wire and a limit, and a pulse counter. A reload
-//! redefines random devices. It may also add or remove the fan, or rename the fan and the counter.
+//! Each board gets two extra devices, a fan and a pulse counter. A reload redefines random devices.
+//! It may also add or remove the fan, or rename the fan and the counter.
 //!
-//! The server first asks the controller to *retire* the changed devices, which puts them into their
-//! safe state. Then it either cancels, or commits the new config and reconfigures the controller.
-//! The process may die at any of these steps. This file also keeps the records that the checks in
-//! `invariants.rs` read.
-//!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
-//! output follow an input. A *limit* keeps an output off unless its condition is known to be true.
-//! A board's *epoch* changes at each start and exit of its process. `count` records an event for
-//! the coverage check, and `run_reload_step` calls the controller and checks that it touches only
-//! the given devices.
+//! The server first asks the board's device controller to *retire* the changed devices, which puts
+//! them into their safe state. Then it either cancels, or saves the new config and reconfigures the
+//! controller. The process may die at any of these steps. `run_reload_step` calls the controller,
+//! and checks that it uses only the given devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use solder_control::device::controller::{CounterSpec, Reconfiguration, Retirement, Role};
-use solder_control::device::{Trigger, Wire};
+use solder_control::device::controller::{Reconfiguration, Retirement};
 
-use super::renames::Names;
-use crate::sim::board::{SimOutput, SimWire};
-use crate::sim::process::Exit;
+use super::fan::{new_fan, put_fan_limit};
+use super::renames::DeviceNames;
+use crate::sim::process::{Exit, SHORT_DOWNTIME};
 use crate::sim::{BoardId, FAULT_PHASE, World, one_in};
-use crate::store::put_op;
 use crate::time::{millis, secs};
+
+/// The mean times between two reloads of a board, and between two pulses of its counter.
+const RELOAD_INTERVAL: Duration = secs(5);
+const PULSE_INTERVAL: Duration = secs(2);
 
 /// The extra state of one board in a run with reloads.
 #[derive(Default)]
 pub(crate) struct ReloadState {
-    /// The current names of the fan and the counter: `fan` and `gas`, or `blower` and `water`. A
-    /// rename swaps both, and `Names::other` returns the pair that is not in use.
-    pub(crate) names: Names,
-    /// While a reload is in progress, the epoch of the process that is reloading.
+    /// The current names of the fan and the counter. A rename switches to `names.other()`.
+    pub(crate) names: DeviceNames,
+    /// Set while a reload is in progress. A board's *epoch* changes when its process exits, so a
+    /// killed reload no longer counts.
     reloading_epoch: Option<u64>,
-    /// While the controller executes a step of a reload, the devices that the step may touch.
-    /// Driving, opening or reading another device fails the run (`check_touchable`).
-    pub(crate) touchable: Option<BTreeSet<String>>,
-    /// The lowest pulse count that the process may save next. `check_saved_count` fails the run if
-    /// a saved count is lower, and then sets this field to the saved count. Each start of the
-    /// process resets it to 0, because a crash may lose pulses.
-    pub(crate) count_min: u64,
+    /// Set while the controller executes a step of a reload.
+    pub(crate) changed_devices: Option<BTreeSet<String>>,
+    /// The lowest count that the process may save for the counter.
+    pub(crate) saved_pulses_min: u64,
 }
 
 /// How a new config differs from the running config.
@@ -51,39 +43,24 @@ struct ConfigEdit {
     /// The devices that are redefined, renamed or removed.
     retired: BTreeSet<String>,
     /// The names of the fan and the counter in the new config.
-    names: Names,
+    names: DeviceNames,
     /// Whether the new config has the fan.
     has_fan: bool,
 }
 
-pub(crate) fn counter_role() -> Role {
-    Role::Counter(CounterSpec { unit: String::new(), scale: 1.0, offset: 0.0, interval: secs(10) })
-}
-
-/// The fan follows the float switch on its own board.
-fn new_fan(board_id: BoardId) -> SimOutput {
-    let config = Wire { trigger: Trigger::Follow, ..Wire::default() };
-    let wire = SimWire { input_board: board_id, input: "float", config };
-    SimOutput { wire: Some(wire), ..SimOutput::default() }
-}
-
 impl World {
-    /// Adds the extra devices. While faults occur, each board reloads about every five seconds, and
-    /// its counter pulses about every two seconds.
+    /// Adds the extra devices. Reloads and pulses occur for as long as faults do.
     pub(crate) fn schedule_reloads(&mut self) {
         let mut limits = Vec::new();
         for board_id in self.board_ids() {
             self.boards[board_id].reloads = Some(ReloadState::default());
             self.boards[board_id].outputs.insert("fan", new_fan(board_id));
+            limits.push(put_fan_limit(board_id));
 
-            // The limit keeps the fan off during motion.
-            let key = format!("devices/b{board_id}/fan/limit");
-            limits.push(put_op(&key, &format!("b{board_id}/motion off")));
-
-            self.schedule_repeatedly(FAULT_PHASE, secs(5), move |world| {
+            self.schedule_repeatedly(FAULT_PHASE, RELOAD_INTERVAL, move |world| {
                 world.start_reload(board_id)
             });
-            self.schedule_repeatedly(FAULT_PHASE, secs(2), move |world| {
+            self.schedule_repeatedly(FAULT_PHASE, PULSE_INTERVAL, move |world| {
                 world.pulse_counter(board_id)
             });
         }
@@ -94,30 +71,17 @@ impl World {
         self.boards[board_id].reloads.as_mut().expect("this run has reloads")
     }
 
-    fn pulse_counter(&mut self, board_id: BoardId) {
-        let state = self.reload_state(board_id);
-        // A pulse is lost while the process is down. That is harmless here, because the next start
-        // resets `count_min`.
-        state.count_min += 1;
-        let name = state.names.counter();
-
-        // One event reports the whole pulse: the input is off again (`false`) after 2 edges.
-        self.with_controller(board_id, |controller, now| {
-            controller.input_changed(now, name, false, 2)
-        });
-    }
-
     fn start_reload(&mut self, board_id: BoardId) {
         let epoch = self.boards[board_id].epoch;
         let is_reloading = self.reload_state(board_id).reloading_epoch == Some(epoch);
-        if is_reloading || !self.is_serving(board_id) {
+        if is_reloading || self.is_down_or_stopping(board_id) {
             return;
         }
 
         // The server rejects an invalid file before the controller learns of it. So this step only
         // polls the controller, and checks that no device is touched.
         if one_in(&mut self.rng, 8) {
-            self.count("invalid reloads");
+            self.record_coverage("invalid reloads");
             self.run_reload_step(board_id, BTreeSet::new(), |_, _| ());
             return;
         }
@@ -128,7 +92,7 @@ impl World {
 
         if one_in(&mut self.rng, 12) {
             let delay = self.random_duration(millis(100));
-            self.schedule_in_process(board_id, delay, move |world| {
+            self.schedule_unless_process_exits(board_id, delay, move |world| {
                 world.kill_during_reload(board_id)
             });
         }
@@ -149,6 +113,7 @@ impl World {
             }
         }
 
+        // The edit may also remove the fan, add it again, or rename it together with the counter.
         let had_fan = outputs.contains_key(old_names.fan());
         let has_fan = !one_in(&mut self.rng, 4);
         let mut names = old_names;
@@ -156,8 +121,8 @@ impl World {
             retired.insert(old_names.fan().to_owned());
         } else if had_fan && one_in(&mut self.rng, 3) {
             names = old_names.other();
-            // `renames` maps the old names to the new names. Devices retire under their old names.
-            retired.extend(names.renames().into_keys());
+            retired.insert(old_names.fan().to_owned());
+            retired.insert(old_names.counter().to_owned());
         }
         ConfigEdit { retired, names, has_fan }
     }
@@ -180,20 +145,20 @@ impl World {
     /// edit.
     fn await_retirement(&mut self, board_id: BoardId, edit: ConfigEdit) {
         let delay = self.random_duration(millis(200));
-        self.schedule_in_process(board_id, delay, move |world| {
+        self.schedule_unless_process_exits(board_id, delay, move |world| {
             // A stop takes priority over a reload.
-            if !world.is_serving(board_id) {
+            if world.is_down_or_stopping(board_id) {
                 return;
             }
 
             match world.controller(board_id).retirement() {
                 Retirement::Pending => world.await_retirement(board_id, edit),
                 Retirement::Failed(_) => {
-                    world.count("failed reloads");
+                    world.record_coverage("failed reloads");
                     world.cancel_reload(board_id, edit);
                 }
                 Retirement::Done if one_in(&mut world.rng, 6) => {
-                    world.count("cancelled reloads");
+                    world.record_coverage("cancelled reloads");
                     world.cancel_reload(board_id, edit);
                 }
                 Retirement::Done => world.apply_reload(board_id, edit),
@@ -210,42 +175,50 @@ impl World {
     }
 
     fn apply_reload(&mut self, board_id: BoardId, edit: ConfigEdit) {
-        self.check_retired_outputs(board_id, &edit.retired);
+        self.check_retired_outputs_are_off(board_id, &edit.retired);
         // The new config is on disk before the controller learns of it. A process that dies between
         // the two starts with the new definitions, but with the old state files.
-        let renamed = self.commit_config(board_id, &edit);
+        let renamed = self.save_config(board_id, &edit);
         if one_in(&mut self.rng, 12) {
             return self.kill_during_reload(board_id);
         }
 
-        self.count(if renamed.is_empty() { "applied reloads" } else { "renaming reloads" });
+        self.record_coverage(if renamed.is_empty() {
+            "applied reloads"
+        } else {
+            "renaming reloads"
+        });
         if !self.is_connected(board_id) {
-            self.count("reloads while cut off");
+            self.record_coverage("reloads while cut off");
         }
         // An alarm (NOSPACE or CORRUPT) means that the store rejects ordinary writes.
         if self.has_alarm() {
-            self.count("reloads in a full store");
+            self.record_coverage("reloads in a full store");
         }
 
-        // This step may touch the retired devices, and those that the controller does not have yet.
-        // `reports` has an entry for each device. Only the names matter, so any time will do.
         let devices = self.boards[board_id].device_specs();
-        let existing = self.controller(board_id).reports(Duration::ZERO);
-        let mut touchable = edit.retired;
-        touchable.extend(devices.keys().filter(|name| !existing.contains_key(*name)).cloned());
+        let old_devices = self.controller_device_names(board_id);
+        let added_devices = devices.keys().filter(|name| !old_devices.contains(*name));
+        let mut changed_devices = edit.retired;
+        changed_devices.extend(added_devices.cloned());
 
         // Added devices start with the keys in the board's own copy of the store.
         let rows = self.replica_rows(board_id);
         let config = Reconfiguration { devices, renamed, rows, ..Reconfiguration::default() };
         self.reload_state(board_id).reloading_epoch = None;
-        self.run_reload_step(board_id, touchable, |controller, now| {
+        self.run_reload_step(board_id, changed_devices, |controller, now| {
             controller.reconfigure(now, config)
         });
     }
 
+    fn controller_device_names(&mut self, board_id: BoardId) -> BTreeSet<String> {
+        // Each device has a status report. Only the names matter, so any time will do.
+        self.controller(board_id).reports(Duration::ZERO).into_keys().collect()
+    }
+
     /// Changes the config with which the board would start. Returns the new name of each renamed
     /// device.
-    fn commit_config(&mut self, board_id: BoardId, edit: &ConfigEdit) -> BTreeMap<String, String> {
+    fn save_config(&mut self, board_id: BoardId, edit: &ConfigEdit) -> BTreeMap<String, String> {
         self.trace(|| format!("b{board_id} commits {:?} names, fan: {}", edit.names, edit.has_fan));
         let old_names = mem::replace(&mut self.reload_state(board_id).names, edit.names);
 
@@ -256,7 +229,7 @@ impl World {
         for (name, output) in outputs.iter_mut() {
             if edit.retired.contains(*name) {
                 output.is_program = self.rng.bool();
-                output.has_worked = false;
+                output.has_driver_succeeded = false;
                 output.on_since = None;
             }
         }
@@ -265,13 +238,12 @@ impl World {
         if edit.has_fan {
             outputs.insert(edit.names.fan(), old_fan.unwrap_or_else(|| new_fan(board_id)));
         }
-        if edit.names == old_names { BTreeMap::new() } else { edit.names.renames() }
+        if edit.names == old_names { BTreeMap::new() } else { edit.names.old_to_new() }
     }
 
     fn kill_during_reload(&mut self, board_id: BoardId) {
-        self.count("interrupted reloads");
+        self.record_coverage("interrupted reloads");
         let exit = if self.rng.bool() { Exit::Crash } else { Exit::PowerCut };
-        // The board starts again after one second.
-        self.exit_process(board_id, exit, secs(1));
+        self.exit_process(board_id, exit, SHORT_DOWNTIME);
     }
 }

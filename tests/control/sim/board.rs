@@ -16,9 +16,7 @@
 //! | `bulb` | | toggled by `button` |
 //! | `chime` | | follows `meter`, which changes 20 times a second |
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. `float`, `motion`,
-//! `button` and `meter` are inputs.
+//! `float`, `motion`, `button` and `meter` are inputs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,8 +43,8 @@ pub(crate) const SENSOR_INTERVAL: Duration = secs(4);
 pub(crate) struct SimBoard {
     pub(crate) outputs: BTreeMap<&'static str, SimOutput>,
     pub(crate) inputs: BTreeMap<&'static str, SimInput>,
-    /// When each sensor was last read.
-    pub(crate) sensors: BTreeMap<&'static str, Duration>,
+    /// The board's sensors, and when each was last read.
+    pub(crate) sensor_read_times: BTreeMap<&'static str, Duration>,
     /// What the sensor reads in the `priorities` tests, or `None` if it fails.
     pub(crate) temperature: Option<u8>,
 
@@ -92,12 +90,12 @@ pub(crate) struct SimOutput {
     pub(crate) on_since: Option<Duration>,
     /// How often the output has pulsed or toggled. The invariants compare this with the number of
     /// commands or presses.
-    pub(crate) switch_count: u64,
+    pub(crate) pulse_or_toggle_count: u64,
     /// When a client on this board last sent a command. That postpones the failsafe's deadline.
     pub(crate) last_local_command_at: Duration,
     /// A driver call has succeeded in the current process, with the current definition. A reload
     /// may drop such an output only once it is off.
-    pub(crate) has_worked: bool,
+    pub(crate) has_driver_succeeded: bool,
     /// The times at which a config reload has put the output into its safe state. The invariants
     /// accept the resulting change of level, and check that the output's command does not resume.
     pub(crate) retired_at: Vec<Duration>,
@@ -149,14 +147,23 @@ impl SimBoard {
             board.inputs.insert("meter", SimInput::default());
         }
         if one_in(rng, 4) {
-            board.sensors.insert("cellar", Duration::ZERO);
-            board.sensors.insert("freezer", Duration::ZERO);
+            board.sensor_read_times.insert("cellar", Duration::ZERO);
+            board.sensor_read_times.insert("freezer", Duration::ZERO);
         }
         board
     }
 
     pub(crate) fn output_mut(&mut self, name: &str) -> &mut SimOutput {
         self.outputs.get_mut(name).expect("the board has this output")
+    }
+
+    pub(crate) fn start_count(&self) -> u64 {
+        // Starts and exits alternate, and each of them increases the epoch.
+        self.epoch.div_ceil(2)
+    }
+
+    pub(crate) fn exit_count(&self) -> u64 {
+        self.epoch / 2
     }
 
     pub(crate) fn running_process(&self) -> &SimProcess {
@@ -177,7 +184,7 @@ impl SimBoard {
         for name in self.inputs.keys() {
             add(name, Role::Input(Bias::AsIs));
         }
-        for name in self.sensors.keys() {
+        for name in self.sensor_read_times.keys() {
             add(name, sensor_role());
         }
         if let Some(reloads) = &self.reloads {
@@ -238,7 +245,7 @@ impl SimOutput {
     }
 
     /// Returns the level of the last driver call, if that call has finished.
-    pub(crate) fn finished_call(&self) -> Option<Level> {
+    pub(crate) fn level_of_finished_call(&self) -> Option<Level> {
         let call = self.last_call?;
         if call.is_running { None } else { Some(call.level) }
     }

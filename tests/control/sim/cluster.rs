@@ -2,10 +2,8 @@
 //! and each board has a replica that follows it with a delay. Faults delay or lose requests and
 //! responses, and make the store reject writes.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A board's *epoch*
-//! changes at each start and exit of its process. `observe` and `observers` feed the model of the
-//! `priorities` tests, and have no effect in other runs.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. The calls to a `model` serve the `priorities` tests, and do nothing in other runs.
 //!
 //! A revision is an index into `store.history`: revision `n` is at index `n - 1`. So
 //! `history.len()` is the newest revision, and `history[n..]` is everything after revision `n`. A
@@ -22,6 +20,10 @@ use crate::time::{millis, secs};
 
 /// How long a board waits for a response that never comes.
 pub(crate) const REQUEST_TIMEOUT: Duration = secs(7);
+
+/// A store that is over its quota keeps a *reserve* for device reports and "off" commands. Ordinary
+/// writes may not use it.
+pub(crate) const NO_RESERVE: Option<ReservePurpose> = None;
 
 impl World {
     /// Returns whether the cluster has a quorum, and this board can reach it.
@@ -73,6 +75,7 @@ impl World {
                 _ => (REQUEST_TIMEOUT - latency, Err(Error::Timeout)),
             };
             world.schedule(delay, move |world| {
+                // The epoch changes at each start and exit.
                 if world.boards[board_id].epoch == epoch {
                     on_response(world, result);
                 }
@@ -88,8 +91,7 @@ impl World {
         reserve: Option<ReservePurpose>,
     ) -> Result<bool, Error> {
         self.check_space(reserve)?;
-        // Check the invariant that no unchanged state is written again.
-        self.check_write(request);
+        self.check_no_state_is_rewritten(request);
 
         let old_revision = self.store.history.len();
         let result = self.store.txn(request);
@@ -163,10 +165,9 @@ impl World {
         self.process_mut(board_id).watched_revision = Some(self.store.history.len());
 
         let rows = self.store.history[watched..].concat();
-        // Without a model, every batch is delivered. Runs with a model save time by skipping
-        // batches that do not concern this board.
-        if self.observers.get(board_id).is_none_or(|observer| observer.needs_any(&rows)) {
-            self.observe(board_id, Observation::KeysChanged(&rows));
+        // Runs with a model save time by skipping batches that do not concern this board.
+        if !self.has_model() || self.observers[board_id].needs_any(&rows) {
+            self.notify_model(board_id, Observation::KeysChanged(&rows));
             self.with_controller(board_id, |controller, now| controller.keys_changed(now, &rows));
         }
     }
@@ -189,23 +190,22 @@ impl World {
         }
 
         process.has_alarm = has_alarm;
-        self.observe(board_id, Observation::Alarm(has_alarm));
+        self.notify_model(board_id, Observation::AlarmChanged { has_alarm });
         self.with_controller(board_id, |controller, now| controller.set_alarm(now, has_alarm));
     }
 
     fn notify_quorum(&mut self, board_id: BoardId) {
         let has_quorum = self.is_connected(board_id);
         let Some(process) = &mut self.boards[board_id].process else { return };
-        // `no_quorum_since` is `None` if the controller believes that it has a quorum. So this
-        // returns if the controller is already right.
-        if process.no_quorum_since.is_none() == has_quorum {
+        let believes_in_quorum = process.no_quorum_since.is_none();
+        if believes_in_quorum == has_quorum {
             return;
         }
 
         process.no_quorum_since = if has_quorum { None } else { Some(self.now) };
         process.has_had_quorum |= has_quorum;
         self.trace(|| format!("b{board_id} has a quorum: {has_quorum}"));
-        self.observe(board_id, Observation::Quorum(has_quorum));
+        self.notify_model(board_id, Observation::QuorumChanged { has_quorum });
         self.with_controller(board_id, |controller, now| controller.set_quorum(now, has_quorum));
     }
 }

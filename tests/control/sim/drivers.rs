@@ -3,11 +3,10 @@
 //! An output is either a GPIO line, which switches immediately, or an external program, which takes
 //! time. Both can fail, and a driver that reports a failure may have switched the hardware anyway.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller
-//! requests a driver call, and gets the result through `driven`, `opened` or `measured`. The
-//! `check_` methods test invariants. `observe` and `compare_drive` serve the model of the
-//! `priorities` tests, and do nothing in other runs.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. A controller requests a driver call, and gets the result through `driven`,
+//! `opened` or `measured`. The calls to a `model` serve the `priorities` tests, and do nothing in
+//! other runs.
 
 use std::time::Duration;
 
@@ -45,7 +44,7 @@ impl World {
         let (&name, _) = self.boards[board_id].outputs.get_key_value(name).expect("a known output");
         self.trace(|| format!("b{board_id}/{name}: drive {level}"));
         self.check_drive(board_id, name, level);
-        self.compare_drive(board_id, name, level);
+        self.compare_drive_with_model(board_id, name, level);
 
         let board = &mut self.boards[board_id];
         // While a board's drivers are broken, three of four calls fail.
@@ -71,7 +70,7 @@ impl World {
         let hangs = drive.fails && self.rng.bool();
         let run_time =
             if hangs { PROGRAM_TIMEOUT } else { self.random_duration(PROGRAM_RUN_TIME_MAX) };
-        self.schedule_in_process(drive.board_id, run_time, move |world| {
+        self.schedule_unless_process_exits(drive.board_id, run_time, move |world| {
             let result = world.finish_drive(drive);
             world.with_controller(drive.board_id, |controller, now| {
                 controller.driven(now, drive.name, result);
@@ -89,10 +88,10 @@ impl World {
             self.switch_hardware(drive);
         }
         self.record_finished_drive(drive);
-        self.observe(board_id, Observation::Driven { name, level, is_ok: !fails });
+        self.notify_model(board_id, Observation::DriverFinished { name, level, is_ok: !fails });
 
         if fails {
-            self.count("failed drives");
+            self.record_coverage("failed drives");
             return Err(EffectError::new(DRIVER_ERROR));
         }
         Ok(())
@@ -109,13 +108,13 @@ impl World {
             // Most "on" commands request a unique dimming level, which identifies them.
             && let Some(command_id) = self.command_with_level(drive.level)
         {
-            self.commands[command_id].confirmed_at.get_or_insert(self.now);
+            self.commands[command_id].first_applied_at.get_or_insert(self.now);
         }
 
         let output = self.boards[drive.board_id].output_mut(drive.name);
         output.last_call = Some(DriverCall { level: drive.level, is_running: false });
         // A config reload may drop an output whose driver has ever worked only once it is off.
-        output.has_worked |= !drive.fails;
+        output.has_driver_succeeded |= !drive.fails;
         // Even a failed "on" may have switched the hardware, so it starts the on time. Only a
         // successful "off" ends it.
         if drive.level.is_on() {
@@ -136,12 +135,14 @@ impl World {
         if name == "cellar" {
             delay += self.boards[board_id].faults.hung_sensor_until.saturating_sub(self.now);
         }
-        self.schedule_in_process(board_id, delay, move |world| world.finish_read(board_id, &name));
+        self.schedule_unless_process_exits(board_id, delay, move |world| {
+            world.finish_read(board_id, &name)
+        });
     }
 
     fn finish_read(&mut self, board_id: BoardId, name: &str) {
         // The invariants use the time of the last read to detect a stale or delayed sensor.
-        *self.boards[board_id].sensors.get_mut(name).expect("a known sensor") = self.now;
+        *self.boards[board_id].sensor_read_times.get_mut(name).expect("a known sensor") = self.now;
         // Only the model depends on the value. Other runs just need a value that changes.
         let value = if self.has_model() {
             self.boards[board_id].temperature
@@ -149,7 +150,7 @@ impl World {
             Some(self.rng.u8(..3))
         };
         self.trace(|| format!("b{board_id}/{name} reads {value:?}"));
-        self.observe(board_id, Observation::Measured(value));
+        self.notify_model(board_id, Observation::SensorRead(value));
 
         let result = value.map(f64::from).ok_or(EffectError::new(DRIVER_ERROR));
         self.with_controller(board_id, |controller, now| controller.measured(now, name, result));

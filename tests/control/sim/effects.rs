@@ -1,12 +1,10 @@
 //! Executes the effects that a controller returns, as the real server does: it reads and writes the
 //! store, keeps a lease, and saves files. Most results reach the controller in a later event.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller does no
-//! I/O. Each *effect* is a request for I/O. A board publishes its devices' states as *reports*,
-//! keys that are attached to its lease. `send_request` takes one closure that runs in the cluster,
-//! and one that receives the response. `observe` passes an event to the model of the `priorities`
-//! tests, if the run has one (`has_model`).
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. A controller does no I/O. Each *effect* is a request for I/O. A board publishes
+//! its devices' states as *reports*, keys that are attached to its lease. `send_request` takes one
+//! closure that runs in the cluster, and one that receives the response.
 
 use std::time::Duration;
 
@@ -16,6 +14,7 @@ use solder_control::device::controller::{
 };
 use solder_control::device::{EffectError, KeyPart, KeyRow};
 
+use super::cluster::NO_RESERVE;
 use super::process::LEASE_TTL;
 use super::{BoardId, World, one_in};
 use crate::priorities::Observation;
@@ -60,7 +59,7 @@ impl World {
         process.sync_count += 1;
         let sync_number = process.sync_count;
 
-        self.observe(board_id, Observation::Syncing);
+        self.notify_model(board_id, Observation::SnapshotRequested);
         self.request_snapshot(board_id, sync_number);
     }
 
@@ -97,7 +96,7 @@ impl World {
     fn finish_sync(&mut self, board_id: BoardId, snapshot: &Snapshot) {
         self.process_mut(board_id).watched_revision = Some(snapshot.revision);
         self.trace(|| format!("b{board_id} has synced at revision {}", snapshot.revision));
-        self.observe(board_id, Observation::Synced(&snapshot.rows));
+        self.notify_model(board_id, Observation::SnapshotReceived(&snapshot.rows));
         self.with_controller(board_id, |controller, now| controller.synced(now, &snapshot.rows));
         // Deliver the changes that were committed while the snapshot was on its way.
         self.catch_up(board_id);
@@ -107,8 +106,7 @@ impl World {
         let handle = move |world: &mut World| {
             // Only a new lease needs space.
             if lease.is_none() {
-                // `None`: a lease may not use the reserve of a store that is over its quota.
-                world.check_space(None)?;
+                world.check_space(NO_RESERVE)?;
             }
             world.store.grant_or_renew_lease(world.now, lease, LEASE_TTL)
         };
@@ -123,7 +121,7 @@ impl World {
         self.send_request(board_id, handle, move |world, result| {
             let Ok(is_alive) = result else { return };
             if !is_alive {
-                world.observe(board_id, Observation::LeaseExpired(lease));
+                world.notify_model(board_id, Observation::LeaseExpired(lease));
             }
             world.with_controller(board_id, |controller, now| {
                 controller.lease_checked(now, lease, is_alive);
@@ -166,7 +164,7 @@ impl World {
             }
             None => {
                 let delay = self.random_duration(DISK_LATENCY_MAX);
-                self.schedule_in_process(board_id, delay, move |world| {
+                self.schedule_unless_process_exits(board_id, delay, move |world| {
                     world
                         .with_controller(board_id, |controller, now| controller.saved(now, Ok(())));
                 });
@@ -176,7 +174,7 @@ impl World {
 
     fn save_durable_file(&mut self, board_id: BoardId, durable: SavedOutputs) {
         let delay = self.random_disk_latency(board_id);
-        self.schedule_in_process(board_id, delay, move |world| {
+        self.schedule_unless_process_exits(board_id, delay, move |world| {
             let result = world.check_disk_space(board_id);
             if result.is_ok() {
                 world.trace(|| format!("b{board_id} has saved {durable:?}"));
@@ -189,7 +187,7 @@ impl World {
     /// *Guards* are the conditions and commands that keep outputs off. They have their own file.
     fn save_guards(&mut self, board_id: BoardId, guards: Guards) {
         let delay = self.random_disk_latency(board_id);
-        self.schedule_in_process(board_id, delay, move |world| {
+        self.schedule_unless_process_exits(board_id, delay, move |world| {
             let result = world.check_disk_space(board_id);
             if result.is_ok() {
                 world.trace(|| format!("b{board_id} has saved {guards:?}"));
@@ -206,7 +204,7 @@ impl World {
 
     fn check_disk_space(&mut self, board_id: BoardId) -> Result<(), EffectError> {
         if self.now < self.boards[board_id].faults.full_disk_until {
-            self.count("failed saves");
+            self.record_coverage("failed saves");
             return Err(EffectError::new("the disk is full"));
         }
         Ok(())

@@ -1,9 +1,8 @@
 //! The faults that the simulator injects. Most of them only set the time at which they end, and the
 //! simulated network, disk and drivers misbehave until then.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Faults start only
-//! during `FAULT_PHASE`. `count` records an event for the tests' coverage checks.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. Faults start only during the first part of a run, `FAULT_PHASE`.
 
 use std::time::Duration;
 
@@ -66,7 +65,7 @@ pub(crate) struct ClusterFaults {
     pub(crate) full_wal_until: Duration,
     /// When the last fault so far ends, including the faults of single boards. The model of the
     /// `priorities` tests reads this to decide when a delayed command can no longer start.
-    pub(crate) any_until: Duration,
+    pub(crate) last_fault_ends_at: Duration,
 }
 
 /// When the faults of one board end.
@@ -81,8 +80,8 @@ pub(crate) struct BoardFaults {
 
 impl ClusterFaults {
     /// Records that some fault lasts until `end`.
-    pub(crate) fn extend_to(&mut self, end: Duration) {
-        self.any_until = self.any_until.max(end);
+    pub(crate) fn record_fault_until(&mut self, end: Duration) {
+        self.last_fault_ends_at = self.last_fault_ends_at.max(end);
     }
 }
 
@@ -122,8 +121,8 @@ impl World {
         let end = self.now + duration;
         let (name, until) = self.name_and_end_of(fault, board_id);
         *until = end.max(*until);
-        self.faults.extend_to(end);
-        self.count(name);
+        self.faults.record_fault_until(end);
+        self.record_coverage(name);
         self.trace(|| format!("fault: {name} at b{board_id} for {duration:?}"));
 
         // Boards notice a lost quorum after an election timeout, and its return immediately.

@@ -16,12 +16,12 @@ use solder_control::device::{Action, IfUnknown, Level, Report, UNKNOWN};
 
 use super::clients::Delivery;
 use super::invariants::Invariant;
-use super::process::{Exit, LEASE_TTL};
+use super::process::{Exit, LEASE_TTL, SHORT_DOWNTIME};
 use super::{BoardId, World};
 use crate::time::secs;
 
 impl World {
-    pub(crate) fn probe_full_store(&mut self) {
+    pub(crate) fn run_full_store_phase(&mut self) {
         // A board's published states are attached to its lease, so the phase must outlast that
         // lease.
         let end = self.now + 3 * LEASE_TTL;
@@ -30,8 +30,7 @@ impl World {
         // A board that restarts now cannot get a lease.
         if self.rng.bool() {
             let board_id = self.random_board();
-            // The board is down for one second.
-            self.exit_process(board_id, Exit::Crash, secs(1));
+            self.exit_process(board_id, Exit::Crash, SHORT_DOWNTIME);
         }
         self.run_for(secs(4));
 
@@ -45,7 +44,7 @@ impl World {
         }
         if self.is_over_quota() {
             self.check_no_float_is_published();
-            self.probe_safe_commands();
+            self.check_heaters_can_be_switched_off();
         }
 
         self.run_until(end);
@@ -86,7 +85,7 @@ impl World {
             self.wire_wants_on(wire)
         } else {
             let Some(fallback) = wire.config.if_unknown else { return };
-            self.count("fallbacks in a full store");
+            self.record_coverage("fallbacks in a full store");
             fallback == IfUnknown::On
         };
         if level.is_on() != must_be_on {
@@ -109,13 +108,13 @@ impl World {
     }
 
     /// Switches each heater off from another board.
-    fn probe_safe_commands(&mut self) {
+    fn check_heaters_can_be_switched_off(&mut self) {
         let first_command = self.commands.len();
         for board_id in self.board_ids() {
             if self.boards[board_id].outputs.contains_key("heater") {
                 let client_board = (board_id + 1) % self.boards.len();
                 let off = Action::Level(Level::OFF);
-                self.send_command(client_board, board_id, "heater", off, Delivery::Confirmed);
+                self.send_command(client_board, board_id, "heater", off, Delivery::AwaitOutcome);
             }
         }
         self.run_for(secs(4));
@@ -127,7 +126,7 @@ impl World {
                 let details = format!("command {id} has not switched the heater off");
                 self.report_violation(Invariant::SafeInFullStore, details);
             }
-            self.count("safe commands in a full store");
+            self.record_coverage("safe commands in a full store");
         }
     }
 

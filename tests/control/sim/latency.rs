@@ -19,13 +19,14 @@ use super::{BoardId, World};
 use crate::time::secs;
 
 const LATENCY_MAX: Duration = secs(1);
+/// These last for 3.5 s, which covers the whole phase.
+const METER_PULSES: u32 = 35;
 
 impl World {
-    pub(crate) fn probe_latency(&mut self) {
-        // 35 pulses last for 3.5 s, which covers the whole phase.
+    pub(crate) fn run_latency_phase(&mut self) {
         for board_id in self.board_ids() {
             if self.boards[board_id].inputs.contains_key("meter") {
-                self.schedule_meter_pulses(board_id, Duration::ZERO, 35);
+                self.schedule_meter_pulses(board_id, Duration::ZERO, METER_PULSES);
             }
         }
         // Let the meters use up the budgets.
@@ -58,9 +59,8 @@ impl World {
     fn command_from_random_board(&mut self, board_id: BoardId, output: &'static str) {
         if self.boards[board_id].outputs.contains_key(output) {
             let client_board = self.random_board();
-            // The level identifies the command. With `Confirmed`, the client waits for the outcome.
-            let action = Action::Level(self.unique_level());
-            self.send_command(client_board, board_id, output, action, Delivery::Confirmed);
+            let action = Action::Level(self.level_for_next_command());
+            self.send_command(client_board, board_id, output, action, Delivery::AwaitOutcome);
         }
     }
 

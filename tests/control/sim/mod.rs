@@ -52,6 +52,9 @@ pub(crate) const FAULT_PHASE: Duration = secs(40);
 /// Long enough for the longest fault, lease and retry to end.
 const RECOVERY_PHASE: Duration = secs(75);
 
+/// A standard run enables each kind of fault with a probability of 1 in this number.
+const FAULT_RARITY: u8 = 2;
+
 /// An index into [`World::boards`]. In keys and messages, board 0 is called `b0`.
 pub(crate) type BoardId = usize;
 
@@ -130,12 +133,11 @@ impl World {
     /// Runs the first two phases.
     pub(crate) fn run_faults_and_recovery(&mut self) {
         for board_id in self.board_ids() {
-            self.store_wires(board_id);
+            self.put_wire_keys(board_id);
             self.schedule(Duration::ZERO, move |world| world.start_process(board_id));
             self.schedule_input_changes(board_id);
         }
-        // Each kind of fault is enabled with a probability of 1 in 2.
-        self.schedule_faults(2);
+        self.schedule_faults(FAULT_RARITY);
         self.schedule_commands();
         self.expire_leases_every_second();
 
@@ -174,11 +176,8 @@ impl World {
     /// Runs events in order until the time `end`, or until an invariant is violated.
     pub(crate) fn run_until(&mut self, end: Duration) {
         while self.violation.is_none()
-            && let Some(next) = self.events.first_entry()
-            && next.key().0 <= end
+            && let Some((time, event)) = self.pop_event_due_by(end)
         {
-            let ((time, _), event) = next.remove_entry();
-
             // Nothing changes between events, so this finds any deadline that has been missed.
             if time > self.now {
                 self.now = time;
@@ -187,6 +186,12 @@ impl World {
             event(self);
         }
         self.now = end;
+    }
+
+    fn pop_event_due_by(&mut self, end: Duration) -> Option<(Duration, Event)> {
+        let next = self.events.first_entry()?;
+        let (time, _event_number) = *next.key();
+        if time <= end { Some((time, next.remove())) } else { None }
     }
 
     pub(crate) fn run_for(&mut self, duration: Duration) {
@@ -202,7 +207,7 @@ impl World {
     }
 
     /// Records an event for the coverage checks. See `Counts`.
-    pub(crate) fn count(&mut self, event: &'static str) {
+    pub(crate) fn record_coverage(&mut self, event: &'static str) {
         *self.counts.entry(event).or_default() += 1;
     }
 

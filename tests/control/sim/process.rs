@@ -1,12 +1,9 @@
 //! The Solder process on a simulated board: how it starts, passes events to its controller, and
 //! exits. A process that has exited always starts again after some downtime.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A controller does no
-//! I/O, but returns *effects* when it is polled. A board's *epoch* changes at each start and exit.
-//! Its state is in two files: the volatile file survives a crash, and only the durable file
-//! survives a power cut. `observe`, `update_model` and `compare_level` serve the model of the
-//! `priorities` tests, and do nothing in other runs.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. A controller does no I/O, but returns *effects* when it is polled. The calls to a
+//! `model` serve the `priorities` tests, and do nothing in other runs.
 
 use std::time::Duration;
 
@@ -22,6 +19,8 @@ use crate::time::{millis, secs};
 pub(crate) const LEASE_TTL: Duration = secs(15);
 /// The budget for writing device reports. It is so small that a meter uses it up within a second.
 pub(crate) const REPORT_BYTES_PER_DAY: u64 = 600_000;
+/// How long a board stays down when a test kills it at a chosen moment.
+pub(crate) const SHORT_DOWNTIME: Duration = secs(1);
 /// Noon on 5 January 2026, in Unix seconds.
 const NOON_S: i64 = 1_767_614_400;
 /// A controller that still has effects after this many polls at one instant is in a loop.
@@ -85,8 +84,7 @@ impl World {
     pub(crate) fn start_process(&mut self, board_id: BoardId) {
         self.trace(|| format!("b{board_id} starts"));
         // In the `reloads` tests, a device may have been renamed since the board's files and keys
-        // were written. These two calls apply the new names. `rows` are the keys in the board's
-        // replica.
+        // were written. These two calls apply the new names.
         self.recover_from_reloads(board_id);
         let rows = self.replica_rows(board_id);
         let controller = self.new_controller(board_id, &rows);
@@ -98,9 +96,9 @@ impl World {
         for output in board.outputs.values_mut() {
             output.on_since = None;
             output.last_call = None;
-            output.has_worked = false;
+            output.has_driver_succeeded = false;
         }
-        self.observe(board_id, Observation::Started(&rows));
+        self.notify_model(board_id, Observation::Started(&rows));
         self.poll_controller(board_id);
 
         // A controller starts without a quorum, and learns the cluster's state a little later.
@@ -132,14 +130,13 @@ impl World {
         Controller::new(config, rows, saved, &board.durable_file)
     }
 
-    /// Returns whether the process is running and has not been told to stop.
-    pub(crate) fn is_serving(&self, board_id: BoardId) -> bool {
-        self.boards[board_id].process.as_ref().is_some_and(|process| !process.is_stopping())
+    pub(crate) fn is_down_or_stopping(&self, board_id: BoardId) -> bool {
+        self.boards[board_id].process.as_ref().is_none_or(SimProcess::is_stopping)
     }
 
     /// Begins a clean stop. The process exits when its controller has finished.
     pub(crate) fn request_stop(&mut self, board_id: BoardId, downtime: Duration) {
-        if !self.is_serving(board_id) {
+        if self.is_down_or_stopping(board_id) {
             return;
         }
         self.process_mut(board_id).stop_downtime = Some(downtime);
@@ -152,23 +149,23 @@ impl World {
             return;
         }
         self.trace(|| format!("b{board_id} ends: {exit:?}"));
-        self.count(match exit {
+        self.record_coverage(match exit {
             Exit::PowerCut => "power cuts",
             Exit::Crash => "crashes",
             Exit::Stop => "clean stops",
         });
         // The downtime counts as a fault. The model of the `priorities` tests assumes that a
         // command may be delayed until some time after the last fault has ended.
-        self.faults.extend_to(self.now + downtime);
+        self.faults.record_fault_until(self.now + downtime);
 
         if exit == Exit::Stop {
             self.check_clean_stop(board_id);
         }
-        self.lose_volatile_state(board_id, exit);
+        self.apply_exit_to_board(board_id, exit);
         self.schedule(downtime, move |world| world.start_process(board_id));
     }
 
-    fn lose_volatile_state(&mut self, board_id: BoardId, exit: Exit) {
+    fn apply_exit_to_board(&mut self, board_id: BoardId, exit: Exit) {
         let board = &mut self.boards[board_id];
         board.process = None;
         board.last_exit = Some(exit);
@@ -178,8 +175,10 @@ impl World {
         // unclean exit, a board therefore cannot apply its last entries until it hears from the
         // cluster. To model that, the replica goes back by up to two revisions.
         if exit != Exit::Stop {
-            board.applied_revision = board.applied_revision.saturating_sub(self.rng.usize(..3));
+            let lost_revisions = self.rng.usize(..3);
+            board.applied_revision = board.applied_revision.saturating_sub(lost_revisions);
         }
+        // The volatile file survives a crash, but only the durable file survives a power cut.
         if exit == Exit::PowerCut {
             board.volatile_file.clear();
         }
@@ -211,7 +210,7 @@ impl World {
 
         self.update_model(board_id);
         self.execute_all_effects(board_id, uptime);
-        self.compare_level(board_id);
+        self.compare_level_with_model(board_id);
 
         let process = self.boards[board_id].process.as_mut()?;
         if let Some(downtime) = process.stop_downtime
@@ -261,7 +260,7 @@ impl World {
         }
 
         process.wakeup = Some(wakeup);
-        self.schedule_in_process(board_id, wakeup - uptime, move |world| {
+        self.schedule_unless_process_exits(board_id, wakeup - uptime, move |world| {
             // An extra poll could hide a timer that the controller has forgotten to set.
             if world.controller(board_id).next_wakeup() == Some(wakeup) {
                 world.poll_controller(board_id);
@@ -278,8 +277,8 @@ impl World {
         &mut self.process_mut(board_id).controller
     }
 
-    /// Schedules an event that is dropped if the board's process exits first.
-    pub(crate) fn schedule_in_process(
+    /// An exit changes the board's epoch, which drops the event.
+    pub(crate) fn schedule_unless_process_exits(
         &mut self,
         board_id: BoardId,
         delay: Duration,

@@ -1,11 +1,9 @@
 //! What the simulated users do while faults occur: they press buttons, move float switches and send
 //! commands.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
-//! output react to an input. The input `float` changes its level now and then, `meter` pulses in
-//! one fast burst, and the other inputs are pressed briefly. `observe` passes an event to the model
-//! of the `priorities` tests, and does nothing in other runs.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. A *wire* makes an output react to an input. The input `float` changes its level
+//! now and then, `meter` pulses in one fast burst, and the other inputs are pressed briefly.
 
 use std::time::Duration;
 
@@ -19,10 +17,12 @@ use crate::time::{millis, secs};
 
 /// The mean time between two changes of a float switch, or two presses of a button.
 const INPUT_INTERVAL: Duration = secs(5);
+/// The burst lasts for six seconds.
+const METER_BURST_PULSES: u32 = 60;
 
 impl World {
     /// Writes the keys that connect a board's outputs to their inputs.
-    pub(crate) fn store_wires(&mut self, board_id: BoardId) {
+    pub(crate) fn put_wire_keys(&mut self, board_id: BoardId) {
         for (name, output) in &self.boards[board_id].outputs {
             let Some(wire) = output.wire else { continue };
             let key =
@@ -37,8 +37,7 @@ impl World {
             match input {
                 "meter" => {
                     let delay = self.random_duration(FAULT_PHASE);
-                    // One burst of 60 pulses, which lasts for six seconds.
-                    self.schedule_meter_pulses(board_id, delay, 60);
+                    self.schedule_meter_pulses(board_id, delay, METER_BURST_PULSES);
                 }
                 "float" => self.schedule_repeatedly(FAULT_PHASE, INPUT_INTERVAL, move |world| {
                     world.flip_input(board_id, input);
@@ -84,10 +83,10 @@ impl World {
         }
 
         self.trace(|| format!("b{board_id}/{name} is {is_on}"));
-        self.observe(board_id, Observation::Input(name, is_on));
+        self.notify_model(board_id, Observation::InputChanged { name, is_on });
         self.with_controller(board_id, |controller, now| {
-            // The last argument is the number of edges in this event.
-            controller.input_changed(now, name, is_on, 1);
+            let edge_count = 1;
+            controller.input_changed(now, name, is_on, edge_count);
         });
     }
 
@@ -105,7 +104,7 @@ impl World {
         let Some(output) = self.rng.choice(names) else { return };
 
         // A unique dimming level lets the invariants trace a driver call back to this command.
-        let level = self.unique_level();
+        let level = self.level_for_next_command();
         let action = match self.rng.u8(..6) {
             _ if output == "door" => Action::Pulse,
             0 | 1 => Action::Level(Level::OFF),
@@ -114,7 +113,7 @@ impl World {
         };
         // A raw put writes the command's key, and does not wait for the outcome.
         let delivery =
-            if one_in(&mut self.rng, 6) { Delivery::RawPut } else { Delivery::Confirmed };
+            if one_in(&mut self.rng, 6) { Delivery::RawPut } else { Delivery::AwaitOutcome };
         self.send_command(client_board, board_id, output, action, delivery);
     }
 }

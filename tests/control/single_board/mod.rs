@@ -141,15 +141,16 @@ impl SingleBoard {
     fn command(&mut self, command: &str) {
         let action = Action::parse(command).unwrap();
         self.with_controller(|controller, now| {
-            // The last two arguments are the client's name and the ID of the reply.
-            controller.command(now, "lamp", action, "a test", 1).unwrap();
+            let client_name = "a test";
+            let reply_id = 1;
+            controller.command(now, "lamp", action, client_name, reply_id).unwrap();
         });
     }
 
     fn set_button(&mut self, level: Level) {
         self.with_controller(|controller, now| {
-            // The last argument is the number of edges in this event.
-            controller.input_changed(now, "button", level.is_on(), 1);
+            let edge_count = 1;
+            controller.input_changed(now, "button", level.is_on(), edge_count);
         });
     }
 

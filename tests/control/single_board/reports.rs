@@ -51,7 +51,11 @@ fn publishes_a_press_that_ended_before_it_was_reported() {
     let old_revision = hall.store.history.len();
 
     // The driver reports two edges in one event: on, and off again.
-    hall.with_controller(|controller, now| controller.input_changed(now, "button", false, 2));
+    let is_on = false;
+    let edge_count = 2;
+    hall.with_controller(|controller, now| {
+        controller.input_changed(now, "button", is_on, edge_count)
+    });
     hall.wait(secs(1));
 
     let mut published = Vec::new();

@@ -33,20 +33,23 @@ pub(crate) struct Window {
 /// Returns two daily windows around the times at which DST changes happen (02:00 and midnight),
 /// and a long window on random days.
 pub(crate) fn random_windows(rng: &mut Rng) -> [Window; 3] {
-    // The early window starts between 01:30 and 03:00. The long window always includes Sunday, so
-    // that it has at least one day.
-    let early = Window::random_daily(rng, 90..180, 5..120);
-    // The late window starts between 23:00 and 00:30.
-    let late = Window::random_daily(rng, 1380..1470, 5..90);
-    let mut long = Window::random_daily(rng, 300..1400, 5..900);
+    let early = Window::random_daily(rng, minute_of_day(1, 30)..minute_of_day(3, 0), 5..120);
+    let late = Window::random_daily(rng, minute_of_day(23, 0)..minute_of_day(24, 30), 5..90);
+    let mut long = Window::random_daily(rng, minute_of_day(5, 0)..minute_of_day(23, 20), 5..900);
+
+    // The long window always includes Sunday, so that it has at least one day.
     for is_included in &mut long.days[..SUNDAY] {
         *is_included = rng.bool();
     }
     [early, late, long]
 }
 
+fn minute_of_day(hour: usize, minute: usize) -> usize {
+    hour * 60 + minute
+}
+
 impl Window {
-    /// Both ranges are in minutes.
+    /// Chooses a start and a length from these ranges, which are in minutes.
     fn random_daily(rng: &mut Rng, start: Range<usize>, length: Range<usize>) -> Window {
         let start_minute = rng.usize(start) % MINUTES_PER_DAY;
         let end_minute = (start_minute + rng.usize(length)) % MINUTES_PER_DAY;

@@ -30,6 +30,8 @@ const COMMAND_SECOND: u64 = 30;
 const WINDOW_SECOND: u64 = 40;
 const HALL_FAULT_SECOND: u64 = 50;
 
+struct Hours(usize);
+
 pub(crate) struct YearSimulation {
     rng: Rng,
     location: Location,
@@ -103,13 +105,12 @@ impl YearSimulation {
             self.check_porch();
             self.inject_shed_faults();
 
-            // The number in each call of `happens` is the mean interval in hours.
-            if self.shed.is_running && self.happens("commands", 4) {
+            if self.shed.is_running && self.happens_about_every(Hours(4), "commands") {
                 self.step(COMMAND_SECOND, YearSimulation::send_command);
             }
             // On average, the window stays open for an hour, and closed for twelve hours.
-            let window_interval_hours = if self.pair.is_on("window") { 1 } else { 12 };
-            if self.hall.is_running && self.happens("window changes", window_interval_hours) {
+            let window_interval = if self.pair.is_on("window") { Hours(1) } else { Hours(12) };
+            if self.hall.is_running && self.happens_about_every(window_interval, "window changes") {
                 self.step(WINDOW_SECOND, YearSimulation::flip_window);
             }
             self.inject_hall_faults();
@@ -131,12 +132,13 @@ impl YearSimulation {
             // The heater's model gets what the shed can know: the hall's published values, or
             // nothing during a partition.
             let unknown = ThermostatInputs::default();
-            self.heater.set_inputs(if self.shed.is_connected {
-                self.hall.published
-            } else {
-                unknown
-            });
+            let inputs = if self.shed.is_connected { self.hall.published } else { unknown };
+            self.heater.set_inputs(inputs);
         }
+        self.check_lamp_and_heater();
+    }
+
+    fn check_lamp_and_heater(&mut self) {
         // The lamp's model predicts only the level, so its switch-ons are counted here.
         let is_lamp_on = self.shed.is_running && self.lamp.is_on;
         if is_lamp_on && !self.was_lamp_on {
@@ -174,8 +176,8 @@ impl YearSimulation {
     }
 
     /// Decides whether an event with this mean interval happens in the current minute.
-    fn happens(&mut self, event: &'static str, interval_hours: usize) -> bool {
-        let happens = self.rng.usize(..interval_hours * 60) == 0;
+    fn happens_about_every(&mut self, mean_interval: Hours, event: &'static str) -> bool {
+        let happens = self.rng.usize(..mean_interval.0 * 60) == 0;
         if happens {
             *self.event_counts.entry(event).or_default() += 1;
         }
@@ -253,7 +255,7 @@ impl YearSimulation {
     }
 
     fn inject_hall_faults(&mut self) {
-        if self.happens("sensor failures", 200) {
+        if self.happens_about_every(Hours(200), "sensor failures") {
             self.hall.sensor_recovers_at = self.random_fault_end();
         }
 
@@ -263,7 +265,9 @@ impl YearSimulation {
                 year.pair.expire_lease(HALL);
                 year.hall.published = ThermostatInputs::default();
             });
-        } else if self.hall.is_running && self.happens("power cuts at the sensor", 200) {
+        } else if self.hall.is_running
+            && self.happens_about_every(Hours(200), "power cuts at the sensor")
+        {
             self.step(HALL_FAULT_SECOND, |year| year.pair.cut_power(HALL));
             self.hall.is_running = false;
             self.hall.power_cut_at = self.minute;
@@ -281,11 +285,11 @@ impl YearSimulation {
         }
 
         let has_clock = self.shed.clock_skew.is_some();
-        if self.happens("restarts", 70) {
+        if self.happens_about_every(Hours(70), "restarts") {
             self.step(SHED_FAULT_SECOND, YearSimulation::shut_down_shed);
         } else if !has_clock && self.minute >= self.shed.clock_trusted_at {
             self.step(SHED_FAULT_SECOND, |year| year.set_clock_skew(Some(0)));
-        } else if has_clock && self.happens("clock jumps", 100) {
+        } else if has_clock && self.happens_about_every(Hours(100), "clock jumps") {
             let skew_max = [0, 5, 200, 5 * MINUTES_PER_DAY as isize][self.rng.usize(..4)];
             let skew = self.rng.isize(-skew_max..=skew_max);
             self.step(SHED_FAULT_SECOND, |year| year.set_clock_skew(Some(skew)));
@@ -294,7 +298,7 @@ impl YearSimulation {
                 year.pair.connect(SHED);
                 year.shed.is_connected = true;
             });
-        } else if self.shed.is_connected && self.happens("partitions", 150) {
+        } else if self.shed.is_connected && self.happens_about_every(Hours(150), "partitions") {
             self.shed.reconnects_at = self.random_fault_end();
             self.step(SHED_FAULT_SECOND, |year| year.pair.disconnect(SHED));
             self.step(PARTITION_NOTICED_SECOND, |year| year.shed.is_connected = false);
@@ -303,9 +307,8 @@ impl YearSimulation {
 
     fn set_clock_skew(&mut self, skew: Option<isize>) {
         self.shed.clock_skew = skew;
-        // `clock_s` is the Unix time that the boards' clocks showed at the start of the simulation.
         // `None` makes the clocks untrusted.
-        self.pair.clock_s = skew.map(|minutes| START_S + 60 * minutes as i64);
+        self.pair.wall_clock_start_s = skew.map(|minutes| START_S + 60 * minutes as i64);
         self.pair.run_until_idle();
         if self.shed.is_running {
             self.lamp.observe_clock_jump(self.shed_clock());
@@ -346,7 +349,7 @@ fn new_pair(location: Location, lamp_schedule: &str) -> BoardPair {
     let mut pair = BoardPair::new();
     pair.calendar =
         calendar(location.zone, &format!("{}, {}", location.latitude, location.longitude));
-    pair.clock_s = Some(START_S);
+    pair.wall_clock_start_s = Some(START_S);
 
     pair.add(HALL, "temp", sensor(secs(60 * READ_INTERVAL_MINUTES as u64)));
     pair.add(HALL, "window", INPUT);

@@ -21,7 +21,7 @@ use crate::time::secs;
 /// switch. Both have been running for so long that no rest or pause is left from their start.
 /// A *rest* is the time for which an output must stay off after a start or after its maximum on
 /// time. A *pause* separates two outputs that must never be on together.
-fn setup(pump: Role) -> BoardPair {
+fn pair_with_pump(pump: Role) -> BoardPair {
     let mut pair = BoardPair::new();
     pair.add(SHED, "pump", pump);
     pair.add(SHED, "float", INPUT);
@@ -34,42 +34,63 @@ fn setup(pump: Role) -> BoardPair {
     pair
 }
 
-/// Like `setup`, but the float switch has kept the pump on for the last 40 seconds.
-fn setup_pumping_for_40s(rules: &OutputRules) -> BoardPair {
-    let mut pair = setup(Role::Output(rules.clone()));
-    // This key makes the pump copy the float switch.
-    pair.put("shed/pump/wire/shed/float", "follow");
+/// Like `pair_with_pump`, but the float switch has kept the pump on for the last 40 seconds.
+fn pair_pumping_for_40s(rules: &OutputRules) -> BoardPair {
+    let mut pair = pair_with_pump(Role::Output(rules.clone()));
+    pair.wire("shed/pump", "shed/float", "follow");
     pair.set_input(SHED, "float", Level::ON);
     assert!(pair.is_on_after("pump", secs(40)));
     pair
 }
 
+/// The keys that control an output. Devices are given with their board, as in `shed/pump`.
+impl BoardPair {
+    /// Makes `output` react to `input`. `mode` is `follow` or `toggle`.
+    fn wire(&mut self, output: &str, input: &str, mode: &str) {
+        self.put(&format!("{output}/wire/{input}"), mode);
+    }
+
+    /// Sets a *limit*, which keeps `output` off unless `condition` is known to be true.
+    fn allow_only_while(&mut self, output: &str, condition: &str) {
+        self.put(&format!("{output}/limit"), condition);
+    }
+
+    fn command_through_store(&mut self, output: &str, command: &str) {
+        self.put(&format!("{output}/set"), command);
+    }
+}
+
 /// Reloads of the shed's config.
 impl BoardPair {
-    /// A whole reload that adds or redefines a device.
-    fn reload_with(&mut self, name: &str, role: Role) {
-        self.retire(name);
+    /// Changes a device in the config, without telling the running controller.
+    fn edit_config_file(&mut self, name: &str, role: Role) {
         self.add(SHED, name, role);
+    }
+
+    /// A whole reload that adds or redefines a device.
+    fn reload_to_define(&mut self, name: &str, role: Role) {
+        self.begin_reload_of(name);
+        self.edit_config_file(name, role);
         self.finish_reload();
     }
 
     /// A whole reload that removes a device.
-    fn reload_without(&mut self, name: &str) {
-        self.retire(name);
+    fn reload_to_remove(&mut self, name: &str) {
+        self.begin_reload_of(name);
         self.boards[SHED].devices.remove(name);
         self.finish_reload();
     }
 
     /// A whole reload that renames a device.
-    fn reload_renamed(&mut self, old: &str, new: &str) {
-        self.retire(old);
+    fn reload_to_rename(&mut self, old: &str, new: &str) {
+        self.begin_reload_of(old);
         let spec = self.boards[SHED].devices.remove(old).unwrap();
-        self.add(SHED, new, spec.role);
+        self.edit_config_file(new, spec.role);
         self.reconfigure(BTreeMap::from([(old.to_owned(), new.to_owned())]));
     }
 
     /// The first step of a reload, which puts a device into its safe state.
-    fn retire(&mut self, name: &str) {
+    fn begin_reload_of(&mut self, name: &str) {
         let names = BTreeSet::from([name.to_owned()]);
         self.with_controller(SHED, |controller, now| controller.retire(now, &names));
     }

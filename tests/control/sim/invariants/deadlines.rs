@@ -44,7 +44,7 @@ impl World {
     fn find_overdue_output(&self, board_id: BoardId) -> Option<(Invariant, &'static str)> {
         for (&name, output) in &self.boards[board_id].outputs {
             // The controller cannot call a driver that is still running.
-            let Some(level) = output.finished_call() else { continue };
+            let Some(level) = output.level_of_finished_call() else { continue };
             if !level.is_on() {
                 continue;
             }
@@ -68,7 +68,7 @@ impl World {
         // Each timed command requests a unique dimming level, which identifies it.
         let command = &self.commands[self.command_with_level(level)?];
         let Action::Timed(_, duration) = command.action else { return None };
-        Some(command.confirmed_at? + duration)
+        Some(command.first_applied_at? + duration)
     }
 
     /// Only a local input gives an exact deadline. The release of a remote input may arrive late.
@@ -92,7 +92,7 @@ impl World {
     fn find_overdue_sensor(&self, board_id: BoardId) -> Option<(Invariant, &'static str)> {
         let board = &self.boards[board_id];
         let process = board.running_process();
-        for (&name, &read_at) in &board.sensors {
+        for (&name, &read_at) in &board.sensor_read_times {
             // `read_at` survives a restart, but the time without a process is not the controller's
             // fault.
             let age = self.now - read_at.max(process.started_at);

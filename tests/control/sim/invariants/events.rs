@@ -5,13 +5,10 @@
 //! `door` pulses on command, and `gate` at a button press. A button toggles `bulb`, and `light` has
 //! a `hold` wire. The full table is in `sim/board.rs`.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
-//! output react to an input, and `hold` keeps it on for a time after the release. A *failsafe*
-//! forces a level while the board has no quorum. An *interlock* allows only one output of a group
-//! to be on. Most "on" commands request a unique dimming level, so `command_with_level` can trace a
-//! driver call back to its command. `has_model` is true only in the `priorities` tests, which have
-//! other outputs.
+//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
+//! virtual time. A *failsafe* forces a level while the board has no quorum. An *interlock* allows
+//! only one output of a group to be on. Most "on" commands request a unique dimming level, so
+//! `command_with_level` can trace a driver call back to its command.
 
 use solder_base::types::{TxnOp, TxnRequest};
 use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome};
@@ -37,15 +34,14 @@ impl World {
         }
 
         let output = self.boards[board_id].output_mut(name);
-        // `switch_count` is compared with the number of commands or presses below. A pulse counts
-        // when it starts. A toggle counts in both directions. A retry with the same level does not
-        // count, nor does the first call of a process, which has no `last_call`.
+        // A pulse counts when it starts, and a toggle in both directions. A retry with the same
+        // level does not count, nor does the first call of a process.
         let is_change = output.last_call.is_some_and(|call| call.level != level);
         if is_change && (level.is_on() || name == "bulb") {
-            output.switch_count += 1;
+            output.pulse_or_toggle_count += 1;
         }
         if level.is_on() && output.rules.pulse.is_some() {
-            self.count("pulses");
+            self.record_coverage("pulses");
         }
 
         if let Some(invariant) = self.invariant_violated_by_drive(board_id, name, level) {
@@ -73,13 +69,13 @@ impl World {
             "heater" if level.is_on() && self.is_heater_in_failsafe_since_start(board_id) => {
                 Some(Invariant::FailsafeSurvivesRestart)
             }
-            "door" if output.switch_count > self.door_pulses_max(board_id) => {
+            "door" if output.pulse_or_toggle_count > self.door_pulses_max(board_id) => {
                 Some(Invariant::OnePulsePerCommand)
             }
-            "gate" if output.switch_count > self.press_count(output) => {
+            "gate" if output.pulse_or_toggle_count > self.press_count(output) => {
                 Some(Invariant::OneSwitchPerPress)
             }
-            "bulb" if output.switch_count > self.bulb_toggles_max(board_id) => {
+            "bulb" if output.pulse_or_toggle_count > self.bulb_toggles_max(board_id) => {
                 Some(Invariant::OneSwitchPerPress)
             }
             // `output.level` is still the level at which the previous process left the hardware.
@@ -110,15 +106,11 @@ impl World {
 
     /// Allows one toggle per press, and one more per restart or reload: a board may start with an
     /// old level and then correct it, and a reload that redefines the bulb switches it off.
-    ///
-    /// `retired_at` has one entry for each reload that has put the bulb into its safe state.
     fn bulb_toggles_max(&self, board_id: BoardId) -> u64 {
         let board = &self.boards[board_id];
         let bulb = &board.outputs["bulb"];
-        // The epoch increases at each start and at each exit, so it is 1 in the first process, 3 in
-        // the second, and so on.
-        let restart_count = board.epoch / 2;
-        self.press_count(bulb) + restart_count + bulb.retired_at.len() as u64
+        let reload_count = bulb.retired_at.len() as u64;
+        self.press_count(bulb) + board.exit_count() + reload_count
     }
 
     /// Returns how often the input that is wired to this output has been pressed.
@@ -148,11 +140,12 @@ impl World {
     }
 
     /// Checks that a client is told "done" only after a driver call with its command's level has
-    /// succeeded (`confirmed_at`). An "off" or a pulse has no unique level, so it is not checked.
+    /// succeeded (`first_applied_at`). An "off" or a pulse has no unique level, so it is not
+    /// checked.
     pub(crate) fn check_outcome(&mut self, id: CommandId, outcome: &Outcome) {
         let command = &self.commands[id];
         let is_traceable = self.command_with_level(command.action.level()).is_some();
-        if *outcome == Outcome::Done && is_traceable && command.confirmed_at.is_none() {
+        if *outcome == Outcome::Done && is_traceable && command.first_applied_at.is_none() {
             let details = format!("the hardware never had the level of command {id}");
             self.report_violation(Invariant::DoneCommandHadEffect, details);
         }
@@ -160,8 +153,9 @@ impl World {
 
     /// Checks the outputs when a process has finished a clean stop.
     pub(crate) fn check_clean_stop(&mut self, board_id: BoardId) {
+        // The `priorities` tests have a model, and other outputs.
         if self.has_model() {
-            return self.check_limit_at_stop(board_id);
+            return self.check_limited_boiler_is_off_after_stop(board_id);
         }
 
         let mut names = self.boards[board_id].outputs.keys().copied();
@@ -192,7 +186,7 @@ impl World {
     /// A controller writes each device in a nested transaction. Its one condition is that the
     /// device's key `info` has not changed, so that a delayed write cannot replace a newer one. If
     /// that condition is false, nothing is written, and there is nothing to check.
-    pub(crate) fn check_write(&mut self, request: &TxnRequest) {
+    pub(crate) fn check_no_state_is_rewritten(&mut self, request: &TxnRequest) {
         for op in &request.success {
             if let TxnOp::Txn(nested) = op
                 && self.store.holds(&nested.compare[0])

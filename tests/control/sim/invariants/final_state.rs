@@ -15,13 +15,14 @@ use super::Invariant;
 use crate::sim::process::REPORT_BYTES_PER_DAY;
 use crate::sim::{BoardId, World};
 
-/// How many reports one device may write in one process.
-///
 /// A process may spend a quarter of its daily budget in a burst, and one device gets at most half
-/// of that: 600,000 / 8 = 75,000 bytes. The budget refills by only 7 bytes a second, which is
-/// negligible in a run. A write costs a 4 KiB block, so this pays for 18 reports. `* 2 + 10` is
-/// slack, because devices that are reported in the same write share its cost.
-const REPORTS_PER_PROCESS_MAX: u64 = REPORT_BYTES_PER_DAY / 8 / 4096 * 2 + 10;
+/// of that. The budget refills by only 7 bytes a second, which is negligible in a run.
+const BURST_BYTES_PER_DEVICE: u64 = REPORT_BYTES_PER_DAY / 4 / 2;
+/// Each write costs one block of the disk.
+const WRITES_PER_BURST: u64 = BURST_BYTES_PER_DEVICE / 4096;
+/// How many reports one device may write in one process. This has slack, because devices that are
+/// reported in the same write share its cost.
+const REPORTS_PER_PROCESS_MAX: u64 = WRITES_PER_BURST * 2 + 10;
 
 impl World {
     pub(crate) fn check_final_state(&mut self) {
@@ -119,13 +120,11 @@ impl World {
             }
         }
         if was_throttled {
-            self.count("throttled devices");
+            self.record_coverage("throttled devices");
         }
 
-        // Each process starts with a full budget. The epoch increases at each start and at each
-        // exit, so half of it, rounded up, is the number of starts.
-        let process_count = self.boards[board_id].epoch.div_ceil(2);
-        let allowed = process_count * REPORTS_PER_PROCESS_MAX;
+        // Each process starts with a full budget.
+        let allowed = self.boards[board_id].start_count() * REPORTS_PER_PROCESS_MAX;
         // An input that another board needs has a separate, larger budget, so it is exempt.
         if report_count > allowed && !self.is_meter_read_remotely(board_id) {
             let details =

@@ -9,12 +9,10 @@
 //! | [`events`] | At a driver call, a command's outcome, a write, or a clean stop |
 //! | [`final_state`] | Long after the last fault |
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
-//! output react to an input: `follow` copies it, and `hold` stays on for a time after its release.
-//! A *failsafe* forces a level while the board has no quorum. A *limit* keeps an output off unless
-//! its condition is known to be true. A *program* is an external command that acts as an output's
-//! driver.
+//! A *wire* makes an output react to an input: `follow` copies it, and `hold` stays on for a time
+//! after its release. A *failsafe* forces a level while the board has no quorum. A *limit* keeps an
+//! output off unless its condition is known to be true. A *program* is an external command that
+//! acts as a driver.
 
 mod deadlines;
 mod events;
@@ -90,7 +88,7 @@ pub(crate) enum Invariant {
     /// Once the store accepts writes again, inputs are published and wires follow them.
     RecoversFromFullStore,
 
-    // The priority table (`Row` in `priorities/model.rs`) ranks everything that can decide an
+    // The priority table (`Row` in `priorities/model/table.rs`) ranks everything that can decide an
     // output's level, such as an interlock, a limit, a command and the rules.
     // Only the `priorities` tests check these.
     /// The output is off when this row of the model's priority table requires that.

@@ -1,189 +1,41 @@
-//! Simulated clients, which send commands to outputs and record the outcomes.
+//! A simulated client that commands an output on another board, through the store.
 //!
-//! A command takes one of three paths:
+//! The client writes the output's key `set`. The output's board *acknowledges* the command by
+//! writing the key `reason`, and publishes the outcome in the output's *report*, the key `info`. If
+//! no outcome arrives in time, the client *withdraws* the command by reverting `set`.
 //!
-//! - **Local.** The client is on the output's board, and calls the controller directly.
-//! - **Remote.** The client writes the output's `set` key, and waits until the output's report
-//!   shows the outcome. After a timeout, it *withdraws* the command by reverting the key. The real
-//!   `RemoteCommand` state machine decides each step.
-//! - **Raw put.** The client writes the `set` key and does not wait, as `etcdctl put` would.
-//!
-//! Most "on" commands request a dimming level that no other command uses, so the invariants can
-//! trace a driver call back to its command.
-//!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. The output's board
-//! *acknowledges* a command by writing the key `reason`, and publishes the outcome in its *report*,
-//! the key `info`. A store that is over its quota keeps a *reserve*, so that commands for the safe
-//! level ("off") still succeed. `observe` passes an event to the model of the `priorities` tests,
-//! if the run has one (`has_model`).
+//! The real `RemoteCommand` state machine decides each step, and this file does its I/O in the
+//! simulator (`World`). `send_request` takes one closure that runs in the cluster, and one that
+//! gets the response.
 
 use std::time::Duration;
 
-use solder_base::types::{
-    Bytes, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp, TxnRequest,
-};
+use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
 use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::{delete, if_unchanged, put};
-use solder_control::device::{Action, DeviceName, Failure, KeyPart, Level, Outcome, Report};
+use solder_control::device::{Failure, KeyPart, Level, Outcome, Report};
 
-use super::invariants::Invariant;
-use super::{BoardId, FAULT_PHASE, World};
-use crate::priorities::Observation;
-use crate::store::unconditional;
+use super::{Command, CommandId};
+use crate::sim::{BoardId, World};
 use crate::time::secs;
 
 /// A remote command has a lease, so that it disappears if its client dies.
 const COMMAND_LEASE_TTL: Duration = secs(20);
-/// The distance between the unique levels of two commands, in millionths.
-const LEVEL_STEP: usize = 100;
-
-/// An index into `World::commands`.
-pub(crate) type CommandId = usize;
-
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Delivery {
-    /// The client waits for the outcome of its local or remote command.
-    Confirmed,
-    RawPut,
-}
-
-pub(crate) struct Command {
-    pub(crate) client_board: BoardId,
-    pub(crate) output_board: BoardId,
-    pub(crate) output: &'static str,
-    pub(crate) action: Action,
-    pub(crate) sent_at: Duration,
-    /// `None` while the client waits, and for a raw put.
-    pub(crate) outcome: Option<Outcome>,
-    /// When the client received the outcome.
-    pub(crate) finished_at: Option<Duration>,
-    /// When a driver call with the command's level first succeeded.
-    pub(crate) confirmed_at: Option<Duration>,
-    /// Set only while the client of a remote command waits for the outcome.
-    remote: Option<RemoteClient>,
-}
 
 /// A client that has written its command, and waits for the outcome.
-struct RemoteClient {
+pub(super) struct RemoteClient {
     state: RemoteCommand,
     /// The revision at which the command was written.
     revision: Revision,
-    /// The epoch of the client's board. A client does not survive a restart.
+    /// The epoch of the client's board, which changes at a restart. A client does not survive that.
     epoch: u64,
     /// Counts the steps, so that the late result of an earlier step is ignored.
     step_number: u32,
 }
 
-impl Command {
-    pub(crate) fn has_succeeded(&self) -> bool {
-        self.outcome == Some(Outcome::Done)
-    }
-
-    /// Returns whether the outcome promises that the command had no effect.
-    pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.outcome, Some(Outcome::Failed(_) | Outcome::Late))
-    }
-
-    fn key(&self, part: &KeyPart) -> Bytes {
-        DeviceName::new(&format!("b{}", self.output_board), self.output).key(part)
-    }
-
-    fn put_request(&self, lease: LeaseId) -> TxnRequest {
-        unconditional(vec![put(self.key(&KeyPart::Set), self.action.to_string().as_str(), lease)])
-    }
-}
-
 impl World {
-    /// Returns a level that identifies the next command: 0.01% for command 0, 0.02% for command 1,
-    /// and so on. The `+ 1` avoids level 0, which is "off".
-    pub(crate) fn unique_level(&self) -> Level {
-        Level::from_millionths((LEVEL_STEP * (self.commands.len() + 1)) as u32)
-    }
-
-    /// The inverse of [`World::unique_level`]. Plain "on" and "off" identify no command.
-    pub(crate) fn command_with_level(&self, level: Level) -> Option<CommandId> {
-        if level == Level::OFF || level == Level::ON {
-            return None;
-        }
-        Some(level.as_millionths() as usize / LEVEL_STEP - 1)
-    }
-
-    /// Does nothing if the client's board is down.
-    pub(crate) fn send_command(
-        &mut self,
-        client_board: BoardId,
-        output_board: BoardId,
-        output: &'static str,
-        action: Action,
-        delivery: Delivery,
-    ) {
-        if self.boards[client_board].process.is_none() {
-            return;
-        }
-
-        let id = self.commands.len();
-        self.commands.push(Command {
-            client_board,
-            output_board,
-            output,
-            action,
-            sent_at: self.now,
-            outcome: None,
-            finished_at: None,
-            confirmed_at: None,
-            remote: None,
-        });
-        let is_raw_put = delivery == Delivery::RawPut;
-        self.trace(|| {
-            let target = format!("b{output_board}/{output}");
-            format!("command {id} at b{client_board}: {target} {action}, raw put: {is_raw_put}")
-        });
-        self.observe(output_board, Observation::CommandSent(id));
-
-        if is_raw_put {
-            let request = self.commands[id].put_request(LeaseId::NONE);
-            // A raw put may not use the reserve (`None`), and ignores the response.
-            self.send_request(client_board, move |world| world.commit(&request, None), |_, _| ());
-        } else if client_board == output_board {
-            self.send_local_command(id);
-        } else {
-            self.send_remote_command(id);
-        }
-    }
-
-    fn send_local_command(&mut self, id: CommandId) {
-        let Command { output_board, output, action, .. } = self.commands[id];
-        // A local command postpones the output's failsafe, which switches it off without a quorum.
-        // The invariant for that deadline reads this time.
-        self.boards[output_board].output_mut(output).last_local_command_at = self.now;
-
-        let result = self.with_controller(output_board, |controller, now| {
-            controller.command(now, output, action, "a client", id as u64)
-        });
-        if let Some(Err(failure)) = result {
-            self.finish_command(id, Outcome::Failed(failure));
-        }
-    }
-
-    /// Handles the controller's reply to a local command.
-    pub(crate) fn finish_local_command(
-        &mut self,
-        id: CommandId,
-        outcome: Outcome,
-        is_replicated: bool,
-    ) {
-        // No fault starts after `FAULT_PHASE`, except in runs with a model.
-        let is_cluster_healthy = !self.has_model() && self.commands[id].sent_at > FAULT_PHASE;
-        if is_cluster_healthy && !is_replicated {
-            let details = format!("command {id} was applied only locally");
-            self.report_violation(Invariant::CommandIsReplicated, details);
-        }
-        self.finish_command(id, outcome);
-    }
-
-    fn send_remote_command(&mut self, id: CommandId) {
-        // A store that is over its quota grants no lease, but its reserve has space for an "off".
+    pub(super) fn send_remote_command(&mut self, id: CommandId) {
+        // A store that is over its quota grants no lease, but keeps a reserve for "off" commands.
         let uses_reserve = self.is_over_quota() && self.commands[id].action.is_safe(Level::OFF);
         let reserve = uses_reserve.then_some(ReservePurpose::SafeCommand);
 
@@ -238,7 +90,7 @@ impl World {
 
         match step {
             NextStep::Wait(timeout) => {
-                self.schedule_in_process(client_board, timeout, move |world| {
+                self.schedule_unless_process_exits(client_board, timeout, move |world| {
                     world.finish_step(id, step_number, RemoteCommand::timed_out);
                 })
             }
@@ -279,7 +131,7 @@ impl World {
     /// lease and writes `reason`, under that same condition. So a claim and a withdrawal cannot
     /// both succeed.
     fn withdraw(&mut self, id: CommandId, revision: Revision) -> Result<Withdrawal, Error> {
-        self.count("withdrawals");
+        self.record_coverage("withdrawals");
         let set_key = self.commands[id].key(&KeyPart::Set);
         let request = if_unchanged(set_key, revision, self.revert_ops(id, revision));
         let is_reverted = self.commit(&request, Some(ReservePurpose::SafeCommand))?;
@@ -354,22 +206,6 @@ impl World {
             }
         }
         None
-    }
-
-    fn finish_command(&mut self, id: CommandId, outcome: Outcome) {
-        self.trace(|| format!("command {id}: {outcome:?}"));
-        self.count(match outcome {
-            Outcome::Done => "commands done",
-            Outcome::Failed(_) | Outcome::Late => "commands failed",
-            Outcome::Unknown(_) => "commands unknown",
-        });
-        self.check_outcome(id, &outcome);
-        self.observe(self.commands[id].output_board, Observation::CommandFinished(id, &outcome));
-
-        let command = &mut self.commands[id];
-        command.outcome = Some(outcome);
-        command.finished_at = Some(self.now);
-        command.remote = None;
     }
 }
 

@@ -1,21 +1,20 @@
-//! The model of the commands to one output. A command that contradicts the output's rules is an
-//! *override*.
+//! The model of the commands to one output, for the prediction of its level in the `priorities`
+//! tests.
 //!
-//! A client cannot tell exactly when its command starts, and after a timeout not even whether it
-//! does. So the model keeps every command that may be the last one, as a [`Candidate`]. A [`Fact`]
-//! is `Yes`, `No` or `Maybe`. `rules_level` is whether the rules want the output on, if it has any.
+//! A client cannot tell exactly when the controller starts its command, and after a timeout not
+//! even whether it does. So the model keeps every command that may be the last one, as a
+//! [`Candidate`]. A command is *pending* while it may still start, and *settled* once it has
+//! started or never will.
 //!
-//! This is part of the `priorities` tests. They run the real device controllers of two boards in a
-//! fault simulator (`World`), and compare one output per board, the *boiler*, with an independent
-//! model. *Rules* switch the output by inputs, sensors or the time of day. The commands are a plain
-//! `on` or `off` (`Action::Level`), `on for` or `off for` (`Timed`), `on keep` or `off keep`
-//! (`Keep`, until the next command), and `auto`, which returns control to the rules. A *button
-//! wire* gives a command at each press of an input.
+//! | Command | `Action` | Lasts |
+//! |---|---|---|
+//! | `on`, `off` | `Level` | Until the output's automation *rules* change |
+//! | `on for`, `off for` | `Timed` | For a duration |
+//! | `on keep`, `off keep` | `Keep` | Until the next command |
+//! | `auto` | `Auto` | Not at all: it returns control to the rules |
 //!
-//! A command *starts* when the controller executes it. It is *pending* while that may still happen,
-//! and *settled* once it has either started or never will. A client's command settles when the
-//! client is told "done". Without such an outcome, `observation.rs` settles it once the cluster has
-//! been healthy for long enough.
+//! A [`Fact`] is `Yes`, `No` or `Maybe`. `rules_level` is whether the rules want "on", if there are
+//! any.
 
 use std::time::Duration;
 
@@ -26,13 +25,13 @@ use super::view::View;
 use crate::sim::clients::CommandId;
 
 #[derive(Debug)]
-pub(crate) struct Overrides {
+pub(crate) struct Commands {
     pub(crate) candidates: Vec<Candidate>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    /// `None` for the command of a button wire, and for the state before the first command.
+    /// `None` for a button press, and for the state before the first command.
     pub(crate) id: Option<CommandId>,
     pub(crate) action: Action,
     sent_at: Duration,
@@ -42,25 +41,49 @@ pub(crate) struct Candidate {
     pub(crate) is_active: Fact,
 }
 
-impl Overrides {
+impl Commands {
     /// Before the first command, an output behaves as after `auto`.
-    pub(crate) fn new() -> Overrides {
-        let mut overrides = Overrides { candidates: Vec::new() };
-        overrides.add(Duration::ZERO, None, Action::Auto, None);
-        overrides
+    pub(crate) fn new() -> Commands {
+        let auto = Candidate {
+            id: None,
+            action: Action::Auto,
+            sent_at: Duration::ZERO,
+            settled_at: Some(Duration::ZERO),
+            is_active: No,
+        };
+        Commands { candidates: vec![auto] }
     }
 
-    pub(crate) fn add(
+    /// Adds a client's command, which may be delayed.
+    pub(crate) fn add_pending(
         &mut self,
         now: Duration,
-        id: Option<CommandId>,
+        id: CommandId,
         action: Action,
         rules_level: Option<Fact>,
     ) {
-        // Only a client's command can be delayed.
-        let settled_at = if id.is_some() { None } else { Some(now) };
         let is_active = becomes_active(action, rules_level);
-        self.candidates.push(Candidate { id, action, sent_at: now, settled_at, is_active });
+        self.candidates.push(Candidate {
+            id: Some(id),
+            action,
+            sent_at: now,
+            settled_at: None,
+            is_active,
+        });
+    }
+
+    /// A button gives a command without delay. The model tracks neither its level nor whether it
+    /// contradicts the rules, so both levels become candidates.
+    pub(crate) fn add_button_press(&mut self, now: Duration) {
+        for level in [Level::ON, Level::OFF] {
+            self.candidates.push(Candidate {
+                id: None,
+                action: Action::Level(level),
+                sent_at: now,
+                settled_at: Some(now),
+                is_active: Maybe,
+            });
+        }
     }
 
     /// Applies the outcome that a client has received.
@@ -87,7 +110,7 @@ impl Overrides {
     }
 
     pub(crate) fn has_pending_command(&self) -> bool {
-        self.candidates.iter().any(|command| command.settled_at.is_none())
+        self.candidates.iter().any(Candidate::is_pending)
     }
 
     /// Returns whether a command may be keeping the output on.
@@ -101,6 +124,14 @@ impl Candidate {
         self.action.level().is_on()
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        self.settled_at.is_none()
+    }
+
+    pub(crate) fn is_button_press_at(&self, time: Duration) -> bool {
+        self.id.is_none() && self.settled_at == Some(time)
+    }
+
     /// Returns whether this is `off for` or `off keep`.
     pub(crate) fn is_lasting_off(&self) -> bool {
         matches!(self.action, Action::Timed(Level::OFF, _) | Action::Keep(Level::OFF))
@@ -108,8 +139,7 @@ impl Candidate {
 
     /// Applies an event that ends the command. A pending command may start only after that event.
     pub(crate) fn end_if(&mut self, has_ended: Fact) {
-        let has_ended =
-            if self.settled_at.is_some() { has_ended } else { has_ended.at_most_maybe() };
+        let has_ended = if self.is_pending() { has_ended.at_most_maybe() } else { has_ended };
         self.is_active = self.is_active.and(!has_ended);
     }
 
@@ -123,10 +153,9 @@ impl Candidate {
             // A plain command lasts until the rules change.
             Action::Level(_) => {
                 // A pending command may start now, under other rules than when it was sent.
-                // `either` gives `Maybe` if the possible start times disagree.
-                if self.settled_at.is_none() {
+                if self.is_pending() {
                     self.is_active =
-                        self.is_active.either(becomes_active(self.action, rules_level));
+                        self.is_active.same_or_maybe(becomes_active(self.action, rules_level));
                 }
                 self.end_if(have_rules_changed);
             }
@@ -135,12 +164,13 @@ impl Candidate {
                 let may_be_over = Fact::from(now >= self.sent_at + duration);
                 let is_over =
                     Fact::from(self.settled_at.is_some_and(|time| now >= time + duration));
-                // `either` gives `Maybe` between the earliest and the latest possible end.
-                self.end_if(may_be_over.either(is_over));
+                // This is `Maybe` between the earliest and the latest possible end.
+                self.end_if(may_be_over.same_or_maybe(is_over));
 
                 // A change of the rules to "off" ends `on for` early.
                 if level.is_on() {
-                    self.end_if(have_rules_changed.and(!rules_level.unwrap_or(No)));
+                    let rules_want_on = rules_level.unwrap_or(No);
+                    self.end_if(have_rules_changed.and(!rules_want_on));
                 }
             }
             _ => {}
@@ -157,7 +187,9 @@ impl Candidate {
                 self.is_active =
                     if view.has_clock_jumped { Maybe } else { self.is_active.at_least_maybe() };
                 // `update` counts the latest end of the timer from `settled_at`.
-                self.settled_at = self.settled_at.map(|_| view.now);
+                if !self.is_pending() {
+                    self.settled_at = Some(view.now);
+                }
             }
             // A restart always ends `on for`.
             Action::Timed(..) => self.end_if(Yes),
@@ -169,7 +201,7 @@ impl Candidate {
     }
 }
 
-/// A plain command for the level that the rules already want is not an override. So a plain `off`
+/// A plain command for the level that the rules already want has no effect. So a plain `off`
 /// is active if the rules want "on", and a plain `on` if they want "off". Without rules, and for
 /// `for` and `keep`, a command is always active.
 fn becomes_active(action: Action, rules_level: Option<Fact>) -> Fact {

@@ -1,0 +1,139 @@
+//! The priority table, from which the model predicts whether an output is on.
+//!
+//! Each row is one reason for a level, and the highest row that applies decides. The `Model` keeps
+//! the state of each reason up to date, and the `View` is what the board has received. A [`Fact`]
+//! is `Yes`, `No`, or `Maybe` if it depends on a race. A prediction of `Maybe` allows both levels.
+
+use super::Model;
+use crate::priorities::commands::Candidate;
+use crate::priorities::logic::{Fact, Maybe, No, Yes};
+use crate::priorities::settings::{CombineMode, MINIMUM_TIME};
+use crate::priorities::view::View;
+
+/// The rows of the priority table, from the highest priority to the lowest.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Row {
+    /// The pause after the output's maximum on time (`longest-on`).
+    Rest,
+    /// Another output is on, and the two may never be on together.
+    Interlock,
+    /// A stored safety condition is not known to be true.
+    Limit,
+    /// The command `off for` or `off keep`.
+    LastingOff,
+    /// The board has had no quorum for a while.
+    Failsafe,
+    Command,
+    /// The board has restored an "on" from a replica that is out of date.
+    StaleReplica,
+    /// The maximum on time has expired, or a minimum off time has not.
+    LongestOnOrMinOff,
+    /// The automation rules, in each of the three modes in which several of them combine.
+    AnyRule,
+    AllRules,
+    LatestRule,
+    NoRules,
+}
+
+impl Row {
+    /// Returns the name under which the simulator counts the samples that this row has decided.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Row::Rest => "row: rest",
+            Row::Interlock => "row: interlock",
+            Row::Limit => "row: limit",
+            Row::LastingOff => "row: lasting off",
+            Row::Failsafe => "row: failsafe",
+            Row::Command => "row: command",
+            Row::StaleReplica => "row: stale replica",
+            Row::LongestOnOrMinOff => "row: longest-on or min-off",
+            Row::AnyRule => "row: any rule",
+            Row::AllRules => "row: all rules",
+            Row::LatestRule => "row: latest rule",
+            Row::NoRules => "row: no rules",
+        }
+    }
+}
+
+struct RowState {
+    row: Row,
+    applies: Fact,
+    is_on: Fact,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Prediction {
+    pub(crate) is_on: Fact,
+    /// The highest row that certainly applies.
+    pub(crate) reason: Row,
+}
+
+impl Model {
+    /// Commands can be delayed or lost, so several *candidates* may be the last command. The model
+    /// requires a level only if all of them lead to it.
+    pub(crate) fn predict(&self, view: &View) -> Prediction {
+        let (oldest, newer) =
+            self.commands.candidates.split_first().expect("there is always a candidate");
+
+        let mut prediction = self.predict_assuming(view, oldest);
+        for command in newer {
+            let alternative = self.predict_assuming(view, command);
+            prediction.is_on = prediction.is_on.same_or_maybe(alternative.is_on);
+            prediction.reason = alternative.reason;
+        }
+        prediction
+    }
+
+    fn predict_assuming(&self, view: &View, last_command: &Candidate) -> Prediction {
+        let mut prediction = Prediction { is_on: No, reason: Row::NoRules };
+        // Go from the lowest row to the highest, so that each row can overrule those below it. A
+        // row that only `Maybe` applies makes the level `Maybe`, unless it agrees with them.
+        for state in self.table(view, last_command).into_iter().rev() {
+            prediction.is_on = state.applies.if_else(state.is_on, prediction.is_on);
+            if state.applies == Yes {
+                prediction.reason = state.row;
+            }
+        }
+        prediction
+    }
+
+    fn table(&self, view: &View, command: &Candidate) -> [RowState; 10] {
+        let is_lasting_off = command.is_active.and(command.is_lasting_off());
+        let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
+        // A board learns that its replica was out of date from its first snapshot of the store.
+        let is_stale = if view.has_restored_outdated_on && !view.has_snapshot { Maybe } else { No };
+        let must_wait = self.is_off_since_longest_on || self.awaits_min_off(view);
+        let has_rules = self.rules_level().is_some();
+        let rules_row = match self.rules.mode {
+            CombineMode::Any => Row::AnyRule,
+            CombineMode::All => Row::AllRules,
+            CombineMode::Latest => Row::LatestRule,
+        };
+
+        [
+            RowState { row: Row::Rest, applies: self.is_resting, is_on: No },
+            RowState { row: Row::Interlock, applies: view.is_interlocked, is_on: No },
+            RowState { row: Row::Limit, applies: self.is_limit_tripped, is_on: No },
+            RowState { row: Row::LastingOff, applies: is_lasting_off, is_on: No },
+            RowState {
+                row: Row::Failsafe,
+                applies: self.is_in_failsafe,
+                is_on: is_failsafe_on.into(),
+            },
+            RowState {
+                row: Row::Command,
+                applies: command.is_active,
+                is_on: command.is_on().into(),
+            },
+            RowState { row: Row::StaleReplica, applies: is_stale, is_on: Yes },
+            RowState { row: Row::LongestOnOrMinOff, applies: must_wait.into(), is_on: No },
+            RowState { row: rules_row, applies: has_rules.into(), is_on: self.rules.level },
+            RowState { row: Row::NoRules, applies: Yes, is_on: self.level_without_rules },
+        ]
+    }
+
+    fn awaits_min_off(&self, view: &View) -> bool {
+        self.rules.is_one_threshold_with_minimum()
+            && view.off_since.is_some_and(|since| view.now < since + MINIMUM_TIME)
+    }
+}

@@ -1,0 +1,181 @@
+//! Follows one board of the fault simulator, in order to predict the level of its output `boiler`.
+//!
+//! The `Observer` records what the board receives in a [`View`], from which a [`Model`] makes the
+//! prediction. A board gets keys from its own replica of the store at a start, from a snapshot once
+//! it reaches the cluster, and from a watch afterwards. Two kinds of keys matter: the boiler's
+//! settings ([`setting_keys`]), and the [`reports`] that carry the state of the other board's
+//! devices.
+
+mod reports;
+mod setting_keys;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use solder_base::types::{Bytes, LeaseId};
+use solder_control::device::controller::is_relevant;
+use solder_control::device::{KeyRow, OutputRules};
+
+use self::reports::{Batch, RemoteDevice, remote_devices};
+use super::logic::{Fact, Maybe, No, Yes};
+use super::model::{Model, Prediction};
+use super::settings::{BOILER, Setting, Source};
+use super::view::{Reading, Rest, View};
+use crate::sim::BoardId;
+use crate::sim::board::SimBoard;
+
+pub(crate) struct Observer {
+    board_id: BoardId,
+    pub(crate) view: View,
+    pub(crate) model: Model,
+
+    /// Each setting that was ever written, by key and value, so that the model needs no parser.
+    known_settings: BTreeMap<Bytes, BTreeMap<Bytes, Setting>>,
+    /// The keys with settings that the board currently has.
+    setting_rows: BTreeMap<Bytes, KeyRow>,
+    /// The other board's devices, by the key of their report.
+    remotes: BTreeMap<Bytes, RemoteDevice>,
+    /// A board attaches its reports to its lease, so an expired lease means that they are out of
+    /// date. These are the leases that this board has found expired. Later reports with such a
+    /// lease are ambiguous.
+    expired_leases: BTreeSet<LeaseId>,
+    /// The store has a NOSPACE or CORRUPT alarm, and rejects writes.
+    has_alarm: bool,
+
+    pub(crate) awaits_snapshot_since: Option<Duration>,
+    pub(crate) sensor_read_at: Duration,
+    /// Until when the boiler may be kept off by an output with which it may never be on together.
+    pub(crate) may_be_interlocked_until: Duration,
+    /// The outputs whose last driver call has failed.
+    pub(crate) failing_outputs: BTreeSet<&'static str>,
+    /// Since when the boiler's level has differed from the prediction.
+    pub(crate) mismatch_since: Option<Duration>,
+}
+
+impl Observer {
+    pub(crate) fn new(board_id: BoardId, safety: OutputRules) -> Observer {
+        Observer {
+            board_id,
+            view: View::default(),
+            model: Model::new(safety),
+            known_settings: BTreeMap::new(),
+            setting_rows: BTreeMap::new(),
+            remotes: remote_devices(board_id),
+            expired_leases: BTreeSet::new(),
+            has_alarm: false,
+            awaits_snapshot_since: None,
+            sensor_read_at: Duration::ZERO,
+            may_be_interlocked_until: Duration::ZERO,
+            failing_outputs: BTreeSet::new(),
+            mismatch_since: None,
+        }
+    }
+
+    pub(crate) fn predict(&self) -> Prediction {
+        self.model.predict(&self.view)
+    }
+
+    /// Lets the model react to the view. A change of an input counts for only one update.
+    pub(crate) fn update_model(&mut self) {
+        self.model.update(&self.view);
+        self.view.clear_input_changes();
+    }
+
+    pub(crate) fn set_local_reading(&mut self, name: &'static str, reading: Reading) {
+        self.view.set_reading(Source { board: self.board_id, name }, reading);
+    }
+
+    pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
+        self.view.has_quorum = has_quorum;
+        self.view.quorum_changed_at = self.view.now;
+    }
+
+    /// During an alarm, the other board cannot update its reports, so they are not trusted.
+    pub(crate) fn set_alarm(&mut self, has_alarm: bool) {
+        self.has_alarm = has_alarm;
+        if has_alarm && self.view.has_snapshot {
+            self.mark_remote_readings_unknown();
+        }
+    }
+
+    /// Makes the clock ambiguous for one update, so that the model allows any schedule to have
+    /// acted during the jump. The next update gets the new time from the simulator.
+    pub(crate) fn clock_jumped(&mut self) {
+        self.view.has_clock_jumped = true;
+        self.view.clock = Reading::Ambiguous;
+        self.update_model();
+    }
+
+    /// Resets the view for a new process. `rows` are the keys in the board's replica.
+    pub(crate) fn restart(&mut self, board: &SimBoard, rows: &[KeyRow]) {
+        let now = self.view.now;
+        // A *limit* is a setting that keeps the boiler off. The replica may have lost its last
+        // edit.
+        let is_limit_certain = self.restore_setting_rows(board, rows);
+
+        // A new process has no readings, no quorum and no snapshot. Only the three flags about
+        // earlier events carry over, because those events affect what the board may have saved.
+        self.view = View {
+            now,
+            settings: self.current_settings(),
+            is_limit_in_doubt: self.view.is_limit_in_doubt || !is_limit_certain,
+            has_clock_jumped: self.view.has_clock_jumped,
+            has_had_rules: self.view.has_had_rules,
+            quorum_changed_at: now,
+            driver_busy_at: now,
+            rest: Rest { is_due: self.rests_after_start(board, rows), ends_at: None },
+            ..View::default()
+        };
+        self.view.has_had_rules |= !self.view.rules().is_empty();
+
+        self.has_alarm = false;
+        self.awaits_snapshot_since = Some(now);
+        self.sensor_read_at = now;
+        self.mismatch_since = None;
+        self.model.restart(&self.view);
+    }
+
+    /// A *rest* is a pause that an output must take after its `longest-on` time has expired.
+    /// An output with a rest time rests after a start, unless nothing shows that it has run before.
+    fn rests_after_start(&self, board: &SimBoard, rows: &[KeyRow]) -> Fact {
+        let saved_key = format!("devices/b{}/{BOILER}/saved", self.board_id);
+        let has_saved_state = rows.iter().any(|row| row.key[..] == *saved_key.as_bytes());
+        match self.model.safety.rest {
+            Some(_) if has_saved_state => Yes,
+            Some(_) if board.last_exit.is_some() => Maybe,
+            _ => No,
+        }
+    }
+
+    pub(crate) fn snapshot_received(&mut self, rows: &[KeyRow]) {
+        self.replace_setting_rows(rows);
+        self.apply_settings();
+        self.view.has_snapshot = true;
+        self.awaits_snapshot_since = None;
+
+        self.mark_missing_reports_unknown(rows);
+        self.apply_reports(rows, Batch::OnlyReports);
+    }
+
+    /// Returns whether the board needs any of these changes. Skipping the others saves time.
+    pub(crate) fn needs_any(&self, rows: &[KeyRow]) -> bool {
+        let board_name = format!("b{}", self.board_id);
+        rows.iter().any(|row| self.reading_for(row).is_some() || is_relevant(&board_name, &row.key))
+    }
+
+    /// Applies a batch of watch events.
+    pub(crate) fn keys_changed(&mut self, rows: &[KeyRow]) {
+        let mut batch = Batch::OnlyReports;
+        for row in rows {
+            if self.store_if_setting(row) {
+                self.apply_settings();
+                batch = Batch::AlsoSettings;
+            }
+        }
+
+        // The first report of a newly needed device comes from the next snapshot.
+        let mut rows = rows.to_vec();
+        rows.retain(|row| self.reading_for(row) != Some(Reading::Fetching));
+        self.apply_reports(&rows, batch);
+    }
+}

@@ -1,0 +1,179 @@
+//! Tracks what a simulated board knows about the devices of the other board.
+//!
+//! A board publishes each device's state in a *report*, a key that is attached to its lease. The
+//! `Observer` turns the reports that its own board receives into readings in the *view*, from which
+//! a model predicts one of the board's outputs. A reading is `Unknown` if the board has no value,
+//! `Fetching` if the board may not have read it yet, and `Ambiguous` if the model cannot tell.
+
+use std::collections::BTreeMap;
+
+use solder_base::types::{Bytes, LeaseId};
+use solder_control::device::{KeyRow, Report};
+
+use super::Observer;
+use crate::priorities::settings::{
+    BOILER, INPUTS, MANUAL_OUTPUT, Rule, RuleKind, SENSOR, Setting, Source, other_board,
+};
+use crate::priorities::view::Reading;
+use crate::sim::BoardId;
+
+/// What has changed among the keys that a board receives together.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Batch {
+    OnlyReports,
+    AlsoSettings,
+}
+
+/// A device on the other board, with the lease and the press count of its last report.
+pub(super) struct RemoteDevice {
+    source: Source,
+    lease: LeaseId,
+    presses: u64,
+}
+
+/// What one report tells the board.
+struct ReportUpdate {
+    source: Source,
+    reading: Reading,
+    /// The device may have had another state since its previous report.
+    has_hidden_change: bool,
+    /// The reading or its certainty differs from the view, or there is a hidden change.
+    is_change: bool,
+}
+
+/// Returns the devices of the other board, by the key of their report.
+pub(super) fn remote_devices(board_id: BoardId) -> BTreeMap<Bytes, RemoteDevice> {
+    let mut remotes = BTreeMap::new();
+    for name in INPUTS.into_iter().chain([SENSOR, MANUAL_OUTPUT, BOILER]) {
+        let source = Source { board: other_board(board_id), name };
+        let key = Bytes::from(format!("devices/{source}/info").as_str());
+        remotes.insert(key, RemoteDevice { source, lease: LeaseId::NONE, presses: 0 });
+    }
+    remotes
+}
+
+impl Observer {
+    pub(crate) fn lease_expired(&mut self, lease: LeaseId) {
+        self.expired_leases.insert(lease);
+        for remote in self.remotes.values() {
+            if remote.lease == lease && self.view.readings.contains_key(&remote.source) {
+                self.view.set_reading(remote.source, Reading::Unknown);
+            }
+        }
+    }
+
+    pub(crate) fn mark_remote_readings_unknown(&mut self) {
+        for source in self.needed_remote_sources() {
+            self.view.set_reading(source, Reading::Unknown);
+        }
+    }
+
+    /// The board has no value for a needed device whose report is not in the snapshot.
+    pub(super) fn mark_missing_reports_unknown(&mut self, snapshot: &[KeyRow]) {
+        for (key, remote) in &self.remotes {
+            let is_needed = self.view.readings.contains_key(&remote.source);
+            if is_needed && !snapshot.iter().any(|row| row.key == *key) {
+                self.view.set_reading(remote.source, Reading::Unknown);
+            }
+        }
+    }
+
+    /// A board follows only the remote devices that its settings need. The view has a reading for
+    /// exactly those devices.
+    pub(super) fn fetch_needed_devices(&mut self, old_rules: &[Rule]) {
+        let needed = self.needed_remote_sources();
+        self.view
+            .readings
+            .retain(|source, _| source.board == self.board_id || needed.contains(source));
+        for source in needed {
+            self.view.readings.entry(source).or_insert(Reading::Fetching);
+        }
+
+        // A new *wire* (a rule that follows an input) needs the input's press count, so it always
+        // waits for a snapshot of the store.
+        for setting in &self.view.settings {
+            if let Setting::Rule(rule) = setting
+                && matches!(rule.kind, RuleKind::Follow | RuleKind::Hold)
+                && !old_rules.contains(rule)
+                && let Some(source) = rule.trigger.source()
+                && source.board != self.board_id
+            {
+                self.view.readings.insert(source, Reading::Fetching);
+            }
+        }
+    }
+
+    fn needed_remote_sources(&self) -> Vec<Source> {
+        let sources = self.view.settings.iter().flat_map(Setting::sources);
+        sources.filter(|source| source.board != self.board_id).collect()
+    }
+
+    /// If the row is the report of a needed remote device, returns that device's current reading.
+    pub(super) fn reading_for(&self, row: &KeyRow) -> Option<Reading> {
+        let remote = self.remotes.get(&row.key)?;
+        self.view.readings.get(&remote.source).copied()
+    }
+
+    /// Applies the reports among `rows`.
+    pub(super) fn apply_reports(&mut self, rows: &[KeyRow], batch: Batch) {
+        let mut updates = Vec::new();
+        for row in rows {
+            let Some(update) = self.parse_report(row) else { continue };
+            // After the first change, a report that matches the view may be a change back.
+            if update.is_change || !updates.is_empty() {
+                updates.push(update);
+            }
+        }
+
+        // A board may or may not act on the states in the middle of a batch, or on a press that
+        // ended between two reports. So these devices are ambiguous for one update of the model.
+        let has_intermediate_states = batch == Batch::AlsoSettings
+            || updates.len() > 1
+            || updates.iter().any(|update| update.has_hidden_change);
+        if has_intermediate_states {
+            for update in &updates {
+                self.view.set_reading(update.source, Reading::Ambiguous);
+            }
+            self.update_model();
+        }
+        for update in updates {
+            self.view.set_reading(update.source, update.reading);
+        }
+    }
+
+    /// Records everything in a report except its reading. Returns `None` for any other row.
+    fn parse_report(&mut self, row: &KeyRow) -> Option<ReportUpdate> {
+        let old_reading = self.reading_for(row)?;
+        let report = Report::parse(&row.value).unwrap_or_default();
+        let reading = match report.state.as_str() {
+            // The store rejects writes, so the other board cannot update its reports.
+            _ if self.has_alarm => Reading::Unknown,
+            _ if self.expired_leases.contains(&row.lease) => Reading::Ambiguous,
+            "on" => Reading::Level(true),
+            "off" => Reading::Level(false),
+            number => number.parse().map_or(Reading::Unknown, Reading::Number),
+        };
+
+        let remote = self.remotes.get_mut(&row.key)?;
+        // A report counts all presses. If the count has grown by more than the change of level
+        // explains, a press has begun and ended between two reports.
+        let has_hidden_change = match (old_reading, reading) {
+            (Reading::Level(was_on), Reading::Level(is_on)) => {
+                let visible_presses = u64::from(is_on && !was_on);
+                report.presses != remote.presses + visible_presses
+            }
+            _ => reading == Reading::Ambiguous,
+        };
+        remote.lease = row.lease;
+        remote.presses = report.presses;
+
+        // A report is uncertain if the output's driver has failed.
+        let has_certainty_changed = if report.uncertain {
+            self.view.uncertain.insert(remote.source)
+        } else {
+            self.view.uncertain.remove(&remote.source)
+        };
+        let is_change = reading != old_reading || has_hidden_change || has_certainty_changed;
+        Some(ReportUpdate { source: remote.source, reading, has_hidden_change, is_change })
+    }
+}
