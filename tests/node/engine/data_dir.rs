@@ -17,7 +17,7 @@ use tempfile::{TempDir, tempdir};
 use test_support::files::{file_names, permissions};
 use test_support::golden;
 
-use super::fixture::{get, options, put, with_member};
+use super::fixture::{NO_NETWORK, get, options, put, with_member};
 use crate::runtime::run;
 
 /// Returns the error from opening `dir`, and checks that it fits on one line.
@@ -96,11 +96,11 @@ fn interrupted_join_does_not_create_a_cluster() {
     assert_eq!(opened.ids().member, NodeId(8));
 
     // The member never becomes ready without a leader, so `with_member` would hang.
-    // `None` starts the member without a network.
-    let (member, engine) = opened.start(None);
+    let (member, engine) = opened.start(NO_NETWORK);
     let engine = async { panic!("the member exited: {:?}", engine.await) };
-    // `false` reads the local list, which needs no leader. A new cluster would list this member.
-    let members = run(future::or(member.membership().list(false), engine)).unwrap();
+    // A local read needs no leader. A new cluster would list this member.
+    let is_linearizable = false;
+    let members = run(future::or(member.membership().list(is_linearizable), engine)).unwrap();
     assert!(members.is_empty(), "{members:?}");
 }
 

@@ -15,11 +15,15 @@ use solder_base::types::{
 use solder_core::store::{RevRecord, SimBackend};
 use solder_node::board::Options;
 use solder_node::member::{FatalError, Member, OpenedMember};
+use solder_node::peer::Peers;
 use solder_node::startup;
 use tempfile::{TempDir, tempdir};
 use test_support::sim_disk::SimDisk;
 
 use crate::runtime::{eventually, run, sleep_ms, spawn};
+
+/// The argument of `OpenedMember::start` for a member without peer connections.
+pub(crate) const NO_NETWORK: Option<Peers> = None;
 
 /// Returns the default options, but with small WAL segments, which are faster to create.
 pub(crate) fn options(dir: impl AsRef<Path>) -> Options {
@@ -45,8 +49,8 @@ pub(crate) fn with_opened_member<T>(
     opened: OpenedMember,
     test: impl AsyncFnOnce(Member) -> T,
 ) -> T {
-    // `None` means no network. `engine` is the member's main loop, which must be polled first.
-    let (member, engine) = opened.start(None);
+    // `engine` is the member's main loop, which must be polled first.
+    let (member, engine) = opened.start(NO_NETWORK);
     // `future::or` polls its first argument first, and drops the other future when one ends.
     let engine = async { panic!("the member exited: {:?}", engine.await) };
     let test = async {
@@ -61,8 +65,8 @@ pub(crate) fn run_until_exit(
     opened: OpenedMember,
     test: impl AsyncFnOnce(Member),
 ) -> Result<(), FatalError> {
-    // `None` means no network. `test` never ends the race, so the result is that of `engine`.
-    let (member, engine) = opened.start(None);
+    // `test` never ends the race, so the result is that of `engine`.
+    let (member, engine) = opened.start(NO_NETWORK);
     let test = async {
         member.ready().await;
         test(member).await;
@@ -105,8 +109,8 @@ pub(crate) async fn wait_for_startup_writes(member: &Member) {
         let committed_before = proposals_committed(member);
         sleep_ms(400).await;
 
-        // `false` reads the local list, without a linearizable read.
-        let members = member.membership().list(false).await;
+        let is_linearizable = false;
+        let members = member.membership().list(is_linearizable).await;
         let has_name = members.is_ok_and(|members| !members[0].name.is_empty());
         // The feature level says which commands all members support. It is 0 until it is first
         // written.
@@ -154,8 +158,10 @@ pub(crate) async fn get(member: &Member, key: &str) -> Option<String> {
 }
 
 pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecord> {
-    // `false` makes the read linearizable. The reader returns the rows in slices.
-    let mut reader = member.range(range_request(range), false).await.unwrap();
+    let is_serializable = false;
+    let mut reader = member.range(range_request(range), is_serializable).await.unwrap();
+
+    // The reader returns the rows in slices.
     let mut rows = Vec::new();
     loop {
         let slice = reader.next().await.unwrap();
@@ -168,12 +174,14 @@ pub(crate) async fn read_range(member: &Member, range: KeyRange) -> Vec<RevRecor
 
 /// Compacts the history up to `revision`. Does not wait until the database has deleted it.
 pub(crate) async fn compact(member: &Member, revision: Revision) -> Result<(), Error> {
-    member.compact(revision, false).await.map(drop)
+    let is_physical = false;
+    member.compact(revision, is_physical).await.map(drop)
 }
 
 /// Compacts the whole history, and waits until the database has deleted it.
 pub(crate) async fn compact_physically(member: &Member) {
-    member.compact(member.header().revision, true).await.unwrap();
+    let is_physical = true;
+    member.compact(member.header().revision, is_physical).await.unwrap();
 }
 
 /// Adds a member that never starts. As a voter, it costs a single member its quorum.

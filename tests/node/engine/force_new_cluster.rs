@@ -18,6 +18,9 @@ use test_support::wait::until_async;
 use super::fixture::{Role, add_absent_member, get, options, put, spawn_put, with_member};
 use crate::runtime::sleep_ms;
 
+/// Makes a read of the member list linearizable, so that it only succeeds with a quorum.
+const WITH_QUORUM: bool = true;
+
 fn forced_options(dir: impl AsRef<Path>) -> Options {
     let mut options = options(dir);
     options.recovery.force_new_cluster = true;
@@ -71,8 +74,7 @@ fn start_and_check_data(options: Options) -> RecoveredCluster {
         put(&member, "new", "1").await.unwrap();
         assert_eq!(member.leases().list().await.unwrap().len(), 1);
 
-        // `true` makes the read linearizable, which only succeeds with a quorum.
-        let members = member.membership().list(true).await.unwrap();
+        let members = member.membership().list(WITH_QUORUM).await.unwrap();
         let members = members.into_iter().map(|info| info.id).collect();
         RecoveredCluster { id: member.header().cluster, members }
     })
@@ -143,7 +145,7 @@ fn recovers_an_initial_member_that_never_had_a_leader() {
     with_member(options, async |member| {
         put(&member, "a", "1").await.unwrap();
 
-        let members = member.membership().list(true).await.unwrap();
+        let members = member.membership().list(WITH_QUORUM).await.unwrap();
         assert_eq!(members.len(), 1);
         assert_eq!(members[0].peer_urls, urls(1));
     });

@@ -129,8 +129,9 @@ fn discovery_token_expires_only_after_all_boards_have_joined() {
 
     for start in ["first start", "restart"] {
         with_member(options.clone(), async |member| {
-            // This stores the token as an invitation. `[7; 16]` is an arbitrary secret for it.
-            member.joining().start_formation(&formation, [7; 16]).await;
+            // This stores the token as an invitation.
+            let secret = [7; 16];
+            member.joining().start_formation(&formation, secret).await;
             Timer::after(3 * TTL).await;
             assert!(has_invitation(&member, &token).await, "the token expired after the {start}");
         });

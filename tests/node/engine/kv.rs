@@ -55,8 +55,8 @@ fn long_range_is_read_in_slices_at_one_revision() {
 
         let request = range_request(KeyRange::prefix(b"key"));
         // The reader returns the rows in slices. Only the last slice has an `end`, with the total.
-        // `false` makes the read linearizable.
-        let mut reader = member.range(request, false).await.unwrap();
+        let is_serializable = false;
+        let mut reader = member.range(request, is_serializable).await.unwrap();
         let mut slice = reader.next().await.unwrap();
         assert!(slice.rows.len() <= 1000, "{} rows in one slice", slice.rows.len());
         assert!(slice.end.is_none());

@@ -20,7 +20,7 @@ use super::fixture::{
     get, options, proposals_committed, put_request, wait_for_startup_writes, with_member,
     with_new_member,
 };
-use super::watch_fixture::{Event, events_until, from_now, start_watch};
+use super::watch_fixture::{Event, events_up_to_revision, from_now, start_watch};
 use crate::runtime::{eventually_within, sleep_ms, spawn};
 
 /// The time in which leases of a few seconds must have expired.
@@ -34,7 +34,7 @@ fn short_ttl_options(dir: impl AsRef<Path>) -> Options {
 }
 
 /// Grants a lease with an ID that the member chooses.
-async fn grant(member: &Member, ttl_s: i64) -> LeaseId {
+async fn grant_with_ttl_s(member: &Member, ttl_s: i64) -> LeaseId {
     let (id, granted_ttl_s) = member.leases().grant(LeaseId::NONE, ttl_s).await.unwrap();
     assert!(id.0 > 0);
     assert_eq!(granted_ttl_s, ttl_s);
@@ -48,8 +48,8 @@ async fn put_with_lease(member: &Member, key: &str, lease: LeaseId) {
 
 /// Returns the remaining TTL, or `None` if the lease does not exist.
 async fn remaining_s(member: &Member, lease: LeaseId) -> Option<i64> {
-    // `false` omits the lease's keys.
-    let status = member.leases().time_to_live(lease, false).await.unwrap();
+    let with_keys = false;
+    let status = member.leases().time_to_live(lease, with_keys).await.unwrap();
     status.map(|status| status.ttl_s)
 }
 
@@ -70,12 +70,13 @@ fn expired_lease_deletes_its_keys() {
     with_member(short_ttl_options(&dir), async |member| {
         let mut stream = start_watch(&member, from_now(KeyRange::all()));
         let requested_at = Instant::now();
-        let lease = grant(&member, 5).await;
+        let lease = grant_with_ttl_s(&member, 5).await;
         put_with_lease(&member, "b", lease).await;
         put_with_lease(&member, "a", lease).await;
 
-        // `true` also lists the lease's keys. The remaining TTL is rounded down.
-        let status = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
+        // The remaining TTL is rounded down.
+        let with_keys = true;
+        let status = member.leases().time_to_live(lease, with_keys).await.unwrap().unwrap();
         let elapsed_s = requested_at.elapsed().as_secs() as i64;
         assert!((4 - elapsed_s..=4).contains(&status.ttl_s), "{} s are left", status.ttl_s);
         assert_eq!(status.granted_ttl_s, 5);
@@ -83,7 +84,7 @@ fn expired_lease_deletes_its_keys() {
 
         // The puts created revisions 2 and 3. The expiry deletes both keys in revision 4, in key
         // order.
-        let events = events_until(&mut stream, 4).await;
+        let events = events_up_to_revision(&mut stream, 4).await;
         assert!(requested_at.elapsed() >= Duration::from_secs(5), "the lease expired early");
         assert!(events.ends_with(&[
             Event { rev: KeyRev::new(4, 0), key: "a".into(), value: None },
@@ -101,8 +102,8 @@ fn keep_alive_extends_a_lease_without_writing() {
     let dir = tempdir().unwrap();
     with_member(short_ttl_options(&dir), async |member| {
         wait_for_startup_writes(&member).await;
-        let long = grant(&member, 1000).await;
-        let short = grant(&member, 4).await;
+        let long = grant_with_ttl_s(&member, 1000).await;
+        let short = grant_with_ttl_s(&member, 4).await;
         put_with_lease(&member, "a", short).await;
         let committed_before = proposals_committed(&member);
 
@@ -163,10 +164,10 @@ struct CheckpointLeases {
 }
 
 async fn grant_and_checkpoint(member: &Member) -> CheckpointLeases {
-    let checkpointed = grant(member, 100).await;
-    let renewed = grant(member, 100).await;
+    let checkpointed = grant_with_ttl_s(member, 100).await;
+    let renewed = grant_with_ttl_s(member, 100).await;
     // The short lease comes last, so that the syncs of the other grants do not use up its TTL.
-    let short = grant(member, 5).await;
+    let short = grant_with_ttl_s(member, 5).await;
     let granted_at = Instant::now();
     // Keep the short lease alive until the first checkpoint, after five seconds.
     for second in 1..=5 {
@@ -215,7 +216,7 @@ fn a_thousand_leases_expire() {
         let mut grants = Vec::new();
         for _ in 0..1000 {
             let member = member.clone();
-            grants.push(spawn(async move { grant(&member, 1).await }));
+            grants.push(spawn(async move { grant_with_ttl_s(&member, 1).await }));
         }
         for task in grants {
             task.await;

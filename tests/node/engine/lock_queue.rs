@@ -15,8 +15,9 @@ const TTL_S: i64 = 1000;
 
 async fn enqueue(member: &Member, lease: LeaseId) -> Contender {
     member.leases().grant(lease, TTL_S).await.unwrap();
-    // The last argument is the key's value, which only elections use.
-    Contender::enqueue(member, b"lock", lease, Bytes::new()).await.unwrap()
+    // Only elections give the key a value.
+    let value = Bytes::new();
+    Contender::enqueue(member, b"lock", lease, value).await.unwrap()
 }
 
 /// A lease can end after its key was created, and before the contender checks the queue. There is

@@ -34,7 +34,8 @@ fn rejects_requests_while_stopping() {
     let exit = run_until_exit(storage.open(), async |member| {
         let late_requests = async {
             assert_eq!(put(&member, "a", "1").await, Err(Error::NoLeader));
-            assert!(member.range(RangeRequest::default(), true).await.is_err());
+            let is_serializable = true;
+            assert!(member.range(RangeRequest::default(), is_serializable).await.is_err());
         };
         // `zip` polls `stop` first, so the requests arrive after the shutdown has begun.
         future::zip(member.stop(), late_requests).await;

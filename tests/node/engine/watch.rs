@@ -3,10 +3,9 @@
 //! A watch that is up to date gets its events from a small window in memory. A watch that is behind
 //! reads them from the store's history.
 //!
-//! An empty store is at revision 1, so the Nth put creates revision N + 1. `events_until(stream,
-//! R)` collects events up to revision R. `synced` returns the revision that a stream has caught up
-//! to, or `None` while it is behind. The member's main loop (the engine) shares the test's thread,
-//! so `thread::sleep` blocks the member too.
+//! An empty store is at revision 1, so the Nth put creates revision N + 1. `synced` returns the
+//! revision that a stream has caught up to, or `None` while it is behind. The member's main loop
+//! (the engine) shares the test's thread, so `thread::sleep` blocks the member too.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,8 +18,8 @@ use tempfile::tempdir;
 
 use super::fixture::{compact, options, put, put_request, with_member, with_new_member};
 use super::watch_fixture::{
-    Event, MESSAGE_TIMEOUT, WATCH_ID, assert_no_message, events_in, events_until, from_now,
-    from_revision, next_message, revisions, start_watch,
+    Event, MESSAGE_TIMEOUT, WATCH_ID, assert_no_message, events_in, events_up_to_revision,
+    from_now, from_revision, next_message, revisions, start_watch,
 };
 use crate::runtime::{spawn, within};
 
@@ -34,7 +33,7 @@ fn delivers_changes_in_the_watched_range() {
         put(&member, "a", "1").await.unwrap();
         put(&member, "b", "1").await.unwrap();
         put(&member, "a", "2").await.unwrap();
-        let events = events_until(&mut stream, 4).await;
+        let events = events_up_to_revision(&mut stream, 4).await;
         assert_eq!(events, [Event::put(2, "a", "1"), Event::put(4, "a", "2")]);
 
         // The watch is up to date, so the next event arrives in a separate message.
@@ -57,7 +56,7 @@ fn a_hundred_watchers_each_get_every_event() {
         let mut watchers = Vec::new();
         for _ in 0..100 {
             let mut stream = start_watch(&member, from_now(KeyRange::prefix(b"k")));
-            watchers.push(spawn(async move { events_until(&mut stream, 201).await }));
+            watchers.push(spawn(async move { events_up_to_revision(&mut stream, 201).await }));
         }
 
         let mut expected = Vec::new();
@@ -79,7 +78,7 @@ fn slow_watcher_misses_nothing_and_does_not_delay_others() {
     with_new_member(async |member| {
         let mut slow = start_watch(&member, from_now(KeyRange::prefix(b"k")));
         let mut fast = start_watch(&member, from_now(KeyRange::prefix(b"k")));
-        let fast_watcher = spawn(async move { events_until(&mut fast, 301).await });
+        let fast_watcher = spawn(async move { events_up_to_revision(&mut fast, 301).await });
 
         // These events do not fit into the window.
         let value = "x".repeat(20_000);
@@ -94,7 +93,10 @@ fn slow_watcher_misses_nothing_and_does_not_delay_others() {
 
         // The slow watcher only starts to read now.
         assert_eq!(slow.synced(), None);
-        assert!(events_until(&mut slow, 301).await == expected, "the slow watcher's events differ");
+        assert!(
+            events_up_to_revision(&mut slow, 301).await == expected,
+            "the slow watcher's events differ"
+        );
         put(&member, "k", "live").await.unwrap();
         assert_eq!(events_in(&next_message(&mut slow).await).len(), 1);
     });
@@ -109,7 +111,7 @@ fn watch_resumes_without_a_gap_after_a_crash() {
         for number in 0..10 {
             put(&member, "a", &number.to_string()).await.unwrap();
         }
-        let events = events_until(&mut stream, 5).await;
+        let events = events_up_to_revision(&mut stream, 5).await;
         events.last().unwrap().rev.main.0
     });
 
@@ -118,7 +120,7 @@ fn watch_resumes_without_a_gap_after_a_crash() {
         put(&member, "a", "after").await.unwrap();
 
         // The ten puts before the crash created revisions 2 to 11.
-        let events = events_until(&mut stream, 12).await;
+        let events = events_up_to_revision(&mut stream, 12).await;
         assert_eq!(revisions(&events), Vec::from_iter(last_seen + 1..=12));
     });
 }
@@ -150,7 +152,7 @@ fn history_is_delivered_in_whole_revisions_unless_compacted() {
 
         stream.create(WatchId(3), from_revision(KeyRange::single(b"k00"), 3)).unwrap();
         // `k00` was written once in revision 3, and once in revision 4.
-        assert_eq!(events_until(&mut stream, 4).await.len(), 2);
+        assert_eq!(events_up_to_revision(&mut stream, 4).await.len(), 2);
     });
 }
 
@@ -178,7 +180,7 @@ fn watch_can_start_at_a_future_revision() {
             put(&member, "a", value).await.unwrap();
         }
 
-        assert_eq!(revisions(&events_until(&mut stream, 4).await), [4]);
+        assert_eq!(revisions(&events_up_to_revision(&mut stream, 4).await), [4]);
     });
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A compaction deletes the history before a revision. The tests compact events that an existing
 //! watch has not read yet. Each test runs a new single-member cluster, whose first put creates
-//! revision 2. `events_until(stream, R)` collects events up to revision R.
+//! revision 2.
 //!
 //! The store *pins* history to make this work. Before it applies a compaction, it marks all
 //! readable history as still needed. It releases that history when the watches report that they are
@@ -14,8 +14,8 @@ use solder_node::member::{Member, WatchRequest, WatchStream, WatchUpdate};
 
 use super::fixture::{compact, put, spawn_put, with_new_member};
 use super::watch_fixture::{
-    assert_no_message, events_in, events_until, from_now, from_revision, next_message, revisions,
-    start_watch,
+    assert_no_message, events_in, events_up_to_revision, from_now, from_revision, next_message,
+    revisions, start_watch,
 };
 use crate::runtime::spawn;
 
@@ -41,7 +41,7 @@ async fn start_up_to_date_watch(member: &Member, request: WatchRequest) -> Watch
 /// Writes one more revision, and checks that the watch delivers the burst and that revision.
 async fn assert_burst_is_delivered(member: &Member, stream: &mut WatchStream) {
     put(member, "a", "1").await.unwrap();
-    let events = events_until(stream, BURST_END + 1).await;
+    let events = events_up_to_revision(stream, BURST_END + 1).await;
     assert_eq!(revisions(&events), Vec::from_iter(3..=BURST_END + 1));
 }
 
@@ -62,7 +62,7 @@ fn delivers_events_that_are_compacted_immediately() {
             second.unwrap();
             compacted.unwrap();
 
-            let events = events_until(&mut stream, second_revision).await;
+            let events = events_up_to_revision(&mut stream, second_revision).await;
             assert_eq!(events.len(), 2, "{events:?}");
         }
     });

@@ -85,7 +85,7 @@ pub(crate) fn events_in(message: &WatchMessage) -> Vec<Event> {
 /// Reads messages until one of them reaches `revision`, and returns all their events.
 /// It stops at the first message with an event of `revision` or later, even if that message is a
 /// fragment and the revision has more events.
-pub(crate) async fn events_until(stream: &mut WatchStream, revision: i64) -> Vec<Event> {
+pub(crate) async fn events_up_to_revision(stream: &mut WatchStream, revision: i64) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.rev.main < Revision(revision)) {
         events.extend(events_in(&next_message(stream).await));

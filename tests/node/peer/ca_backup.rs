@@ -2,9 +2,9 @@
 //! is restored with it trusts the same certificates as the original.
 //!
 //! Each cluster has its own certificate authority (CA), which its first member, the founder,
-//! creates. `ClusterKeys::new` creates such a CA, and `keys.dir(N)` is the key directory of member
-//! N. Member 1 is the founder, and only its directory has the CA key. The cluster's ID is `c1` in
-//! hex.
+//! creates. `ClusterKeys::new` creates such a CA, and `keys.member_dir(N)` is the key directory of
+//! member N. Member 1 is the founder, and only its directory has the CA key. The cluster's ID is
+//! `c1` in hex.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +19,7 @@ use super::fixture::{CLUSTER, ClusterKeys, open_identity};
 
 /// Backs up the founder's CA, and returns the path of the file.
 fn write_backup(keys: &ClusterKeys) -> PathBuf {
-    let (backup, member_key) = CaBackup::from_key_dir(&keys.dir(1), CLUSTER).unwrap();
+    let (backup, member_key) = CaBackup::from_key_dir(&keys.member_dir(1), CLUSTER).unwrap();
     assert_eq!(member_key, keys.founder.key_hash());
 
     let path = keys.path("backup");
@@ -65,7 +65,7 @@ fn restores_a_cluster_with_the_same_ca() {
 fn backup_needs_the_ca_key() {
     let keys = ClusterKeys::new();
 
-    assert!(CaBackup::from_key_dir(&keys.dir(2), CLUSTER).is_err());
+    assert!(CaBackup::from_key_dir(&keys.member_dir(2), CLUSTER).is_err());
     assert!(CaBackup::from_key_dir(&keys.path("missing"), CLUSTER).is_err());
 }
 

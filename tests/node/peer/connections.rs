@@ -1,15 +1,12 @@
 //! When nodes open and close plain TCP connections, and what they report about them.
 //!
-//! A `PeerNode` is the real peer transport of one member, without Raft. A `RawListener` is a fake
-//! peer that the test controls. A node's member table says which peers it stays connected to, and
-//! which it connects to only when it has a message (on demand). Two nodes have up to two
-//! connections (lanes): an urgent lane for small messages, and a bulk lane for large messages and
-//! transfers.
+//! A `PeerNode` is the real peer transport of one member, without Raft. It either stays connected
+//! to a peer, or connects only when it has a message (on demand). Dropping it closes its sockets,
+//! like a killed process. A `RawListener` is a fake peer that the test controls.
 //!
-//! `node1.metrics(2)` is what node 1 has counted for peer 2. In `vote(from, to, N)`,
-//! `transfer(from, to, N)` and `send_heartbeat(to, N)`, the number N only labels the message.
-//! `assert_reaches` sends heartbeats until one arrives. `lost_peers` lists each report that a
-//! peer's process has ended. Dropping a node closes its sockets, like a killed process.
+//! Two nodes have up to two connections (lanes): an urgent lane for small messages, and a bulk lane
+//! for transfers. In `vote(from, to, N)` and `transfer(from, to, N)`, N only labels the message.
+//! `lost_peers` lists each report that a peer's process has ended.
 
 use std::time::Duration;
 
@@ -21,9 +18,9 @@ use crate::runtime::{run, sleep_ms};
 
 /// Starts a node that closes unneeded connections sooner, because its timers run faster.
 /// A connection counts as idle after three ticks without a message.
-fn start_with_tick(id: u64, tick_ms: u64) -> PeerNode {
+fn start_with_tick(id: u64, tick: Duration) -> PeerNode {
     let mut options = options(id);
-    options.limits.tick_interval = Duration::from_millis(tick_ms);
+    options.limits.tick_interval = tick;
     PeerNode::start_with(options)
 }
 
@@ -34,22 +31,23 @@ fn first_message_opens_one_connection_for_both_directions() {
         let node2 = PeerNode::start(2);
         node1.connect_on_demand_to(&[&node2]);
         node2.connect_on_demand_to(&[&node1]);
-        assert!(!node1.is_connected(2));
+        assert!(!node1.is_connected_to(2));
 
         node1.assert_reaches(&node2).await;
         node2.assert_reaches(&node1).await;
-        assert_eq!(node2.connections_made(1), ConnectionCounts { urgent: 1, bulk: 0 });
+        assert_eq!(node2.connections_ever_made_with(1), ConnectionCounts { urgent: 1, bulk: 0 });
         assert!(node1.lost_peers().is_empty() && node2.lost_peers().is_empty());
 
         until_async("both nodes have measured a round trip", || {
-            node1.metrics(2).round_trip.is_some() && node2.metrics(1).round_trip.is_some()
+            node1.metrics_for_peer(2).round_trip.is_some()
+                && node2.metrics_for_peer(1).round_trip.is_some()
         })
         .await;
-        assert_eq!(node1.metrics(2).dropped, 0);
-        assert_eq!(node2.metrics(1).dropped, 0);
-        assert_eq!(node2.metrics(1).malformed, 0);
+        assert_eq!(node1.metrics_for_peer(2).dropped, 0);
+        assert_eq!(node2.metrics_for_peer(1).dropped, 0);
+        assert_eq!(node2.metrics_for_peer(1).malformed, 0);
         until_async("the byte counts agree", || {
-            node1.metrics(2).bytes_sent == node2.metrics(1).bytes_received
+            node1.metrics_for_peer(2).bytes_sent == node2.metrics_for_peer(1).bytes_received
         })
         .await;
     });
@@ -64,9 +62,9 @@ fn keep_alive_connects_without_a_message() {
         node1.keep_connected_to(&[&node2]);
         node2.connect_on_demand_to(&[&node1]);
 
-        node1.wait_until_connected(2).await;
-        node2.wait_until_connected(1).await;
-        assert_eq!(node1.metrics(2).messages_sent, 0);
+        node1.wait_until_connected_to(2).await;
+        node2.wait_until_connected_to(1).await;
+        assert_eq!(node1.metrics_for_peer(2).messages_sent, 0);
     });
 }
 
@@ -80,7 +78,7 @@ fn small_messages_are_batched_into_one_write() {
         node1.assert_reaches(&node2).await;
         // Let node 1 send the last of those heartbeats, so that it is not counted below.
         sleep_ms(20).await;
-        let before = node1.metrics(2);
+        let before = node1.metrics_for_peer(2);
 
         let mut expected = Vec::new();
         for number in 0..200 {
@@ -89,7 +87,7 @@ fn small_messages_are_batched_into_one_write() {
         }
         until_async("all votes have arrived", || node2.messages().ends_with(&expected)).await;
 
-        let after = node1.metrics(2);
+        let after = node1.metrics_for_peer(2);
         assert_eq!(after.messages_sent - before.messages_sent, 200);
         // The second write may be a ping.
         let writes = after.writes - before.writes;
@@ -109,8 +107,8 @@ fn reports_a_stopped_peer_once_and_reconnects_after_its_restart() {
         node2.peers.stop().await;
         until_async("node 2 is reported as lost", || node1.lost_peers() == [2]).await;
         until_async("three attempts to connect have failed", || {
-            node1.send_heartbeat(2, 1);
-            node1.metrics(2).dials_failed >= 3
+            node1.send_heartbeat_to(2);
+            node1.metrics_for_peer(2).dials_failed >= 3
         })
         .await;
 
@@ -136,9 +134,9 @@ fn reports_a_peer_as_lost_only_if_its_process_ended() {
         // With these reasons, the peer is still running.
         for reason in [CloseReason::Idle, CloseReason::Replaced, CloseReason::Malformed] {
             let mut connection = peer.accept(Purpose::Urgent).await;
-            node.wait_until_connected(2).await;
+            node.wait_until_connected_to(2).await;
             connection.send(Frame::Bye(reason)).await;
-            node.wait_until_disconnected(2).await;
+            node.wait_until_disconnected_from(2).await;
         }
         assert!(node.lost_peers().is_empty());
 
@@ -149,7 +147,7 @@ fn reports_a_peer_as_lost_only_if_its_process_ended() {
 
         // The peer is killed, so its connection closes without a `Bye`.
         let connection = peer.accept(Purpose::Urgent).await;
-        node.wait_until_connected(2).await;
+        node.wait_until_connected_to(2).await;
         drop(connection);
         until_async("the peer is reported as lost again", || node.lost_peers() == [2, 2]).await;
     });
@@ -165,21 +163,24 @@ fn resolves_host_names_and_tries_each_url() {
         let unresolvable = PeerUrl { host: invalid_host.as_str().into(), ..node2.url.clone() };
         let by_name = PeerUrl { host: "localhost".into(), ..node2.url.clone() };
 
-        node1.set_members([MemberAddress { urls: vec![unresolvable, by_name], ..node2.address() }]);
+        node1.set_members([MemberAddress {
+            urls: vec![unresolvable, by_name],
+            ..node2.table_entry()
+        }]);
 
-        node1.wait_until_connected(2).await;
-        assert_eq!(node1.metrics(2).dials_failed, 1);
+        node1.wait_until_connected_to(2).await;
+        assert_eq!(node1.metrics_for_peer(2).dials_failed, 1);
         // Node 2 has accepted the connection although its member table is not set yet.
-        assert_eq!(node2.connections_made(1), ConnectionCounts { urgent: 1, bulk: 0 });
+        assert_eq!(node2.connections_ever_made_with(1), ConnectionCounts { urgent: 1, bulk: 0 });
     });
 }
 
 #[test]
 fn closes_idle_connections_unless_they_are_kept_alive() {
     run(async {
-        // The second argument is the tick interval in milliseconds.
-        let node1 = start_with_tick(1, 20);
-        let node2 = start_with_tick(2, 20);
+        let tick = Duration::from_millis(20);
+        let node1 = start_with_tick(1, tick);
+        let node2 = start_with_tick(2, tick);
         node1.keep_connected_to(&[&node2]);
         node2.keep_connected_to(&[&node1]);
         // A transfer opens the bulk lane.
@@ -189,16 +190,16 @@ fn closes_idle_connections_unless_they_are_kept_alive() {
         // Send a single message to a third member, which is connected to on demand.
         let peer3 = RawListener::bind();
         let address3 = MemberAddress { keep_alive: false, ..member_at(3, peer3.url()) };
-        node1.set_members([node2.address(), address3]);
-        node1.send_heartbeat(3, 1);
+        node1.set_members([node2.table_entry(), address3]);
+        node1.send_heartbeat_to(3);
         let mut connection = peer3.accept(Purpose::Urgent).await;
 
         assert_eq!(connection.close_reason().await, Some(CloseReason::Idle));
         drop(connection);
-        node1.wait_until_disconnected(3).await;
+        node1.wait_until_disconnected_from(3).await;
 
         // Nodes 1 and 2 were idle for just as long, but both lanes still work.
-        assert!(node1.is_connected(2) && node2.is_connected(1));
+        assert!(node1.is_connected_to(2) && node2.is_connected_to(1));
         assert!(node1.lost_peers().is_empty() && node2.lost_peers().is_empty());
         node1.peers.send(transfer(1, 2, 10));
         node2.wait_for_messages(&["transfer 9", "transfer 10"]).await;
@@ -210,22 +211,21 @@ fn nodes_that_connect_simultaneously_report_one_connection() {
     run(async {
         let mut rounds_with_two_connections = 0;
         for _ in 0..10 {
-            let node1 = start_with_tick(1, 25);
-            let node2 = start_with_tick(2, 25);
+            let node1 = start_with_tick(1, Duration::from_millis(25));
+            let node2 = start_with_tick(2, Duration::from_millis(25));
             node1.keep_connected_to(&[&node2]);
             node2.keep_connected_to(&[&node1]);
             node1.assert_reaches(&node2).await;
             node2.assert_reaches(&node1).await;
-            let connections = node1.connections_made(2);
+            let connections = node1.connections_ever_made_with(2);
             if connections.urgent == 2 {
                 rounds_with_two_connections += 1;
             }
 
             // The nodes close the redundant connection in this time. That must not cause a new
-            // connection (`connections_made` counts all that were ever made), a second `Connected`
-            // event, or a report of a lost peer.
+            // connection, a second `Connected` event, or a report of a lost peer.
             exchange_heartbeats_for_eight_ticks(&node1, &node2).await;
-            assert_eq!(node1.connections_made(2), connections);
+            assert_eq!(node1.connections_ever_made_with(2), connections);
             assert_eq!(node1.connected_events(), [2]);
             assert_eq!(node2.connected_events(), [1]);
             assert!(node1.lost_peers().is_empty() && node2.lost_peers().is_empty());
@@ -240,6 +240,6 @@ async fn exchange_heartbeats_for_eight_ticks(node1: &PeerNode, node2: &PeerNode)
         node1.assert_reaches(node2).await;
         node2.assert_reaches(node1).await;
     }
-    node1.wait_until_connected(2).await;
-    node2.wait_until_connected(1).await;
+    node1.wait_until_connected_to(2).await;
+    node2.wait_until_connected_to(1).await;
 }

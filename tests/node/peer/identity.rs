@@ -5,9 +5,9 @@
 //! `ca.key` when it becomes a voter.
 //!
 //! The founder is the cluster's first member, and the CA is the cluster's own certificate
-//! authority. `ClusterKeys::new` founds a cluster with member 1 as its founder. `keys.dir(N)` and
-//! `keys.identity(N)` give the directory of member N, and create it with a key and both
-//! certificates on first use. The expected error messages are in `identity.golden`.
+//! authority. `ClusterKeys::new` founds a cluster with member 1 as its founder.
+//! `keys.member_dir(N)` and `keys.identity(N)` give the directory of member N, and create it with a
+//! key and both certificates on first use. The expected error messages are in `identity.golden`.
 
 use std::fs;
 use std::path::Path;
@@ -82,7 +82,7 @@ fn founding_resumes_after_a_crash_at_each_step() {
     for files_written in 0..=WRITE_ORDER.len() {
         // Delete the later files of a complete founder, and leave the next one half written.
         let keys = ClusterKeys::new();
-        let dir = keys.dir(1);
+        let dir = keys.member_dir(1);
         for name in &WRITE_ORDER[files_written..] {
             fs::remove_file(dir.join(name)).unwrap();
         }
@@ -169,7 +169,7 @@ fn stores_only_the_key_of_its_own_ca() {
     let error = voter.install_ca_key(b"x").unwrap_err();
     golden::assert_message("not a key", &error.to_string());
     assert!(!voter.has_ca_key());
-    assert!(!keys.dir(2).join("ca.key").exists());
+    assert!(!keys.member_dir(2).join("ca.key").exists());
 
     // Without a CA certificate, there is nothing to check a key against.
     let mut new_board = TlsIdentity::open_or_create(&keys.path("new")).unwrap();
@@ -192,7 +192,7 @@ fn voter_with_the_ca_key_can_certify_a_new_board() {
 /// Damages one file of a new founder, and returns the error message from opening its directory.
 fn error_after_damage(name: &str, damage: impl FnOnce(&Path)) -> String {
     let keys = ClusterKeys::new();
-    let dir = keys.dir(1);
+    let dir = keys.member_dir(1);
     damage(&dir.join(name));
 
     let message = TlsIdentity::open(&dir).err().expect("the damage is detected").to_string();
@@ -227,7 +227,7 @@ fn reports_a_corrupt_file() {
 fn reports_a_file_from_another_cluster() {
     let other_keys = ClusterKeys::new();
     for name in FOUNDER_FILES {
-        let foreign = fs::read(other_keys.dir(1).join(name)).unwrap();
+        let foreign = fs::read(other_keys.member_dir(1).join(name)).unwrap();
 
         let message = error_after_damage(name, |path| fs::write(path, foreign).unwrap());
 
@@ -250,7 +250,7 @@ fn certificates_are_valid_at_any_time_but_only_for_member_names() {
     const END_OF_YEAR_9999_S: u64 = 253_402_300_799;
     let keys = ClusterKeys::new();
     let ca = CertificateDer::from(keys.ca().to_vec());
-    let member = CertificateDer::from_pem_file(keys.dir(2).join("member.crt")).unwrap();
+    let member = CertificateDer::from_pem_file(keys.member_dir(2).join("member.crt")).unwrap();
     // The certificates never expire, because many boards have no real-time clock.
     let forever = Validity { not_before_s: 0, not_after_s: END_OF_YEAR_9999_S };
     assert_eq!(Validity::parse(&ca), Some(forever));

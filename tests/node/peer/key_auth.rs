@@ -1,40 +1,34 @@
 //! Authentication in a cluster that manages its own TLS.
 //!
-//! A peer needs a certificate from the cluster's CA. If the member table lists a key for the ID
-//! that the peer claims, the peer must have that key. Otherwise, its certificate must name that ID.
-//! Clocks and host names play no part. A guest is a member that is not in the table.
+//! A peer needs a certificate from the cluster's CA. If the node's *member table* lists a key for
+//! the ID that the peer claims, the peer must have that key. Otherwise, its certificate must name
+//! that ID. Clocks and host names play no part. A *guest* is a member that is not in the table.
 //!
-//! A `PeerNode` is the real peer transport of one member, and the test sets its member table.
-//! `keys.dir(N)` holds a key and a certificate for member N, and `keys.start(N)` starts a node with
-//! them. `keys.address(node)` is a table entry with the real key for that node's ID.
-//! `authenticate(node, dir, id)` connects with the key in `dir`, claims to be member `id`, and
-//! returns the node's verdict. A greeting is the first message on a connection.
-//!
-//! `greeting(from, to)` builds a valid greeting. Its `purpose` says what the connection is for:
-//! `Urgent` and `Bulk` carry Raft messages. `wait_for_failed_dials(peer, count)` waits until a
-//! total of `count` attempts to connect to that peer have failed.
+//! A `PeerNode` is the real peer transport of one member. `keys.member_dir(N)` holds a key and a
+//! certificate for member N, and `keys.start(N)` starts a node with them. The `Raw` types are fake
+//! peers, whose first message is `greeting(from, to)`. `authenticate` connects such a peer with the
+//! given key and claimed ID, and returns the node's verdict.
 
 use std::fs;
 use std::time::SystemTime;
 
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
-    CloseReason, Greeting, MemberAddress, Options, PeerListener, PeerRejection, PeerTable, PeerUrl,
-    Purpose, Tls,
+    Greeting, MemberAddress, Options, PeerListener, PeerRejection, PeerTable, PeerUrl, Purpose, Tls,
 };
 use test_support::wait::{TIMEOUT, until_async, until_ok};
 use test_support::{assert_contains, golden};
 
 use super::fixture::{
-    ClusterKeys, IncarnationMismatch, PeerNode, RawConnection, RawTlsConnection, RawTlsListener,
-    authenticate, clock_in_1970, clock_in_2090, greeting, member_at, member_with_key,
-    non_member_greeting, open_identity, options, reply_to, start_error, try_greeting, unused_url,
+    ClusterKeys, Dials, IncarnationMismatch, PeerNode, RawConnection, RawTlsConnection,
+    authenticate, clock_in_1970, clock_in_2090, greeting, member_with_key, non_member_greeting,
+    options, start_error, try_greeting, unused_url,
 };
 use crate::runtime::run;
 
 /// Starts a node that claims to be member 2, but has the key and certificate of member 9.
 fn start_impostor(keys: &ClusterKeys) -> PeerNode {
-    PeerNode::start_with(Options { tls: Some(Tls::Board(keys.dir(9))), ..options(2) })
+    PeerNode::start_with(Options { tls: Some(Tls::Board(keys.member_dir(9))), ..options(2) })
 }
 
 fn start_with_clock(keys: &ClusterKeys, id: u64, wall_clock: fn() -> SystemTime) -> PeerNode {
@@ -66,11 +60,11 @@ fn wrong_clock_does_not_admit_a_member_of_another_cluster() {
         let node = start_with_clock(&keys, 1, clock_in_1970);
         let foreign = start_with_clock(&other_keys, 4, clock_in_1970);
 
-        node.set_members([other_keys.address(&foreign)]);
-        foreign.set_members([keys.address(&node)]);
+        node.set_members([other_keys.table_entry(&foreign)]);
+        foreign.set_members([keys.table_entry(&node)]);
 
-        node.wait_for_failed_dials(4, 3).await;
-        foreign.wait_for_failed_dials(1, 3).await;
+        node.wait_for_failed_dials(Dials { to: 4, count: 3 }).await;
+        foreign.wait_for_failed_dials(Dials { to: 1, count: 3 }).await;
         // The TLS handshake fails, so there is not even a rejection.
         assert_eq!(foreign.rejections(), []);
         assert!(foreign.messages().is_empty());
@@ -85,17 +79,17 @@ fn member_is_identified_by_the_key_in_the_table() {
         let impostor = start_impostor(&keys);
 
         // Node 1 expects the real key of member 2 at the impostor's URL.
-        node.set_members([keys.address(&impostor)]);
-        impostor.set_members([keys.address(&node)]);
-        impostor.wait_for_rejection(1, PeerRejection::WrongKey).await;
-        node.wait_for_failed_dials(2, 3).await;
+        node.set_members([keys.table_entry(&impostor)]);
+        impostor.set_members([keys.table_entry(&node)]);
+        impostor.wait_until_rejected_by(1, PeerRejection::WrongKey).await;
+        node.wait_for_failed_dials(Dials { to: 2, count: 3 }).await;
         assert!(node.messages().is_empty() && impostor.messages().is_empty());
-        assert!(!node.is_connected(2));
+        assert!(!node.is_connected_to(2));
         assert_eq!(node.rejections(), []);
 
         // The key in the table counts, even though its certificate names another member.
         let key = keys.identity(9).key_hash();
-        node.set_members([MemberAddress { key, ..impostor.address() }]);
+        node.set_members([MemberAddress { key, ..impostor.table_entry() }]);
         node.assert_reaches(&impostor).await;
         impostor.assert_reaches(&node).await;
     });
@@ -115,8 +109,11 @@ fn member_without_a_key_in_the_table_is_identified_by_its_certificate() {
 
         node1.assert_reaches(&node2).await;
         node2.assert_reaches(&node1).await;
-        assert_eq!(authenticate(&node1, &keys.dir(2), 3).await, Err(PeerRejection::WrongKey));
-        assert_eq!(authenticate(&node1, &keys.dir(2), 2).await, Ok(()));
+        assert_eq!(
+            authenticate(&node1, &keys.member_dir(2), NodeId(3)).await,
+            Err(PeerRejection::WrongKey)
+        );
+        assert_eq!(authenticate(&node1, &keys.member_dir(2), NodeId(2)).await, Ok(()));
     });
 }
 
@@ -129,19 +126,19 @@ fn only_an_authenticated_member_can_report_a_wiped_disk() {
     run(async {
         let keys = ClusterKeys::new();
         let node = keys.start(1);
-        let members = vec![member_with_key(2, &keys.dir(2))];
+        let members = vec![member_with_key(2, &keys.member_dir(2))];
         node.peers.set_members(PeerTable { members, accepts_guests: true, ..PeerTable::default() });
 
         let mut anonymous = RawTlsConnection::connect_anonymously(&node.url).await;
         assert!(anonymous.greet(report(2)).await.is_err());
         // Member 9 has neither the listed key of member 2, nor a certificate for guest 8.
         for claimed_id in [2, 8] {
-            let mut impostor = RawTlsConnection::connect_as(&node.url, &keys.dir(9)).await;
+            let mut impostor = RawTlsConnection::connect_as(&node.url, &keys.member_dir(9)).await;
             assert!(impostor.greet(report(claimed_id)).await.is_err());
         }
         assert_eq!(node.incarnation_mismatches(), []);
 
-        let mut member = RawTlsConnection::connect_as(&node.url, &keys.dir(2)).await;
+        let mut member = RawTlsConnection::connect_as(&node.url, &keys.member_dir(2)).await;
         member.exchange_greetings(report(2)).await.unwrap();
         let expected = [IncarnationMismatch { by: 2, has_leader: true }];
         until_async("the mismatch is reported", || node.incarnation_mismatches() == expected).await;
@@ -160,20 +157,20 @@ fn only_an_authenticated_member_can_report_a_removal() {
         impostor.peers.set_members(PeerTable { removed: [node.id].into(), ..PeerTable::default() });
 
         // The impostor does not have the key in the table.
-        node.set_members([keys.address(&impostor)]);
-        node.wait_for_failed_dials(2, 4).await;
+        node.set_members([keys.table_entry(&impostor)]);
+        node.wait_for_failed_dials(Dials { to: 2, count: 4 }).await;
         assert_eq!(node.rejections(), []);
 
         // The table has no key, and the impostor's certificate is not for member 2.
-        let failed_before = node.metrics(2).dials_failed;
-        node.set_members([MemberAddress { key: Bytes::new(), ..keys.address(&impostor) }]);
-        node.wait_for_failed_dials(2, failed_before + 3).await;
+        let failed_before = node.metrics_for_peer(2).dials_failed;
+        node.set_members([MemberAddress { key: Bytes::new(), ..keys.table_entry(&impostor) }]);
+        node.wait_for_failed_dials(Dials { to: 2, count: failed_before + 3 }).await;
         assert_eq!(node.rejections(), []);
 
         // With its key in the table, it is the real member 2.
         let key = keys.identity(9).key_hash();
-        node.set_members([MemberAddress { key, ..keys.address(&impostor) }]);
-        node.wait_for_rejection(2, PeerRejection::Removed).await;
+        node.set_members([MemberAddress { key, ..keys.table_entry(&impostor) }]);
+        node.wait_until_rejected_by(2, PeerRejection::Removed).await;
     });
 }
 
@@ -211,7 +208,7 @@ fn client_with_a_certificate_of_another_cluster_gets_no_greeting() {
         let node = keys.start(1);
         node.accept_guests();
 
-        let mut client = RawTlsConnection::connect_as(&node.url, &other_keys.dir(1)).await;
+        let mut client = RawTlsConnection::connect_as(&node.url, &other_keys.member_dir(1)).await;
 
         assert_eq!(client.exchange_greetings(non_member_greeting(Purpose::Join)).await, None);
         assert_eq!(node.peer_count(), 0);
@@ -227,9 +224,9 @@ fn client_with_a_certificate_of_the_cluster_is_accepted_as_a_guest() {
         node1.accept_guests();
         node2.accept_guests();
 
-        assert_eq!(authenticate(&node1, &keys.dir(2), 2).await, Ok(()));
+        assert_eq!(authenticate(&node1, &keys.member_dir(2), NodeId(2)).await, Ok(()));
         // The founder creates its certificate before it has an ID, so any ID matches.
-        assert_eq!(authenticate(&node2, &keys.dir(1), 77).await, Ok(()));
+        assert_eq!(authenticate(&node2, &keys.member_dir(1), NodeId(77)).await, Ok(()));
     });
 }
 
@@ -248,97 +245,9 @@ fn node_with_a_key_does_not_talk_to_peers_over_plain_tcp() {
         // Outgoing. The plain node gets no greeting that it could accept or reject.
         let plain_node = PeerNode::start(2);
         node.keep_connected_to(&[&plain_node]);
-        node.wait_for_failed_dials(2, 2).await;
+        node.wait_for_failed_dials(Dials { to: 2, count: 2 }).await;
         assert_eq!(plain_node.accept_metrics().refused, 0);
         assert_eq!(plain_node.peer_count(), 0);
-    });
-}
-
-#[test]
-fn removed_member_is_disconnected_and_stays_rejected() {
-    run(async {
-        let keys = ClusterKeys::new();
-        let node1 = keys.start(1);
-        let node2 = keys.start(2);
-        let node3 = keys.start(3);
-        node1.set_members([keys.address(&node2), keys.address(&node3)]);
-        node2.set_members([keys.address(&node1)]);
-        node3.set_members([keys.on_demand_address(&node1)]);
-        node1.assert_reaches(&node2).await;
-        node2.assert_reaches(&node1).await;
-        node1.assert_reaches(&node3).await;
-        // Removing node 2 must not make node 1 reconnect to node 3.
-        let connections_to_node3 = node1.connections_made(3);
-
-        node1.peers.set_members(PeerTable {
-            members: vec![keys.address(&node3)],
-            removed: [node2.id].into(),
-            accepts_guests: true,
-            ..PeerTable::default()
-        });
-
-        node2.wait_for_rejection(1, PeerRejection::Removed).await;
-        node2.wait_for_failed_dials(1, 3).await;
-        node1.assert_reaches(&node3).await;
-        assert_eq!(node1.connections_made(3), connections_to_node3);
-        assert!(!node1.is_connected(2) && !node2.is_connected(1));
-    });
-}
-
-#[test]
-fn removed_member_cannot_return_as_a_guest_with_another_id() {
-    run(async {
-        let keys = ClusterKeys::new();
-        let node = keys.start(1);
-        let removed = [NodeId(2)].into();
-        node.peers.set_members(PeerTable { removed, accepts_guests: true, ..PeerTable::default() });
-
-        assert_eq!(authenticate(&node, &keys.dir(2), 8).await, Err(PeerRejection::WrongKey));
-
-        // The same holds while the real member 8 is connected.
-        let mut member8 = RawTlsConnection::connect_as(&node.url, &keys.dir(8)).await;
-        assert_eq!(member8.greet(greeting(8, 1)).await, Ok(()));
-        assert_eq!(authenticate(&node, &keys.dir(2), 8).await, Err(PeerRejection::WrongKey));
-    });
-}
-
-#[test]
-fn new_key_in_the_table_closes_connections_with_the_old_key() {
-    run(async {
-        let keys = ClusterKeys::new();
-        let node = keys.start(1);
-        let old_key_dir = keys.dir(2);
-        let new_key_dir = keys.named_dir("new key", 2);
-        node.set_members([member_with_key(2, &old_key_dir)]);
-        let mut connection = RawTlsConnection::connect_as(&node.url, &old_key_dir).await;
-        assert_eq!(connection.greet(greeting(2, 1)).await, Ok(()));
-
-        node.set_members([member_with_key(2, &new_key_dir)]);
-
-        assert_eq!(connection.close_reason().await, Some(CloseReason::WrongKey));
-        assert_eq!(authenticate(&node, &old_key_dir, 2).await, Err(PeerRejection::WrongKey));
-        assert_eq!(authenticate(&node, &new_key_dir, 2).await, Ok(()));
-    });
-}
-
-#[test]
-fn new_key_in_the_table_closes_a_connection_that_is_still_greeting() {
-    run(async {
-        let keys = ClusterKeys::new();
-        let node = keys.start(1);
-        let peer = RawTlsListener::bind(&keys.dir(2));
-        let old_key = keys.identity(2).key_hash();
-        let new_key = open_identity(&keys.named_dir("new key", 2)).key_hash();
-
-        // The node has verified the old key when it sends its greeting.
-        node.set_members([MemberAddress { key: old_key, ..member_at(2, peer.url()) }]);
-        let mut connection = peer.accept().await.unwrap();
-        let greeting = connection.read_greeting().await.unwrap();
-
-        node.set_members([MemberAddress { key: new_key, ..member_at(2, peer.url()) }]);
-        connection.write(&reply_to(greeting).encode()).await;
-
-        assert_eq!(connection.close_reason().await, Some(CloseReason::WrongKey));
     });
 }
 
@@ -354,7 +263,7 @@ fn node_switches_to_tls_without_a_restart() {
         let https_url = PeerUrl { is_tls: true, ..node.url.clone() };
         switch_to_tls(&node, &keys).await;
 
-        let mut tls_peer = RawTlsConnection::connect_as(&https_url, &keys.dir(2)).await;
+        let mut tls_peer = RawTlsConnection::connect_as(&https_url, &keys.member_dir(2)).await;
         assert_eq!(tls_peer.greet(greeting(2, 1)).await, Ok(()));
         // The plain connection from before the switch still works.
         assert_eq!(existing.ping(77).await, 77);
@@ -383,7 +292,7 @@ async fn switch_to_tls(node: &PeerNode, keys: &ClusterKeys) {
     assert!(node.peers.listen(vec![listener], Some(Tls::Board(keys.path("missing")))).is_err());
 
     let listener = until_ok(TIMEOUT, || PeerListener::bind(&url));
-    node.peers.listen(vec![listener], Some(Tls::Board(keys.dir(1)))).unwrap();
+    node.peers.listen(vec![listener], Some(Tls::Board(keys.member_dir(1)))).unwrap();
 }
 
 #[test]

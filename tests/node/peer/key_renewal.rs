@@ -5,13 +5,14 @@
 //! lists the new key rejects the old key.
 //!
 //! A `PeerNode` is the real peer transport of one member. Its member table lists each peer's key
-//! hash, and `keys.address(node)` builds an entry from the key that is on disk at that moment.
+//! hash, and `keys.table_entry(node)` builds an entry from the key that is on disk at that moment.
 //! `keys.renew_key(dir, id)` renews the key in a directory, with a certificate for member `id`.
 //! `authenticate(node, dir, id)` connects with the key in `dir` and claims to be member `id`.
 
 use std::fs;
 use std::path::Path;
 
+use solder_base::types::NodeId;
 use solder_node::peer::{MemberAddress, Options, PeerRejection};
 use test_support::files::copy_dir;
 
@@ -24,7 +25,7 @@ use crate::runtime::run;
 /// needs a new TLS handshake.
 async fn reconnect(node: &PeerNode, members: [MemberAddress; 2]) {
     node.set_members([]);
-    node.wait_until_disconnected(2).await;
+    node.wait_until_disconnected_from(2).await;
     node.set_members(members);
 }
 
@@ -39,23 +40,23 @@ fn peers_connect_whether_or_not_they_know_the_new_key() {
         keys.connect_all(&[&node1, &node2, &node3]);
         node2.assert_reaches(&node1).await;
         node1.assert_reaches(&node2).await;
-        let original_entry = keys.address(&node2);
+        let original_entry = keys.table_entry(&node2);
 
         // Node 2 renews its key. Existing connections stay.
-        let new_key = keys.renew_key(&keys.dir(2), 2);
-        assert_eq!(keys.address(&node2).key, new_key);
+        let new_key = keys.renew_key(&keys.member_dir(2), 2);
+        assert_eq!(keys.table_entry(&node2).key, new_key);
         node1.assert_reaches(&node2).await;
         assert!(node1.lost_peers().is_empty());
 
         // Peers that only know the original key can make new connections.
-        reconnect(&node1, [original_entry.clone(), keys.address(&node3)]).await;
-        reconnect(&node3, [original_entry.clone(), keys.address(&node1)]).await;
+        reconnect(&node1, [original_entry.clone(), keys.table_entry(&node3)]).await;
+        reconnect(&node3, [original_entry.clone(), keys.table_entry(&node1)]).await;
         node1.assert_reaches(&node2).await;
         node2.assert_reaches(&node3).await;
 
         // Node 1 learns the new key. Its connection already uses that key, and stays.
         let lost_before = node1.lost_peers();
-        node1.set_members([keys.address(&node2), keys.address(&node3)]);
+        node1.set_members([keys.table_entry(&node2), keys.table_entry(&node3)]);
         node1.assert_reaches(&node2).await;
         assert_eq!(node1.lost_peers(), lost_before);
         node2.assert_reaches(&node1).await;
@@ -63,9 +64,9 @@ fn peers_connect_whether_or_not_they_know_the_new_key() {
         node3.assert_reaches(&node2).await;
 
         // After a second renewal, node 3 is two keys behind, and node 1 is up to date.
-        keys.renew_key(&keys.dir(2), 2);
-        reconnect(&node3, [original_entry, keys.address(&node1)]).await;
-        reconnect(&node1, [keys.address(&node2), keys.address(&node3)]).await;
+        keys.renew_key(&keys.member_dir(2), 2);
+        reconnect(&node3, [original_entry, keys.table_entry(&node1)]).await;
+        reconnect(&node1, [keys.table_entry(&node2), keys.table_entry(&node3)]).await;
         node3.assert_reaches(&node2).await;
         node1.assert_reaches(&node2).await;
     });
@@ -76,26 +77,26 @@ fn stolen_key_is_rejected_once_the_table_has_the_new_key() {
     run(async {
         let keys = ClusterKeys::new();
         let node = keys.start(1);
-        let member_dir = keys.dir(2);
+        let member_dir = keys.member_dir(2);
         let thief_dir = keys.path("stolen");
         copy_dir(&member_dir, &thief_dir);
         node.set_members([member_with_key(2, &member_dir)]);
-        assert_eq!(authenticate(&node, &thief_dir, 2).await, Ok(()));
+        assert_eq!(authenticate(&node, &thief_dir, NodeId(2)).await, Ok(()));
 
         // The member renews its key, and is accepted before and after the table changes.
         keys.renew_key(&member_dir, 2);
-        assert_eq!(authenticate(&node, &member_dir, 2).await, Ok(()));
+        assert_eq!(authenticate(&node, &member_dir, NodeId(2)).await, Ok(()));
         node.set_members([member_with_key(2, &member_dir)]);
-        assert_eq!(authenticate(&node, &member_dir, 2).await, Ok(()));
-        assert_eq!(authenticate(&node, &thief_dir, 2).await, Err(PeerRejection::WrongKey));
+        assert_eq!(authenticate(&node, &member_dir, NodeId(2)).await, Ok(()));
+        assert_eq!(authenticate(&node, &thief_dir, NodeId(2)).await, Err(PeerRejection::WrongKey));
 
         // The thief uses the stolen key to hand over to another certified key.
         keys.renew_key(&thief_dir, 2);
-        assert_eq!(authenticate(&node, &thief_dir, 2).await, Err(PeerRejection::WrongKey));
+        assert_eq!(authenticate(&node, &thief_dir, NodeId(2)).await, Err(PeerRejection::WrongKey));
 
         // The thief also presents the member's certificates, which are public.
         borrow_certificate_chain(&thief_dir, &member_dir);
-        assert_eq!(authenticate(&node, &thief_dir, 2).await, Err(PeerRejection::WrongKey));
+        assert_eq!(authenticate(&node, &thief_dir, NodeId(2)).await, Err(PeerRejection::WrongKey));
     });
 }
 
@@ -113,11 +114,14 @@ fn ca_key_alone_cannot_replace_a_members_key() {
     run(async {
         let keys = ClusterKeys::new();
         let node = keys.start(1);
-        node.set_members([member_with_key(2, &keys.dir(2))]);
+        node.set_members([member_with_key(2, &keys.member_dir(2))]);
 
         // The new key is certified for member 2, but the handover is signed by member 9.
-        keys.renew_key(&keys.dir(9), 2);
+        keys.renew_key(&keys.member_dir(9), 2);
 
-        assert_eq!(authenticate(&node, &keys.dir(9), 2).await, Err(PeerRejection::WrongKey));
+        assert_eq!(
+            authenticate(&node, &keys.member_dir(9), NodeId(2)).await,
+            Err(PeerRejection::WrongKey)
+        );
     });
 }

@@ -6,7 +6,7 @@
 //!
 //! A renewal replaces a member's TLS key. In a handover certificate, the old key signs the new key,
 //! so that peers that only know the old key accept the new key. `ClusterKeys` provides the
-//! cluster's CA, and `keys.dir(2)` is the key directory of member 2.
+//! cluster's CA, and `keys.member_dir(2)` is the key directory of member 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ struct Renewal {
 impl Renewal {
     fn new() -> Renewal {
         let keys = ClusterKeys::new();
-        let before = keys.dir(2);
+        let before = keys.member_dir(2);
         let after = keys.path("renewed");
         copy_dir(&before, &after);
         keys.renew_key(&after, 2);
@@ -131,7 +131,7 @@ fn next_renewal_succeeds_after_a_crash() {
 /// public key. Checks that the old key stays, and returns the error message.
 fn failed_renewal(keys: &ClusterKeys, certify: impl FnOnce(&[u8]) -> Bytes) -> String {
     let old_key = keys.identity(2).key_hash();
-    let (mut identity, new_key) = TlsIdentity::begin_renewal(&keys.dir(2)).unwrap();
+    let (mut identity, new_key) = TlsIdentity::begin_renewal(&keys.member_dir(2)).unwrap();
     let certificate = certify(&new_key.public_key());
 
     let error = identity.finish_renewal(new_key, &certificate).unwrap_err();
@@ -168,7 +168,7 @@ fn renewal_needs_an_existing_key() {
 #[test]
 fn keeps_only_the_last_sixteen_handovers() {
     let keys = ClusterKeys::new();
-    let dir = keys.dir(2);
+    let dir = keys.member_dir(2);
 
     for _ in 0..20 {
         keys.renew_key(&dir, 2);

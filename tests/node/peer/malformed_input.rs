@@ -107,7 +107,7 @@ fn closes_the_connection_after_an_invalid_frame() {
         let node = start_node();
         for (case, bytes) in invalid_frames() {
             let mut connection = RawConnection::establish(&node.url, greeting(3, 1)).await;
-            assert_eq!(node.metrics(3).malformed, 0, "{case}");
+            assert_eq!(node.metrics_for_peer(3).malformed, 0, "{case}");
 
             connection.write(&bytes).await;
 
@@ -159,7 +159,7 @@ fn responds_to_a_ping_and_ignores_an_unexpected_pong() {
         connection.send(Frame::Pong { number: 12_345 }).await;
         connection.write(&heartbeat_bytes(3, 1, 1)).await;
         node.wait_for_messages(&["heartbeat 1"]).await;
-        assert_eq!(node.metrics(3).round_trip, None);
+        assert_eq!(node.metrics_for_peer(3).round_trip, None);
     });
 }
 
@@ -175,11 +175,12 @@ fn flood_of_reminders_is_limited_by_the_inbox_size() {
         });
 
         let inbox_bytes = limits().inbox_bytes_max;
-        until_async("the inbox is full", || node.metrics(3).bytes_received >= inbox_bytes).await;
+        until_async("the inbox is full", || node.metrics_for_peer(3).bytes_received >= inbox_bytes)
+            .await;
 
         for _ in 0..20 {
             sleep_ms(5).await;
-            let received = node.metrics(3).bytes_received;
+            let received = node.metrics_for_peer(3).bytes_received;
             // The extra megabyte allows for the node's read buffer.
             assert!(received <= inbox_bytes + (1 << 20), "read {received} bytes into a full inbox");
         }
@@ -235,7 +236,7 @@ fn flood_of_stalled_connections_uses_bounded_memory_and_blocks_no_peer() {
         existing_peer.write(&heartbeat_bytes(2, 1, 5)).await;
         node.wait_for_messages(&["heartbeat 5"]).await;
         let _new_peer = RawConnection::establish(&node.url, greeting(4, 1)).await;
-        node.wait_until_connected(4).await;
+        node.wait_until_connected_to(4).await;
     });
 }
 

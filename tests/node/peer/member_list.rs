@@ -87,7 +87,8 @@ fn fetch_over_tls_needs_a_certificate() {
 
         // The client uses board 2's certificate. Its clock is that of a board that has just booted
         // without a real-time clock, which must not make certificates look too new.
-        let client = MemberListClient::new(Some(Tls::Board(keys.dir(2))), clock_in_1970).unwrap();
+        let client =
+            MemberListClient::new(Some(Tls::Board(keys.member_dir(2))), clock_in_1970).unwrap();
         let list = client.fetch(slice::from_ref(&node.url), TIMEOUT).await.unwrap();
         assert_eq!(list.member, node.id);
 

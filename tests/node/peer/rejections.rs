@@ -12,7 +12,8 @@ use solder_node::peer::{Greeting, MemberAddress, Options, PeerRejection, PeerTab
 use test_support::wait::until_async;
 
 use super::fixture::{
-    PeerNode, RawConnection, RawListener, greeting, limits, member_at, reply_to, try_greeting,
+    Dials, PeerNode, RawConnection, RawListener, greeting, limits, member_at, options, reply_to,
+    try_greeting,
 };
 use crate::runtime::run;
 
@@ -82,18 +83,16 @@ fn limits_the_number_of_guests() {
 fn reports_a_rejection_by_another_cluster_once() {
     run(async {
         let node = PeerNode::start(1);
-        let foreign_options =
-            Options { limits: limits(), ..Options::new(ClusterId(7), NodeId(2), 2) };
-        let foreign = PeerNode::start_with(foreign_options);
+        let foreign = PeerNode::start_with(Options { cluster: ClusterId(7), ..options(2) });
 
         node.keep_connected_to(&[&foreign]);
         foreign.connect_on_demand_to(&[&node]);
 
-        node.wait_for_rejection(2, PeerRejection::OtherCluster).await;
-        node.wait_for_failed_dials(2, 4).await;
+        node.wait_until_rejected_by(2, PeerRejection::OtherCluster).await;
+        node.wait_for_failed_dials(Dials { to: 2, count: 4 }).await;
         assert_eq!(node.rejections().len(), 1);
         assert!(foreign.messages().is_empty());
-        assert!(!foreign.is_connected(1));
+        assert!(!foreign.is_connected_to(1));
     });
 }
 
@@ -106,9 +105,9 @@ fn does_not_report_a_url_that_leads_to_the_wrong_member() {
 
         node1.set_members([member_at(3, node2.url.clone())]);
 
-        node1.wait_for_failed_dials(3, 2).await;
+        node1.wait_for_failed_dials(Dials { to: 3, count: 2 }).await;
         assert!(node2.accept_metrics().refused > 0);
-        assert!(!node1.is_connected(3));
+        assert!(!node1.is_connected_to(3));
         assert_eq!(node1.rejections(), []);
     });
 }
@@ -124,6 +123,6 @@ fn connecting_node_detects_an_incompatible_version_in_the_reply() {
         let reply = Greeting { min_version: 2, max_version: 3, ..reply_to(greeting) };
         connection.write(&reply.encode()).await;
 
-        node.wait_for_rejection(2, PeerRejection::VersionMismatch).await;
+        node.wait_until_rejected_by(2, PeerRejection::VersionMismatch).await;
     });
 }

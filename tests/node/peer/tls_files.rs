@@ -25,7 +25,7 @@ use test_support::golden;
 use test_support::wait::until_async;
 
 use super::fixture::{
-    ConnectionCounts, PeerNode, RawConnection, RawTlsConnection, append, clock_in_1970, greeting,
+    Append, ConnectionCounts, PeerNode, RawConnection, RawTlsConnection, clock_in_1970, greeting,
     options, start_error,
 };
 use crate::runtime::run;
@@ -95,16 +95,16 @@ fn tls_options(id: u64, files: TlsFiles) -> Options {
 
 /// Checks that two more attempts to connect fail, and that no message arrives.
 async fn assert_cannot_reach(from: &PeerNode, to: &PeerNode) {
-    let failed_before = from.metrics(to.id.0).dials_failed;
+    let failed_before = from.metrics_for_peer(to.id.0).dials_failed;
     let messages_before = to.messages().len();
 
     until_async("two attempts to connect have failed", || {
-        from.send_heartbeat(to.id.0, 1);
-        from.metrics(to.id.0).dials_failed >= failed_before + 2
+        from.send_heartbeat_to(to.id.0);
+        from.metrics_for_peer(to.id.0).dials_failed >= failed_before + 2
     })
     .await;
 
-    assert!(!from.is_connected(to.id.0) && !to.is_connected(from.id.0));
+    assert!(!from.is_connected_to(to.id.0) && !to.is_connected_to(from.id.0));
     assert_eq!(to.messages().len(), messages_before);
 }
 
@@ -122,7 +122,7 @@ fn exchanges_messages_and_reconnects_over_tls() {
         node2.assert_reaches(&node1).await;
 
         // This message spans many TLS records.
-        node1.peers.send(append(1, 2, 0, 1_400_000));
+        node1.send_append(Append { to: 2, number: 0, bytes: 1_400_000 });
         until_async("the append arrives", || node2.messages().contains(&"append 0".into())).await;
 
         let url2 = node2.url.clone();
@@ -257,7 +257,7 @@ fn reloads_changed_files_without_a_restart() {
         node.connect_on_demand_to(&[&new_peer, &old_peer]);
         node.assert_reaches(&old_peer).await;
         assert_cannot_reach(&node, &new_peer).await;
-        let connections_before = node.connections_made(3).urgent;
+        let connections_before = node.connections_ever_made_with(3).urgent;
 
         // While a file is half written, new connections still use the old certificate.
         fs::write(&files.cert, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
@@ -266,7 +266,7 @@ fn reloads_changed_files_without_a_restart() {
         until_async("the old peer is reported as lost", || node.lost_peers() == [3]).await;
         let old_peer = PeerNode::start_at(tls_options(3, old_ca.issue(3)), url);
         node.assert_reaches(&old_peer).await;
-        assert_eq!(node.connections_made(3).urgent, connections_before + 1);
+        assert_eq!(node.connections_ever_made_with(3).urgent, connections_before + 1);
 
         // New connections use the new files, and the existing connection stays.
         let new_files = new_ca.issue(1);
@@ -275,7 +275,7 @@ fn reloads_changed_files_without_a_restart() {
         fs::copy(new_files.trusted_ca, files.trusted_ca).unwrap();
         node.assert_reaches(&new_peer).await;
         node.assert_reaches(&old_peer).await;
-        assert_eq!(node.connections_made(3).urgent, connections_before + 1);
+        assert_eq!(node.connections_ever_made_with(3).urgent, connections_before + 1);
     });
 }
 
@@ -330,7 +330,7 @@ fn clock_jump_affects_only_new_connections() {
         YEAR.store(2077, Ordering::Relaxed);
         assert_cannot_reach(&node1, &node3).await;
         node1.assert_reaches(&node2).await;
-        assert_eq!(node1.connections_made(2), ConnectionCounts { urgent: 1, bulk: 0 });
+        assert_eq!(node1.connections_ever_made_with(2), ConnectionCounts { urgent: 1, bulk: 0 });
 
         YEAR.store(1970, Ordering::Relaxed);
         node1.assert_reaches(&node3).await;

@@ -2,8 +2,7 @@
 //! Raft, because it has forgotten its votes and its log.
 //!
 //! Each data directory has a random ID, the incarnation. The first message on a connection, the
-//! greeting, carries the sender's incarnation and the one that it expects of the receiver. 0 means
-//! unknown.
+//! greeting, carries the sender's incarnation and the one that it expects of the receiver.
 //!
 //! A `PeerNode` is the real peer transport of one member, and its incarnation equals its ID.
 //! `try_greeting` sends it a greeting, built by `greeting(from, to)`, and returns its verdict.
@@ -12,11 +11,12 @@ use solder_base::types::NodeId;
 use solder_node::peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};
 use test_support::wait::until_async;
 
-use super::fixture::{IncarnationMismatch, PeerNode, RawConnection, greeting, try_greeting};
+use super::fixture::{Dials, IncarnationMismatch, PeerNode, RawConnection, greeting, try_greeting};
 use crate::runtime::run;
 
 /// The incarnation that node 2 had before its disk was wiped. Its current incarnation is 2.
 const OLD_INCARNATION: u64 = 77;
+const UNKNOWN_INCARNATION: u64 = 0;
 
 #[test]
 fn rejects_a_member_with_an_unexpected_incarnation() {
@@ -30,7 +30,7 @@ fn rejects_a_member_with_an_unexpected_incarnation() {
         let mut connection = RawConnection::establish(&node.url, greeting_of(7)).await;
 
         // Without an incarnation in the table, the node expects the one that it has seen.
-        node.set_members([entry(0)]);
+        node.set_members([entry(UNKNOWN_INCARNATION)]);
         assert_eq!(try_greeting(&node, greeting_of(8)).await, Err(PeerRejection::WipedDisk));
 
         // The table overrides what the node has seen. It no longer lists incarnation 7, so the open
@@ -48,9 +48,9 @@ fn only_the_wiped_member_reports_the_rejection() {
         let healthy = PeerNode::start(1);
         let wiped = PeerNode::start(2);
 
-        healthy.set_members([MemberAddress { incarnation: OLD_INCARNATION, ..wiped.address() }]);
-        // Two attempts to connect to node 2 fail, but the healthy member reports no rejection.
-        healthy.wait_for_failed_dials(2, 2).await;
+        healthy
+            .set_members([MemberAddress { incarnation: OLD_INCARNATION, ..wiped.table_entry() }]);
+        healthy.wait_for_failed_dials(Dials { to: 2, count: 2 }).await;
         assert_eq!(healthy.rejections(), []);
 
         wiped.keep_connected_to(&[&healthy]);
@@ -59,7 +59,7 @@ fn only_the_wiped_member_reports_the_rejection() {
             assert_eq!(rejection, (1, PeerRejection::WipedDisk));
         }
         assert!(wiped.messages().is_empty());
-        assert!(!healthy.is_connected(2));
+        assert!(!healthy.is_connected_to(2));
     });
 }
 
@@ -71,13 +71,13 @@ fn wiped_member_detects_the_mismatch_in_an_incoming_greeting() {
         let healthy = PeerNode::start(1);
         let wiped = PeerNode::start(2);
         wiped.set_members([]);
-        let members = vec![MemberAddress { incarnation: OLD_INCARNATION, ..wiped.address() }];
+        let members = vec![MemberAddress { incarnation: OLD_INCARNATION, ..wiped.table_entry() }];
 
         // The mismatch is reported only once, even after three attempts to connect to node 2.
         healthy.set_members(members.clone());
         let first = IncarnationMismatch { by: 1, has_leader: false };
         until_async("a mismatch is reported", || wiped.incarnation_mismatches() == [first]).await;
-        healthy.wait_for_failed_dials(2, 3).await;
+        healthy.wait_for_failed_dials(Dials { to: 2, count: 3 }).await;
         assert_eq!(wiped.incarnation_mismatches(), [first]);
         assert_eq!(healthy.rejections(), []);
 
@@ -88,11 +88,11 @@ fn wiped_member_detects_the_mismatch_in_an_incoming_greeting() {
         until_async("a second mismatch is reported", || wiped.incarnation_mismatches() == both)
             .await;
         assert!(wiped.messages().is_empty());
-        assert!(!healthy.is_connected(2));
+        assert!(!healthy.is_connected_to(2));
 
         // A greeting that expects the right incarnation, or none, is not a mismatch.
         healthy.set_members([]);
-        for your_incarnation in [2, 0] {
+        for your_incarnation in [2, UNKNOWN_INCARNATION] {
             let greeting = Greeting { your_incarnation, ..greeting(3, 2) };
             assert_eq!(try_greeting(&wiped, greeting).await, Err(PeerRejection::NotMember));
         }

@@ -170,9 +170,9 @@ async fn relay_one_join(relay: &RawTlsListener, member_url: &PeerUrl) -> bool {
 fn join_through_a_relay_fails() {
     run(async {
         let JoinFixture { member, handler, keys } = JoinFixture::start();
-        let foreign_relay = RawTlsListener::bind(&ClusterKeys::new().dir(1));
+        let foreign_relay = RawTlsListener::bind(&ClusterKeys::new().member_dir(1));
         // This relay has a valid certificate of the cluster, for an arbitrary member ID.
-        let relay_with_member_certificate = RawTlsListener::bind(&keys.dir(7));
+        let relay_with_member_certificate = RawTlsListener::bind(&keys.member_dir(7));
 
         // A pin rejects a foreign certificate in the TLS handshake. In the other cases, the member
         // rejects the proof, which was made for the board's TLS session with the relay.
@@ -199,7 +199,7 @@ async fn join_fake_member(
     respond: impl FnOnce(&RawTlsConnection, Bytes) -> JoinFrame,
 ) -> Result<JoinResponse, JoinError> {
     let keys = ClusterKeys::new();
-    let listener = RawTlsListener::bind(&keys.dir(1));
+    let listener = RawTlsListener::bind(&keys.member_dir(1));
     let fake_member = async {
         let mut connection = listener.accept().await.unwrap();
         let greeting = connection.read_greeting().await.unwrap();
@@ -285,10 +285,11 @@ fn board_rejects_a_server_that_only_copied_the_clusters_certificates() {
     run(async {
         let keys = ClusterKeys::new();
         let other_keys = ClusterKeys::new();
-        let forged_dir = other_keys.dir(1);
-        fs::copy(keys.dir(1).join("ca.crt"), forged_dir.join("ca.crt")).unwrap();
+        let forged_dir = other_keys.member_dir(1);
+        fs::copy(keys.member_dir(1).join("ca.crt"), forged_dir.join("ca.crt")).unwrap();
         let with_copied_ca = RawTlsListener::bind(&forged_dir);
-        let with_copied_chain = RawTlsListener::bind_with_key_from(&keys.dir(1), &forged_dir);
+        let with_copied_chain =
+            RawTlsListener::bind_with_key_from(&keys.member_dir(1), &forged_dir);
 
         for server in [with_copied_ca, with_copied_chain] {
             let (result, connection) =
