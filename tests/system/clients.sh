@@ -50,8 +50,8 @@ free_port() {
     exit 1
 }
 
-# start NAME CLIENT_URL PEER_URL INITIAL_CLUSTER: starts one member in the background. Its log is $work/NAME.log.
-start() {
+# start_member NAME CLIENT_URL PEER_URL INITIAL_CLUSTER: starts one member in the background. Its log is $work/NAME.log.
+start_member() {
     local flags=(--name "$1" --data-dir "$work/$1.data" --listen-client-urls "$2" --advertise-client-urls "$2"
         --listen-peer-urls "$3" --initial-advertise-peer-urls "$3" --initial-cluster "$4" --initial-cluster-token "$4")
     [ "$(basename "$binary")" = etcd ] || flags=(serve "${flags[@]}")
@@ -59,8 +59,8 @@ start() {
     servers+=($!)
 }
 
-# serves URL NAME: waits until the server at URL serves.
-serves() {
+# wait_until_healthy URL NAME: waits until the server at URL serves.
+wait_until_healthy() {
     local tries
     for ((tries = 0; ; tries++)); do
         if curl -sf -m 2 "$1/health" >/dev/null; then
@@ -83,8 +83,8 @@ run_suite() {
     fi
 }
 
-# try PORT NAME DESCRIPTION: runs the suites that use the JSON gateway.
-try() {
+# run_gateway_suites PORT NAME DESCRIPTION: runs the suites that use the JSON gateway.
+run_gateway_suites() {
     local suite
     for suite in etcd3gw tooz; do
         echo "== $suite against $3"
@@ -94,31 +94,31 @@ try() {
 
 # gpiozero uses the pigpio protocol, and its tests need two lines that are wired together.
 if [ "$(basename "$binary")" != etcd ]; then
-    pins=$(free_port)
+    pigpio_port=$(free_port)
     "$binary" serve --data-dir "$work/pins.data" --listen-client-urls "http://$host:0" --gpio simulated:GPIO22=GPIO27 \
-        --listen-peer-urls "http://$host:0" --no-mdns --pigpio "$host:$pins" >"$work/pins.log" 2>&1 &
+        --listen-peer-urls "http://$host:0" --no-mdns --pigpio "$host:$pigpio_port" >"$work/pins.log" 2>&1 &
     servers+=($!)
     for _ in {1..200}; do
-        if is_listening "$pins"; then break; fi
+        if is_listening "$pigpio_port"; then break; fi
         sleep 0.1
     done
     echo "== gpiozero against simulated lines"
-    run_suite gpiozero "$pins" pins
+    run_suite gpiozero "$pigpio_port" pins
     stop_servers
 fi
 
-# alone NAME: starts a single-member cluster, waits until it serves, and sets `port` to its client port.
-alone() {
+# start_single_member NAME: starts a single-member cluster, waits until it serves, and sets `port` to its client port.
+start_single_member() {
     port=$(free_port)
     local peer
     peer=http://$host:$(free_port)
-    start "$1" "http://$host:$port" "$peer" "$1=$peer"
-    serves "http://$host:$port" "$1"
+    start_member "$1" "http://$host:$port" "$peer" "$1=$peer"
+    wait_until_healthy "http://$host:$port" "$1"
 }
 
 # These suites require an empty store.
 for program in etcdctl kubernetes; do
-    alone "$program"
+    start_single_member "$program"
     echo "== $program"
     run_suite "$program" "$port" "$program"
     stop_servers
@@ -130,28 +130,28 @@ if [ "$(basename "$binary")" != etcd ]; then
     tests/system/tls.sh "$binary" "$(dirname "$etcd")/etcdctl"
 fi
 
-alone alone
-try "$port" alone "one member"
+start_single_member alone
+run_gateway_suites "$port" alone "one member"
 stop_servers
 
 # Start a cluster of three, and find a follower.
-ports=() peers=() list=''
-for place in 0 1 2; do
+ports=() peers=() initial_cluster=''
+for member in 0 1 2; do
     ports+=("$(free_port)")
     peers+=("http://$host:$(free_port)")
-    list+=${list:+,}m$place=${peers[$place]}
+    initial_cluster+=${initial_cluster:+,}m$member=${peers[$member]}
 done
-for place in 0 1 2; do
-    start "m$place" "http://$host:${ports[$place]}" "${peers[$place]}" "$list"
+for member in 0 1 2; do
+    start_member "m$member" "http://$host:${ports[$member]}" "${peers[$member]}" "$initial_cluster"
 done
-for place in 0 1 2; do
-    serves "http://$host:${ports[$place]}" "m$place"
+for member in 0 1 2; do
+    wait_until_healthy "http://$host:${ports[$member]}" "m$member"
 done
 follower=''
-for place in 0 1 2; do
-    if curl -sf "http://$host:${ports[$place]}/metrics" | grep -x 'etcd_server_is_leader 0' >/dev/null; then
-        follower=$place
+for member in 0 1 2; do
+    if curl -sf "http://$host:${ports[$member]}/metrics" | grep -x 'etcd_server_is_leader 0' >/dev/null; then
+        follower=$member
     fi
 done
 [ -n "$follower" ] || die "no member reports that it is a follower"
-try "${ports[$follower]}" "m$follower" "a follower of three"
+run_gateway_suites "${ports[$follower]}" "m$follower" "a follower of three"

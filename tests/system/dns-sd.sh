@@ -43,8 +43,8 @@ eventually() {
     printf '%4ds  %s\n' "$SECONDS" "$1"
 }
 
-# connect MACHINE INTERFACE PREFIX: wires the board, at PREFIX.1, to a machine at PREFIX.2.
-connect() {
+# connect_board_to MACHINE INTERFACE PREFIX: wires the board, at PREFIX.1, to a machine at PREFIX.2.
+connect_board_to() {
     on board ip link add "$2" type veth peer name eth0 netns "$1"
     on board ip address add "$3.1/24" dev "$2"
     on board ip link set "$2" up
@@ -86,31 +86,31 @@ stop() {
 }
 
 browse() { on laptop avahi-browse --parsable --terminate --no-db-lookup "$@" >"$work/browse.log"; }
-# resolves PATTERN: succeeds if the laptop resolves a service whose line in avahi-browse's output matches.
-resolves() { browse --all --resolve && grep -q "^=.*$1" "$work/browse.log"; }
-# lists COUNT TYPE: succeeds if the laptop sees exactly COUNT instances of the service type.
-lists() { browse "$2" && [ "$(cut -d';' -f4 "$work/browse.log" | sort -u | wc -l)" = "$1" ]; }
+# laptop_resolves PATTERN: succeeds if the laptop resolves a service whose line in avahi-browse's output matches.
+laptop_resolves() { browse --all --resolve && grep -q "^=.*$1" "$work/browse.log"; }
+# laptop_lists COUNT TYPE: succeeds if the laptop sees exactly COUNT instances of the service type.
+laptop_lists() { browse "$2" && [ "$(cut -d';' -f4 "$work/browse.log" | sort -u | wc -l)" = "$1" ]; }
 # 14E9 is port 5353, the port of multicast DNS, in hexadecimal.
 has_one_responder() { [ "$(on board grep -c ':14E9 ' /proc/net/udp)" = 1 ]; }
 
 # check_browsing HOST: HOST is a pattern for the host name that the board's responder uses.
 check_browsing() {
     # avahi-browse prints a space as \032, so this matches an instance name that ends with " hall".
-    eventually "web is listed at $1" resolves "032hall;_web._tcp;local;$1.local;10.0.0.1;80;\"path=/shop\""
-    eventually "the NAS is listed with its own address" resolves "_smb._tcp;.*;10.0.0.9;445"
-    eventually "the member is listed" lists 1 _solder._tcp
+    eventually "web is listed at $1" laptop_resolves "032hall;_web._tcp;local;$1.local;10.0.0.1;80;\"path=/shop\""
+    eventually "the NAS is listed with its own address" laptop_resolves "_smb._tcp;.*;10.0.0.9;445"
+    eventually "the member is listed" laptop_lists 1 _solder._tcp
     eventually "the board has one responder" has_one_responder
 
     # Draining hides a service from lookups, but keeps it registered.
     solder service drain web
-    eventually "a drained service is withdrawn" lists 0 _web._tcp
+    eventually "a drained service is withdrawn" laptop_lists 0 _web._tcp
     solder service undrain web
-    eventually "an undrained service returns" lists 1 _web._tcp
+    eventually "an undrained service returns" laptop_lists 1 _web._tcp
 }
 
 # The container asks Solder first. dnsmasq stands for the second name server, which knows all other names.
 check_container() {
-    connect container docker0 172.17.0
+    connect_board_to container docker0 172.17.0
     on board ip address add 172.17.0.53/24 dev docker0
     on board dnsmasq --conf-file=/dev/null --no-resolv --bind-interfaces --listen-address=172.17.0.53 \
         --host-record=example.test,192.0.2.7
@@ -157,7 +157,7 @@ END
 has_srv_records() { [ "$(on board dig +short @127.0.0.1 -p 8600 worker.solder.internal SRV | grep -c addr)" = "$1" ]; }
 
 for machine in board laptop container; do create_machine "$machine"; done
-connect laptop eth0 10.0.0
+connect_board_to laptop eth0 10.0.0
 start_avahi laptop
 echo 'dns = "127.0.0.1:8600,172.17.0.1:53"' >"$work/solder.toml"
 start_solder
@@ -176,7 +176,7 @@ eventually "a machine keeps its own name" grep 'laptop.local already resolves to
 check_container
 check_load
 stop solder
-eventually "avahi withdraws the services of a stopped server" lists 0 _web._tcp
+eventually "avahi withdraws the services of a stopped server" laptop_lists 0 _web._tcp
 
 # With web, nas and laptop, these 997 instances reach the limit of 1000 per board. DNS returns them all, but a board
 # lists at most 100 instances with DNS-SD.
@@ -185,12 +185,12 @@ for port in {9001..9997}; do
 done >>"$work/solder.toml"
 start_solder
 eventually "a truncated response is complete over TCP" has_srv_records 997
-eventually "avahi lists 100 instances, including web and the NAS" lists 98 _worker._tcp
+eventually "avahi lists 100 instances, including web and the NAS" laptop_lists 98 _worker._tcp
 
 # When avahi stops, the running server must go back to its built-in responder.
 stop board-avahi
-eventually "the built-in responder takes over" resolves '_web._tcp;local;solder-'
-eventually "it lists the same instances" lists 98 _worker._tcp
+eventually "the built-in responder takes over" laptop_resolves '_web._tcp;local;solder-'
+eventually "it lists the same instances" laptop_lists 98 _worker._tcp
 stop solder
-eventually "it withdraws them when the server stops" lists 0 _worker._tcp
+eventually "it withdraws them when the server stops" laptop_lists 0 _worker._tcp
 echo passed

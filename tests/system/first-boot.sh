@@ -27,23 +27,23 @@ require_root
 # ignores the exit status.
 source tests/system/machines.sh
 # The host's directory with each machine's root file system. A machine's /.id has the last byte of its address.
-machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
-all=(fbimage fbhub fbshed fbhall fbattic fbold fbhand)
+machines_dir=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
+all_machines=(fbimage fbhub fbshed fbhall fbattic fbold fbhand)
 # The last byte of the next machine's address.
 next_id=201
-"$host" rm "${all[@]}"
-trap '"$host" rm "${all[@]}" >/dev/null' EXIT
+"$host" rm "${all_machines[@]}"
+trap '"$host" rm "${all_machines[@]}" >/dev/null' EXIT
 
-# card MACHINE: prints the host's path of the machine's boot partition.
-card() { echo "$machines/$1/boot/firmware"; }
+# card_dir MACHINE: prints the host's path of the machine's boot partition.
+card_dir() { echo "$machines_dir/$1/boot/firmware"; }
 boot() { "$host" up "$1" >/dev/null; }
 power_cycle() { "$host" kill "$1" && boot "$1"; }
-# status_says MACHINE TEXT: waits until the status file on the card contains the text.
-status_says() { soon "$2" "$1" cat /boot/firmware/solder-status.txt; }
+# wait_for_status_file MACHINE TEXT: waits until the status file on the card contains the text.
+wait_for_status_file() { soon "$2" "$1" cat /boot/firmware/solder-status.txt; }
 
 # Creates the stopped machine fbimage, whose cloud-init reads /boot/firmware as in Raspberry Pi OS.
 build_image() {
-    local root=$machines/fbimage
+    local root=$machines_dir/fbimage
     "$host" up fbimage 200 >/dev/null
     mkdir -p "$root"/{etc/cloud/cloud.cfg.d,boot/firmware}
     # With only these data sources, cloud-init never contacts a metadata service.
@@ -66,33 +66,33 @@ END
     say "the image has cloud-init"
 }
 
-# flash MACHINE [cloud-init]: creates a machine that has never booted.
-flash() {
-    local root=$machines/$1
-    cp -a --reflink=auto "$machines/fbimage" "$root"
+# clone_image MACHINE [cloud-init]: creates a machine that has never booted.
+clone_image() {
+    local root=$machines_dir/$1
+    cp -a --reflink=auto "$machines_dir/fbimage" "$root"
     echo $((next_id++)) >"$root/.id"
     echo "$1" >"$root/etc/hostname"
-    echo 'console=tty1 rootwait' >"$(card "$1")/cmdline.txt"
+    echo 'console=tty1 rootwait' >"$(card_dir "$1")/cmdline.txt"
     if [ "${2:-}" = cloud-init ]; then
-        echo "instance-id: $1" >"$(card "$1")/meta-data"
+        echo "instance-id: $1" >"$(card_dir "$1")/meta-data"
         printf '%s\n' '#cloud-config' "hostname: $1" 'locale: false' 'users: [{name: pi}]' 'runcmd: [[touch, /root/runcmd]]' \
-            'bootcmd: [[touch, /root/bootcmd]]' >"$(card "$1")/user-data"
+            'bootcmd: [[touch, /root/bootcmd]]' >"$(card_dir "$1")/user-data"
     else
         touch "$root/etc/cloud/cloud-init.disabled"
     fi
 }
 
-# prepare MACHINE FLAG...: moves the machine's card to fbhub, runs `solder invite --card` there, and moves the card back.
-prepare() {
-    mv "$(card "$1")" "$machines/fbhub/root/card"
+# write_invite_to_card MACHINE FLAG...: moves the machine's card to fbhub, runs `solder invite --card` there, and moves the card back.
+write_invite_to_card() {
+    mv "$(card_dir "$1")" "$machines_dir/fbhub/root/card"
     expect 'The card is ready' fbhub solder invite --card /root/card "${@:2}"
-    mv "$machines/fbhub/root/card" "$(card "$1")"
+    mv "$machines_dir/fbhub/root/card" "$(card_dir "$1")"
 }
 
-# has_joined MACHINE NAME: waits until the machine is the member NAME of fbhub's cluster, and the status file is the
+# wait_until_joined MACHINE NAME: waits until the machine is the member NAME of fbhub's cluster, and the status file is the
 # only file of Solder on its card.
-has_joined() {
-    status_says "$1" 'Solder is running'
+wait_until_joined() {
+    wait_for_status_file "$1" 'Solder is running'
     soon welcome "$1" solder get greeting
     expect "$2" fbhub solder member list
     soon clean "$1" sh -c '! ls /boot/firmware | grep -v solder-status.txt | grep solder && echo clean'
@@ -103,7 +103,7 @@ cut_power_at() {
     local deadline=$((SECONDS + 120)) booting
     "$host" up "$1" >/dev/null 2>&1 &
     booting=$!
-    until compgen -G "$machines/$1$2" >/dev/null; do
+    until compgen -G "$machines_dir/$1$2" >/dev/null; do
         [ "$SECONDS" -lt "$deadline" ] || fail "$1 never had $2"
         sleep 0.01
     done
@@ -113,41 +113,41 @@ cut_power_at() {
     say "$1 was killed at $2"
 }
 
-# has_no_data MACHINE: a board that cannot join must not start a cluster of its own.
-has_no_data() { [ ! -e "$machines/$1/var/lib/solder/member.toml" ] || fail "$1 has created a cluster of its own"; }
+# assert_no_own_cluster MACHINE: a board that cannot join must not start a cluster of its own.
+assert_no_own_cluster() { [ ! -e "$machines_dir/$1/var/lib/solder/member.toml" ] || fail "$1 has created a cluster of its own"; }
 
 # fbshed boots normally, with a config file. fbhall loses power during the installation and during the import. fbattic
 # boots while fbhub is unreachable.
 # All three must end up as members.
 test_cloud_init() {
     local machine
-    printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines/fbhub/root/shed.toml"
+    printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines_dir/fbhub/root/shed.toml"
     for machine in fbshed fbhall fbattic; do
-        flash "$machine" cloud-init
-        prepare "$machine" --name "${machine#fb}" --package /root/solder.deb
+        clone_image "$machine" cloud-init
+        write_invite_to_card "$machine" --name "${machine#fb}" --package /root/solder.deb
     done
-    prepare fbshed --name shed --package /root/solder.deb --config /root/shed.toml
+    write_invite_to_card fbshed --name shed --package /root/solder.deb --config /root/shed.toml
     boards=(fbshed)
     boot fbshed
-    has_joined fbshed shed
+    wait_until_joined fbshed shed
     soon 'shed/lamp is on' fbhub solder gpio set shed/lamp on
     expect pi fbshed sh -c 'ls /root/runcmd /root/bootcmd && id pi'
     expect 'root:solder 640' fbshed stat -c '%U:%G %a' /etc/solder/solder.toml
 
     boards=(fbhall)
     cut_power_at fbhall '/usr/bin/solder*'
-    [ -e "$(card fbhall)/solder.deb" ] || fail "the installation had finished before fbhall was killed"
+    [ -e "$(card_dir fbhall)/solder.deb" ] || fail "the installation had finished before fbhall was killed"
     cut_power_at fbhall '/etc/solder/import-pending*'
     boot fbhall
-    has_joined fbhall hall
+    wait_until_joined fbhall hall
 
     boards=(fbattic)
     "$host" link fbhub down
     boot fbattic
-    status_says fbattic 'It keeps trying'
-    has_no_data fbattic
+    wait_for_status_file fbattic 'It keeps trying'
+    assert_no_own_cluster fbattic
     "$host" link fbhub up
-    has_joined fbattic attic
+    wait_until_joined fbattic attic
     power_cycle fbattic
     soon welcome fbattic solder get greeting
     expect '' fbattic sh -c '! systemctl --failed | grep solder'
@@ -157,27 +157,27 @@ test_cloud_init() {
 test_firstrun() {
     local script
     boards=(fbold)
-    flash fbold
-    prepare fbold --name old --package /root/solder.deb
+    clone_image fbold
+    write_invite_to_card fbold --name old --package /root/solder.deb
     boot fbold
     # A container has no kernel command line, so this does what systemd.run= would.
-    script=$(grep -o 'systemd.run=[^ ]*' "$(card fbold)/cmdline.txt")
+    script=$(grep -o 'systemd.run=[^ ]*' "$(card_dir fbold)/cmdline.txt")
     on fbold "${script#*=}"
-    [ "$(cat "$(card fbold)/cmdline.txt")" = 'console=tty1 rootwait' ] || fail "firstrun.sh has not restored cmdline.txt"
+    [ "$(cat "$(card_dir fbold)/cmdline.txt")" = 'console=tty1 rootwait' ] || fail "firstrun.sh has not restored cmdline.txt"
     power_cycle fbold
-    has_joined fbold old
+    wait_until_joined fbold old
     expect '' fbold test ! -e /etc/systemd/system/solder-install.service -a ! -e /boot/firmware/firstrun.sh
 }
 
 # write_on_windows MACHINE LINE...: writes the config file as Notepad can: UTF-16, CRLF, and the extension .txt.
-write_on_windows() { printf '%s\r\n' "${@:2}" | iconv -f UTF-8 -t UTF-16 >"$(card "$1")/solder.toml.txt"; }
+write_on_windows() { printf '%s\r\n' "${@:2}" | iconv -f UTF-8 -t UTF-16 >"$(card_dir "$1")/solder.toml.txt"; }
 
-# has_no_secret MACHINE URL: the status file must not contain the secret of the URL, which ends with
+# assert_status_hides_secret MACHINE URL: the status file must not contain the secret of the URL, which ends with
 # #SECRET.FINGERPRINT. Also prints the status file.
-has_no_secret() {
+assert_status_hides_secret() {
     local fragment=${2#*#}
-    ! grep -r "${fragment%.*}" "$(card "$1")/solder-status.txt" || fail "the status file has the secret"
-    sed 's/^/       /' "$(card "$1")/solder-status.txt"
+    ! grep -r "${fragment%.*}" "$(card_dir "$1")/solder-status.txt" || fail "the status file has the secret"
+    sed 's/^/       /' "$(card_dir "$1")/solder-status.txt"
 }
 
 # A user writes the file by hand: with the wrong key, empty, with an expired invitation, and at last correctly.
@@ -187,32 +187,32 @@ test_text_editor() {
     boards=(fbhand)
     expired=$(on fbhub solder invite --uses 1 --ttl 2s 2>/dev/null)
     url=$(on fbhub solder invite --uses 1 2>/dev/null)
-    flash fbhand
-    cp "$package" "$machines/fbhand/root/solder.deb"
-    chroot "$machines/fbhand" dpkg --install /root/solder.deb >/dev/null 2>&1
+    clone_image fbhand
+    cp "$package" "$machines_dir/fbhand/root/solder.deb"
+    chroot "$machines_dir/fbhand" dpkg --install /root/solder.deb >/dev/null 2>&1
 
     write_on_windows fbhand "board = \"$url\""
     boot fbhand
-    status_says fbhand 'line 1'
-    has_no_secret fbhand "$url"
-    has_no_data fbhand
+    wait_for_status_file fbhand 'line 1'
+    assert_status_hides_secret fbhand "$url"
+    assert_no_own_cluster fbhand
 
-    : >"$(card fbhand)/solder.toml.txt"
+    : >"$(card_dir fbhand)/solder.toml.txt"
     power_cycle fbhand
-    status_says fbhand 'has no settings'
-    has_no_data fbhand
+    wait_for_status_file fbhand 'has no settings'
+    assert_no_own_cluster fbhand
 
     # Wait until the two-second invitation is no longer listed. Its ID is the last part of the URL's path.
     soon expired fbhub sh -c "solder invite list | grep -q $(basename "${expired%#*}") || echo expired"
     write_on_windows fbhand "discovery = \"$expired\""
     power_cycle fbhand
-    status_says fbhand 'has expired'
-    has_no_secret fbhand "$expired"
-    has_no_data fbhand
+    wait_for_status_file fbhand 'has expired'
+    assert_status_hides_secret fbhand "$expired"
+    assert_no_own_cluster fbhand
 
     write_on_windows fbhand 'name = "hand"' "discovery = \"$url\""
     power_cycle fbhand
-    has_joined fbhand hand
+    wait_until_joined fbhand hand
 }
 
 # fbhand becomes a cluster of its own, and is then given files that it cannot use.
@@ -222,31 +222,31 @@ test_existing_data() {
     url=$(on fbhub solder invite --uses 1 2>/dev/null)
     on fbhand sh -c 'systemctl stop solder && rm -r /var/lib/solder && cp /usr/share/solder/solder.toml /etc/solder &&
         systemctl start solder && solder put own precious' >/dev/null
-    echo 'nonsense = 1' >"$(card fbhand)/solder.toml"
+    echo 'nonsense = 1' >"$(card_dir fbhand)/solder.toml"
     power_cycle fbhand
-    status_says fbhand 'unknown key'
+    wait_for_status_file fbhand 'unknown key'
     soon precious fbhand solder get own
 
     # This file is valid, and starts with a UTF-8 byte order mark. The import must refuse it while the card is read-only
     # or /etc/solder is in RAM, and must skip it while the server runs.
-    printf '\xef\xbb\xbfdiscovery = "%s"\r\n' "$url" >"$(card fbhand)/solder.toml"
+    printf '\xef\xbb\xbfdiscovery = "%s"\r\n' "$url" >"$(card_dir fbhand)/solder.toml"
     on fbhand sh -c 'mount -o bind,ro /boot/firmware /boot/firmware && systemctl restart solder && umount /boot/firmware'
     soon 'is read-only' fbhand journalctl -u solder-import
     on fbhand sh -c 'mount -t tmpfs tmpfs /etc/solder && systemctl restart solder && umount --lazy /etc/solder'
-    status_says fbhand 'RAM overlay'
+    wait_for_status_file fbhand 'RAM overlay'
     # The server is already running, but every `systemctl start solder` also runs solder-import.service.
     on fbhand systemctl start solder
-    [ -e "$(card fbhand)/solder.toml" ] || fail "solder.toml was imported without a restart"
+    [ -e "$(card_dir fbhand)/solder.toml" ] || fail "solder.toml was imported without a restart"
 
     on fbhand systemctl restart solder
-    status_says fbhand 'data of another cluster'
+    wait_for_status_file fbhand 'data of another cluster'
     soon precious fbhand solder get own
     expect '' fbhand cmp /usr/share/solder/solder.toml /etc/solder/solder.toml.old
 }
 
-# `has_joined` reads the key `greeting` from fbhub's cluster. test_existing_data reuses the machine of test_text_editor.
+# `wait_until_joined` reads the key `greeting` from fbhub's cluster. test_existing_data reuses the machine of test_text_editor.
 build_image
-flash fbhub
+clone_image fbhub
 boot fbhub
 "$host" push fbhub "$package" /root/solder.deb
 install fbhub

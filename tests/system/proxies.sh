@@ -41,8 +41,8 @@ clean_up() {
 trap clean_up EXIT
 passed=0 failed=0
 
-# printed LANGUAGE: prints the manual's code block that is marked with this language.
-printed() {
+# manual_block LANGUAGE: prints the manual's code block that is marked with this language.
+manual_block() {
     awk -v language="$1" '$0 == "```" language { on = 1; next } /^```$/ { on = 0 } on' docs/operate/security.md | grep . ||
         {
             echo "docs/operate/security.md has no block of $1" >&2
@@ -60,15 +60,15 @@ check() {
     fi
 }
 
-# status CURL_ARGUMENT...: prints the HTTP status, or 000 if nothing responds.
-status() {
+# http_status CURL_ARGUMENT...: prints the HTTP status, or 000 if nothing responds.
+http_status() {
     curl -s -m 10 -o /dev/null -w '%{http_code}' "$@"
 }
 
-# answers URL: waits until something answers there.
-answers() {
+# wait_for_response URL: waits until a server responds there, with any status.
+wait_for_response() {
     for _ in {1..300}; do
-        if [ "$(status "$1" || true)" != 000 ]; then return; fi
+        if [ "$(http_status "$1" || true)" != 000 ]; then return; fi
         sleep 0.1
     done
     echo "nothing answers at $1" >&2
@@ -76,11 +76,10 @@ answers() {
     exit 1
 }
 
-# watched URL CURL_ARGUMENT...: opens a watch with curl, and changes the key `lamp`. Prints "streams" if the event
+# watch_behavior CURL_ARGUMENT...: opens a watch with curl, and changes the key `lamp`. Prints "streams" if the event
 # arrives while the watch is still open, and otherwise "silent", as with a proxy that buffers.
-watched() {
-    local url=$1 out watch
-    shift
+watch_behavior() {
+    local out watch
     # A shared file would show the previous watch's output until curl's process has truncated it.
     out=$(mktemp -p "$work")
     curl -sN -m 20 "$@" >"$out" &
@@ -98,23 +97,23 @@ watched() {
     wait "$watch" 2>/dev/null || true
 }
 
-# try NAME URL: runs all checks through one proxy. "bGFtcA==" is "lamp" in base64.
-try() {
+# check_proxy NAME URL: runs all checks through one proxy. "bGFtcA==" is "lamp" in base64.
+check_proxy() {
     local name=$1 url=$2 credential=(-u "tester:$secret")
-    answers "$url/version"
-    check "$name, without a credential" 401 "$(status "$url/kv/lamp")"
-    check "$name, v3 without a credential" 401 "$(status -d '{"key":"bGFtcA=="}' "$url/v3/kv/range")"
-    check "$name, with a wrong credential" 401 "$(status -u "tester:${secret//[0-9]/0}" "$url/kv/lamp")"
-    check "$name, with a credential" 200 "$(status "${credential[@]}" "$url/kv/lamp")"
-    check "$name, v3 with a credential" 200 "$(status "${credential[@]}" -d '{"key":"bGFtcA=="}' "$url/v3/kv/range")"
-    check "$name, a watch" streams "$(watched "$url" "${credential[@]}" -d '{"create_request":{"key":"bGFtcA=="}}' "$url/v3/watch")"
-    check "$name, server-sent events" streams "$(watched "$url" "${credential[@]}" "$url/kv/lamp?watch")"
+    wait_for_response "$url/version"
+    check "$name, without a credential" 401 "$(http_status "$url/kv/lamp")"
+    check "$name, v3 without a credential" 401 "$(http_status -d '{"key":"bGFtcA=="}' "$url/v3/kv/range")"
+    check "$name, with a wrong credential" 401 "$(http_status -u "tester:${secret//[0-9]/0}" "$url/kv/lamp")"
+    check "$name, with a credential" 200 "$(http_status "${credential[@]}" "$url/kv/lamp")"
+    check "$name, v3 with a credential" 200 "$(http_status "${credential[@]}" -d '{"key":"bGFtcA=="}' "$url/v3/kv/range")"
+    check "$name, a watch" streams "$(watch_behavior "${credential[@]}" -d '{"create_request":{"key":"bGFtcA=="}}' "$url/v3/watch")"
+    check "$name, server-sent events" streams "$(watch_behavior "${credential[@]}" "$url/kv/lamp?watch")"
     # This is just below Solder's request limit of 1.5 MiB, and above nginx's default limit of 1 MiB.
     head -c 1400000 /dev/zero >"$work/value"
-    check "$name, a large value" 200 "$(status "${credential[@]}" -X PUT --data-binary "@$work/value" "$url/kv/large")"
+    check "$name, a large value" 200 "$(http_status "${credential[@]}" -X PUT --data-binary "@$work/value" "$url/kv/large")"
 }
 
-installed() {
+is_installed_or_skip() {
     if ! command -v "$1" >/dev/null; then
         skip "$1 is not installed"
         return 1
@@ -123,43 +122,43 @@ installed() {
 
 "$binary" serve --data-dir "$work/data" >"$work/solder.log" 2>&1 &
 running+=($!)
-answers http://127.0.0.1:2379/version
+wait_for_response http://127.0.0.1:2379/version
 curl -s -m 10 -X PUT -d off http://127.0.0.1:2379/kv/lamp
 secret=$("$binary" access new tester 2>/dev/null | sed -n 's/.*access\/tester#\([0-9a-f]*\).*/\1/p')
 # Without a proxy, loopback needs no credential. So a 401 below is the effect of the proxy's configuration.
-check "a command on the board" 200 "$(status http://127.0.0.1:2379/kv/lamp)"
+check "a command on the board" 200 "$(http_status http://127.0.0.1:2379/kv/lamp)"
 
-if installed nginx; then
+if is_installed_or_skip nginx; then
     {
         echo "daemon off; user root; pid $work/nginx.pid; error_log $work/nginx.log; events {}"
         echo "http { access_log off; client_body_temp_path $work/body; proxy_temp_path $work/proxy; fastcgi_temp_path $work/fastcgi;"
         echo "uwsgi_temp_path $work/uwsgi; scgi_temp_path $work/scgi; server { listen 127.0.0.1:8001;"
-        printed nginx
+        manual_block nginx
         echo '} }'
     } >"$work/nginx.conf"
     nginx -c "$work/nginx.conf" 2>>"$work/nginx.log" &
     running+=($!)
-    try nginx http://127.0.0.1:8001
+    check_proxy nginx http://127.0.0.1:8001
 fi
-if installed haproxy; then
+if is_installed_or_skip haproxy; then
     {
         printf 'defaults\n    mode http\n    timeout connect 5s\n    timeout client 1h\n    timeout server 10s\n'
         printf 'frontend clients\n    bind 127.0.0.1:8002\n    default_backend solder\n'
-        printed haproxy
+        manual_block haproxy
     } >"$work/haproxy.conf"
     haproxy -db -f "$work/haproxy.conf" >"$work/haproxy.log" 2>&1 &
     running+=($!)
-    try haproxy http://127.0.0.1:8002
+    check_proxy haproxy http://127.0.0.1:8002
 fi
-if installed caddy; then
+if is_installed_or_skip caddy; then
     {
         printf '{\n    admin off\n    auto_https off\n}\nhttp://127.0.0.1:8003 {\n'
-        printed caddyfile
+        manual_block caddyfile
         echo '}'
     } >"$work/Caddyfile"
     HOME=$work caddy run --adapter caddyfile --config "$work/Caddyfile" >"$work/caddy.log" 2>&1 &
     running+=($!)
-    try caddy http://127.0.0.1:8003
+    check_proxy caddy http://127.0.0.1:8003
 fi
 echo "test result: proxies. $passed passed; $failed failed"
 [ "$failed" = 0 ]

@@ -55,24 +55,24 @@ reload() { run 'systemctl reload solder'; }
 wait_for_service() { soon SubState=running $shed systemctl show --property SubState solder; }
 power_cut() { "$host" kill $shed && "$host" up $shed >/dev/null; }
 
-# signal SIGNAL main|control: signals the server, or root's reload command.
-signal() { run "systemctl kill --signal $1 --kill-who $2 solder"; }
+# signal_service SIGNAL main|control: signals the server, or root's reload command.
+signal_service() { run "systemctl kill --signal $1 --kill-who $2 solder"; }
 
-# write FILE LINE...: writes a file on the machine.
-write() { printf '%s\n' "${@:2}" | run "cat >$1; chmod 644 $1"; }
+# write_lines FILE LINE...: writes a file on the machine.
+write_lines() { printf '%s\n' "${@:2}" | run "cat >$1; chmod 644 $1"; }
 
 # define_output NAME RELAY: writes conf.d/NAME.toml, with an output that switches RELAY. This does not reload. `gpio
 # list` hides arguments, so each relay gets a link to the program.
 define_output() {
     run "ln -sf relay /usr/local/bin/relay-$2"
-    write "$conf_d/$1.toml" "[devices.$1]" "command = \"/usr/local/bin/relay-$2 $2\"" 'failsafe = "off"' 'time-limit = "40s"'
+    write_lines "$conf_d/$1.toml" "[devices.$1]" "command = \"/usr/local/bin/relay-$2 $2\"" 'failsafe = "off"' 'time-limit = "40s"'
 }
 
 # define_sensor NAME SCRIPT: writes conf.d/NAME.toml, with a sensor whose value is the output of the shell script.
 define_sensor() {
-    write "/usr/local/bin/$1" '#!/bin/sh -e' "$2"
+    write_lines "/usr/local/bin/$1" '#!/bin/sh -e' "$2"
     run "chmod 755 /usr/local/bin/$1"
-    write "$conf_d/$1.toml" "[devices.$1]" "sensor-command = \"/usr/local/bin/$1\"" 'time-limit = "40s"'
+    write_lines "$conf_d/$1.toml" "[devices.$1]" "sensor-command = \"/usr/local/bin/$1\"" 'time-limit = "40s"'
 }
 
 set_up() {
@@ -83,11 +83,11 @@ set_up() {
     run "groupadd -fr i2c; install -d -m 777 $relays; mkdir -m 755 /etc/solder"
     # `relay NAME LEVEL` blocks while NAME.hold exists, and shows that by creating NAME.waiting. It fails if NAME.broken
     # exists.
-    write /usr/local/bin/relay '#!/bin/sh' "cd $relays" \
+    write_lines /usr/local/bin/relay '#!/bin/sh' "cd $relays" \
         'while [ -e $1.hold ]; do touch $1.waiting; sleep 0.05; done' \
         '[ ! -e $1.broken ] && echo $2 >>$1'
     run 'chmod 755 /usr/local/bin/relay'
-    write /etc/solder/solder.toml 'name = "shed"' '[devices.heater]' 'command = "/usr/local/bin/relay heater"' 'failsafe = "off"'
+    write_lines /etc/solder/solder.toml 'name = "shed"' '[devices.heater]' 'command = "/usr/local/bin/relay heater"' 'failsafe = "off"'
     install $shed
     expect 'root:root 755' $shed stat -c '%U:%G %a' $conf_d
 }
@@ -110,8 +110,8 @@ test_valid_reloads() {
     expect_relay new on
 
     say '== settings that need a restart'
-    write $conf_d/data.toml 'data-dir = "/var/lib/solder/other"'
-    write /etc/default/solder SOLDER_LOG_LEVEL=debug
+    write_lines $conf_d/data.toml 'data-dir = "/var/lib/solder/other"'
+    write_lines /etc/default/solder SOLDER_LOG_LEVEL=debug
     expect data-dir $shed solder reload
     expect SOLDER_LOG_LEVEL $shed solder reload
     run "rm $conf_d/data.toml /etc/default/solder"
@@ -134,7 +134,7 @@ test_valid_reloads() {
 test_invalid_reloads() {
     say '== a typo, and a file that only root can read'
     run "cp $runtime_copy /root/copy"
-    write $conf_d/typo.toml '[devices.lamp]' 'directon = "output"'
+    write_lines $conf_d/typo.toml '[devices.lamp]' 'directon = "output"'
     run '! systemctl reload solder 2>/dev/null'
     expect_error typo.toml 'solder reload'
     soon typo.toml $shed solder status
@@ -173,7 +173,7 @@ test_programs() {
     say '== another user for programs'
     define_sensor user 'mkfifo pipe; echo "I am $(id -un)"'
     run 'mkdir /etc/systemd/system/solder-command@.service.d'
-    write /etc/systemd/system/solder-command@.service.d/user.conf '[Service]' User=daemon Group=daemon
+    write_lines /etc/systemd/system/solder-command@.service.d/user.conf '[Service]' User=daemon Group=daemon
     run 'systemctl daemon-reload'
     expect 'I am daemon' $shed solder run-device user
     run "rm -r /etc/systemd/system/solder-command@.service.d $conf_d/user.toml $conf_d/probe.toml; systemctl daemon-reload"
@@ -199,16 +199,16 @@ pause_reload() {
     if [ "$1" = after-commit ]; then
         # Root is blocked in opening the first pipe. After SIGSTOP and SIGCONT, the kernel restarts that call, which now
         # creates a regular file. Root then commits, and blocks at the second pipe.
-        freeze_root
+        freeze_reload_command
         run "rm $runtime_copy.new; mkfifo $durable_copy.new"
-        signal CONT control
+        signal_service CONT control
         wait_until 'solder copy-config --check'
     fi
 }
 
 # Stops root's reload command with SIGSTOP, and waits until it has stopped.
-freeze_root() {
-    signal STOP control
+freeze_reload_command() {
+    signal_service STOP control
     wait_until 'grep stopped /proc/$(systemctl show --value --property ControlPID solder)/status'
 }
 
@@ -221,12 +221,12 @@ expect_pump_uses() {
     wait_until "solder gpio set shed/pump on && tail -n 1 $relays/$1 | grep on"
 }
 
-# test_killed_root STEP RELAY: kills root's command at a step of `pause_reload`. The pump must then use RELAY.
-test_killed_root() {
+# test_killed_reload_command STEP RELAY: kills root's command at a step of `pause_reload`. The pump must then use RELAY.
+test_killed_reload_command() {
     local step=$1 relay=$2
     say "== root's command is killed: $step"
     pause_reload "$step"
-    signal KILL control
+    signal_service KILL control
     remove_pauses
     expect_pump_uses "$relay"
 }
@@ -244,8 +244,8 @@ test_edit_during_reload() {
 test_killed_server() {
     say "== the server is killed: $1"
     pause_reload "$1"
-    freeze_root
-    signal KILL main
+    freeze_reload_command
+    signal_service KILL main
     remove_pauses
     # Some versions of systemd have already stopped the command.
     on $shed systemctl kill --signal CONT solder || true
@@ -257,8 +257,8 @@ test_killed_server() {
 # the boot must switch that relay off from the durable copy.
 test_power_cut() {
     say '== a power cut and a typo, before a reload was saved'
-    test_killed_root after-commit new
-    write $conf_d/typo.toml 'nonsense = 1'
+    test_killed_reload_command after-commit new
+    write_lines $conf_d/typo.toml 'nonsense = 1'
     power_cut
     soon off $shed tail -n 1 $relays/new
     run "rm $conf_d/typo.toml; systemctl restart solder"
@@ -271,7 +271,7 @@ test_import() {
     run "mkdir -p /boot/firmware; cp $conf_d/pump.toml /boot/firmware/solder.toml; systemctl restart solder"
     expect $conf_d/pump.toml $shed cat /boot/firmware/solder-status.txt
 
-    write $conf_d/board.toml 'board = "none"' 'gpio = "simulated"'
+    write_lines $conf_d/board.toml 'board = "none"' 'gpio = "simulated"'
     # An import normally adds `board` and `gpio` to the config file, but must not repeat settings from conf.d.
     run 'cp /etc/solder/solder.toml /boot/firmware; systemctl restart solder; sh /usr/share/solder/import repair'
     run 'test ! -e /boot/firmware/solder.toml; ! grep -E "^(board|gpio)" /etc/solder/solder.toml'
@@ -285,7 +285,7 @@ test_downgrade() {
     "$host" push $shed "$old_package" /root/old.deb
     say '== a downgrade is refused if it would lose a setting, or leave an output on'
     expect_error "board in $conf_d/board.toml" "$downgrade"
-    write $conf_d/door.toml '[devices.door]' 'command = "/usr/local/bin/relay door"' 'run-at-startup = false'
+    write_lines $conf_d/door.toml '[devices.door]' 'command = "/usr/local/bin/relay door"' 'run-at-startup = false'
     run "rm $conf_d/board.toml; solder gpio add lamp --command '/usr/local/bin/relay lamp'"
     switch_on lamp
     run "touch $relays/lamp.broken"
@@ -316,8 +316,8 @@ run "cp $relays/heater /root/heater"
 test_valid_reloads
 test_invalid_reloads
 test_programs
-test_killed_root retiring old
-test_killed_root before-commit old
+test_killed_reload_command retiring old
+test_killed_reload_command before-commit old
 test_edit_during_reload
 say '== no reload has run the program of the unchanged heater'
 run "cmp $relays/heater /root/heater"

@@ -45,9 +45,10 @@ eventually() {
     passed=$((passed + 1))
 }
 put() { eventually OK "$solder" put "$@"; }
-# page PORT: prints the response of the proxy on that port. address NAME: prints what dnsmasq has for the name.
-page() { curl -sS -m 5 --noproxy '*' "http://127.0.0.1:$1/"; }
-address() { dig +short +time=1 @127.0.0.1 "$1"; }
+# proxy_response PORT: prints the response of the proxy on that port.
+proxy_response() { curl -sS -m 5 --noproxy '*' "http://127.0.0.1:$1/"; }
+# dns_address NAME: prints what dnsmasq has for the name.
+dns_address() { dig +short +time=1 @127.0.0.1 "$1"; }
 
 # Copy each template from the manual: from its first line, such as `{# nginx.j2 #}`, to the end of its code block.
 for program in nginx haproxy dnsmasq; do
@@ -77,15 +78,15 @@ put hosts/printer 10.0.0.9
 # again without upstream servers (-R) and without /etc/hosts (-h).
 "$solder" render dnsmasq.j2 etc/dnsmasq.conf --strict --check 'dnsmasq --test -C {}' \
     --reload "start-stop-daemon -K -o -R 5 -n dnsmasq; dnsmasq -R -h -x $work/dnsmasq.pid -C $work/etc/dnsmasq.conf" 2>dnsmasq.log &
-for port in 8000 8100; do eventually hall page "$port"; done
-eventually 10.0.0.9 address printer.lan
+for port in 8000 8100; do eventually hall proxy_response "$port"; done
+eventually 10.0.0.9 dns_address printer.lan
 
 # The scenarios build on each other. With no healthy instance, nginx must return 502. Both proxies must then use shed.
 echo 'a service moves to another board'
 put services/web/hall '{"addresses":["127.0.0.1"],"port":9001,"healthy":false}'
-eventually 502 page 8000
+eventually 502 proxy_response 8000
 put services/web/shed 127.0.0.1:9002
-for port in 8000 8100; do eventually shed page "$port"; done
+for port in 8000 8100; do eventually shed proxy_response "$port"; done
 
 # The checks of nginx and HAProxy reject the port. The bad address never reaches dnsmasq's check, because the template's
 # `address` filter rejects it. `solder status` must report these failures, also in JSON, while the programs keep serving
@@ -97,8 +98,8 @@ put hosts/printer 10.0.0.999
 for file in web.site haproxy.cfg; do eventually "$file was left unchanged" "$solder" status; done
 eventually '"code":"task-failed"' "$solder" status -w json
 eventually 'in the key "hosts/printer" is not an IP address' "$solder" status
-for port in 8000 8100; do eventually shed page "$port"; done
-eventually 10.0.0.9 address printer.lan
+for port in 8000 8100; do eventually shed proxy_response "$port"; done
+eventually 10.0.0.9 dns_address printer.lan
 
 # The old file must stay intact. Once there is space, the new values must apply without another change of the keys.
 echo 'a full disk'
@@ -111,14 +112,14 @@ put hosts/printer 10.0.0.10
 for file in web.site haproxy.cfg dnsmasq.conf; do eventually "$file: no space left" "$solder" status; done
 eventually 'listen 8000;' cat etc/web.site
 rm etc/filler
-for port in 8001 8101; do eventually shed page "$port"; done
-eventually 10.0.0.10 address printer.lan
+for port in 8001 8101; do eventually shed proxy_response "$port"; done
+eventually 10.0.0.10 dns_address printer.lan
 
 # The error must be reported, and nginx must keep serving.
 echo 'a bad template'
 echo '{% endfor %}' >>nginx.j2
 eventually 'syntax error' "$solder" status
-eventually shed page 8001
+eventually shed proxy_response 8001
 
 # To simulate a power cut, strace kills the renderer at the Nth use of a system call, and the mounted image is copied.
 # The copy has what has reached the disk, and nothing of the kernel's cache. The file must then be complete. It may even
@@ -136,34 +137,46 @@ else
     skip "the power cuts need a loop device"
     calls=()
 fi
-# copy FROM TO: replaces TO with a new file. The old TO may still be attached to a loop device. If it were overwritten in
+# replace_image FROM TO: replaces TO with a new file. The old TO may still be attached to a loop device. If it were overwritten in
 # place, `mount` would reuse that device, with cached blocks of the old image.
-copy() { cp --remove-destination "$@"; }
-once=("$solder" render cut.j2 card/file --once --check '! grep bad card/file' --reload 'cp card/file loaded')
+replace_image() { cp --remove-destination "$@"; }
+render_once=("$solder" render cut.j2 card/file --once --check '! grep bad card/file' --reload 'cp card/file loaded')
+
+# cut_power_at CALL N: runs the renderer on before.img until its Nth use of the system call, and sets `status` to its
+# exit status. Then mounts after.img, the disk as the next boot finds it.
+cut_power_at() {
+    replace_image blank.img before.img
+    mount -o loop before.img card
+    status=0
+    # The shell that waits for a killed command prints "Killed". `exit` keeps bash from replacing the subshell with
+    # strace, so the subshell prints that message, to cut.log.
+    (
+        strace -o /dev/null -e "inject=$1:signal=KILL:when=$2" "${render_once[@]}"
+        exit
+    ) 2>cut.log || status=$?
+    replace_image before.img after.img
+    umount card
+    mount -o loop after.img card
+}
+
+# check_next_run TEXT: runs the renderer again after a cut. The file and the program must end up with the text, or with
+# "old" if the text is "bad".
+check_next_run() {
+    local text=$1 file
+    # `loaded` stands for the text that the program uses. At worst, the program starts before the renderer, and loads
+    # whatever the cut has left.
+    cp card/file loaded
+    "${render_once[@]}" 2>cut.log || [ "$text" = bad ]
+    for file in card/file loaded; do eventually "${text/bad/old}" cat "$file"; done
+}
+
 for text in new bad; do
     echo "$text" >cut.j2
     for call in "${calls[@]}"; do
         for step in {1..20}; do
-            # The renderer works on before.img until the cut. after.img is the disk as the next boot finds it.
-            copy blank.img before.img
-            mount -o loop before.img card
-            status=0
-            # The shell that waits for a killed command prints "Killed". `exit` keeps bash from replacing the subshell
-            # with strace, so the subshell prints that message, to cut.log.
-            (
-                strace -o /dev/null -e "inject=$call:signal=KILL:when=$step" "${once[@]}"
-                exit
-            ) 2>cut.log || status=$?
-            copy before.img after.img
-            umount card
-            mount -o loop after.img card
+            cut_power_at "$call" "$step"
             grep -qxE "old|$text" card/file || { echo "FAILED: the file is not whole after a cut at $call $step" && exit 1; }
-            # `loaded` stands for the text that the program uses. At worst, the program starts before the renderer, and
-            # loads whatever the cut has left.
-            cp card/file loaded
-            "${once[@]}" 2>cut.log || [ "$text" = bad ]
-            # The expected text is "old" if $text is "bad", and otherwise $text.
-            for file in card/file loaded; do eventually "${text/bad/old}" cat "$file"; done
+            check_next_run "$text"
             umount card
             # If the renderer was not killed, it makes fewer than `step` such calls, and all have been tried.
             [ "$status" -gt 128 ] || break

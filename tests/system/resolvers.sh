@@ -27,13 +27,13 @@ install_what_is_missing() {
     if ! [ -x "$resolved" ]; then
         (cd "$programs" && apt-get download -q systemd-resolved && dpkg -x systemd-resolved_*.deb resolved)
     fi
-    if ! [ -x "$(python)" ] && command -v micromamba >/dev/null; then
+    if ! [ -x "$(find_python)" ] && command -v micromamba >/dev/null; then
         micromamba create -yq -p "$programs/python" -c conda-forge python=3.13
     fi
 }
 
 # Prints the path of the first Python 3.13 or newer, or nothing.
-python() {
+find_python() {
     local found
     for found in "${PYTHON:-}" python3 "$programs/python/bin/python"; do
         found=$(command -v "$found" 2>/dev/null) || continue
@@ -52,16 +52,17 @@ fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-python=$(python)
+python=$(find_python)
 failed=0
+export HOME=$work SOLDER_ENDPOINTS=http://127.0.0.1:2379
 
 say() { printf '%4ds  %s\n' "$SECONDS" "$*"; }
 fail() {
     say "FAILED: $*"
     failed=1
 }
-# within SECONDS COMMAND..: repeats the command until it succeeds.
-within() {
+# retry_for SECONDS COMMAND..: repeats the command until it succeeds.
+retry_for() {
     local end=$((SECONDS + $1))
     shift
     until "$@" >/dev/null 2>&1; do
@@ -71,35 +72,39 @@ within() {
 }
 
 # A network in which this board is alone, without a way out.
-ip link set lo up
-ip link add eth0 type veth peer name router
-ip address add 10.0.0.5/24 dev eth0
-ip link set eth0 up
-ip link set router up
-echo kitchen >/proc/sys/kernel/hostname
-echo 'nameserver 127.0.0.1' >"$work/resolv.conf"
-mount --bind "$work/resolv.conf" /etc/resolv.conf
-printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$work/nsswitch.conf"
-mount --bind "$work/nsswitch.conf" /etc/nsswitch.conf
-
-export HOME=$work SOLDER_ENDPOINTS=http://127.0.0.1:2379
-mkdir "$work/pages"
-echo 'hello from kitchen' >"$work/pages/index.html"
-"${python:-python3}" -m http.server -d "$work/pages" 8080 >"$work/http.log" 2>&1 &
-"$binary" serve --data-dir "$work/data" --dns 127.0.0.1:8600 --no-mdns >"$work/solder.log" 2>&1 &
-within 30 curl -sf http://127.0.0.1:2379/readyz || {
-    cat "$work/solder.log"
-    exit 1
+isolate_network() {
+    ip link set lo up
+    ip link add eth0 type veth peer name router
+    ip address add 10.0.0.5/24 dev eth0
+    ip link set eth0 up
+    ip link set router up
+    echo kitchen >/proc/sys/kernel/hostname
+    echo 'nameserver 127.0.0.1' >"$work/resolv.conf"
+    mount --bind "$work/resolv.conf" /etc/resolv.conf
+    printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$work/nsswitch.conf"
+    mount --bind "$work/nsswitch.conf" /etc/nsswitch.conf
 }
-"$binary" service add web --port 8080 --check tcp --tag v2 >/dev/null
 
-# try RESOLVER: checks that curl reaches the service by both names, and that an unknown service does not resolve.
+# Registers a web server as the service `web`, with the tag v2.
+start_solder_and_service() {
+    mkdir "$work/pages"
+    echo 'hello from kitchen' >"$work/pages/index.html"
+    "${python:-python3}" -m http.server -d "$work/pages" 8080 >"$work/http.log" 2>&1 &
+    "$binary" serve --data-dir "$work/data" --dns 127.0.0.1:8600 --no-mdns >"$work/solder.log" 2>&1 &
+    retry_for 30 curl -sf http://127.0.0.1:2379/readyz || {
+        cat "$work/solder.log"
+        exit 1
+    }
+    "$binary" service add web --port 8080 --check tcp --tag v2 >/dev/null
+}
+
+# check_resolver RESOLVER: checks that curl reaches the service by both names, and that an unknown service does not resolve.
 # RESOLVER names the resolver that is running, for messages and its log file.
-try() {
+check_resolver() {
     local name page
     for name in web.solder.internal v2.web.solder.internal; do
         page="curl -sS -m 5 http://$name:8080/"
-        if within 20 sh -c "$page | grep -q kitchen"; then
+        if retry_for 20 sh -c "$page | grep -q kitchen"; then
             say "$1: $name is found and answers"
         else
             fail "$1: $($page 2>&1 || true)"
@@ -116,7 +121,8 @@ stop() {
 
 # The trust anchor is the DNS root's key, and enables DNSSEC validation. All other names also go to Solder, which
 # refuses them, so that the resolvers do not wait for the internet.
-cat >"$work/unbound.conf" <<END
+test_unbound() {
+    cat >"$work/unbound.conf" <<END
 server:
     interface: 127.0.0.1
     username: ""
@@ -135,11 +141,13 @@ forward-zone:
     name: "."
     forward-addr: 127.0.0.1@8600
 END
-unbound -d -c "$work/unbound.conf" >"$work/Unbound.log" 2>&1 &
-try Unbound
-stop $!
+    unbound -d -c "$work/unbound.conf" >"$work/Unbound.log" 2>&1 &
+    check_resolver Unbound
+    stop $!
+}
 
-cat >"$work/named.conf" <<END
+test_bind() {
+    cat >"$work/named.conf" <<END
 options {
     directory "$work";
     pid-file none;
@@ -158,53 +166,53 @@ zone "solder.internal" {
     forwarders { 127.0.0.1 port 8600; };
 };
 END
-named -g -c "$work/named.conf" >"$work/BIND.log" 2>&1 &
-try BIND
-stop $!
+    named -g -c "$work/named.conf" >"$work/BIND.log" 2>&1 &
+    check_resolver BIND
+    stop $!
+}
 
-# systemd-resolved uses fixed paths. Empty file systems hide the host's settings, state and D-Bus socket from it.
-mount -t tmpfs none /etc/systemd
-mkdir /etc/systemd/resolved.conf.d
-cat >/etc/systemd/resolved.conf.d/solder.conf <<END
+test_systemd_resolved() {
+    # systemd-resolved uses fixed paths. Empty file systems hide the host's settings, state and D-Bus socket from it.
+    mount -t tmpfs none /etc/systemd
+    mkdir /etc/systemd/resolved.conf.d
+    cat >/etc/systemd/resolved.conf.d/solder.conf <<END
 [Resolve]
 DNS=127.0.0.1:8600
 Domains=~solder.internal
 DNSSEC=allow-downgrade
 FallbackDNS=
 END
-mkdir -p /run/systemd /run/dbus
-mount -t tmpfs none /run/systemd
-mount -t tmpfs none /run/dbus
-# systemd-resolved switches to its own user. The package was only unpacked, so that user may not exist.
-if ! getent passwd systemd-resolve >/dev/null; then
-    {
-        cat /etc/passwd
-        echo 'systemd-resolve:x:990:990::/:/usr/sbin/nologin'
-    } >"$work/passwd"
-    {
-        cat /etc/group
-        echo 'systemd-resolve:x:990:'
-    } >"$work/group"
-    mount --bind "$work/passwd" /etc/passwd
-    mount --bind "$work/group" /etc/group
-fi
-# systemd-resolved listens on this address. The file is still mounted at /etc/resolv.conf.
-echo 'nameserver 127.0.0.53' >"$work/resolv.conf"
-"$resolved" >"$work/systemd-resolved.log" 2>&1 &
-try systemd-resolved
-stop $!
+    mkdir -p /run/systemd /run/dbus
+    mount -t tmpfs none /run/systemd
+    mount -t tmpfs none /run/dbus
+    # systemd-resolved switches to its own user. The package was only unpacked, so that user may not exist.
+    if ! getent passwd systemd-resolve >/dev/null; then
+        {
+            cat /etc/passwd
+            echo 'systemd-resolve:x:990:990::/:/usr/sbin/nologin'
+        } >"$work/passwd"
+        {
+            cat /etc/group
+            echo 'systemd-resolve:x:990:'
+        } >"$work/group"
+        mount --bind "$work/passwd" /etc/passwd
+        mount --bind "$work/group" /etc/group
+    fi
+    # systemd-resolved listens on this address. The file is still mounted at /etc/resolv.conf.
+    echo 'nameserver 127.0.0.53' >"$work/resolv.conf"
+    "$resolved" >"$work/systemd-resolved.log" 2>&1 &
+    check_resolver systemd-resolved
+    stop $!
+}
 
-if [ -z "$python" ]; then
-    skip "the strict certificate check needs Python 3.13"
-    exit "$failed"
-fi
-# The URL ends with #SECRET.FINGERPRINT.
-# `access new` creates an access token, and `login` saves the cluster's CA certificate, which Python needs.
-url=$("$binary" access new laptop 2>/dev/null)
-secret=${url#*#}
-within 20 env -u SOLDER_ENDPOINTS "$binary" login "$url" || fail "solder login"
-"$binary" put lamp on >/dev/null
-cat >"$work/strict.py" <<'END'
+test_strict_certificate_check() {
+    # The URL ends with #SECRET.FINGERPRINT.
+    # `access new` creates an access token, and `login` saves the cluster's CA certificate, which Python needs.
+    url=$("$binary" access new laptop 2>/dev/null)
+    secret=${url#*#}
+    retry_for 20 env -u SOLDER_ENDPOINTS "$binary" login "$url" || fail "solder login"
+    "$binary" put lamp on >/dev/null
+    cat >"$work/strict.py" <<'END'
 import ssl, sys, urllib.request
 
 context = ssl.create_default_context(cafile=sys.argv[1])
@@ -212,11 +220,23 @@ assert context.verify_flags & ssl.VERIFY_X509_STRICT
 request = urllib.request.Request("https://10.0.0.5:2379/kv/lamp", headers={"Authorization": sys.argv[2]})
 print(urllib.request.urlopen(request, context=context, timeout=5).read().decode())
 END
-# The last argument is the access token, NAME.SECRET, without the fingerprint.
-strict=("$python" "$work/strict.py" "$work/.config/solder/ca.crt" "laptop.${secret%%.*}")
-if within 20 "${strict[@]}"; then
-    say "$("$python" --version) reads a key by https: $("${strict[@]}")"
-else
-    fail "$("$python" --version): $("${strict[@]}" 2>&1 | tail -n 1)"
+    # The last argument is the access token, NAME.SECRET, without the fingerprint.
+    strict=("$python" "$work/strict.py" "$work/.config/solder/ca.crt" "laptop.${secret%%.*}")
+    if retry_for 20 "${strict[@]}"; then
+        say "$("$python" --version) reads a key by https: $("${strict[@]}")"
+    else
+        fail "$("$python" --version): $("${strict[@]}" 2>&1 | tail -n 1)"
+    fi
+}
+
+isolate_network
+start_solder_and_service
+test_unbound
+test_bind
+test_systemd_resolved
+if [ -z "$python" ]; then
+    skip "the strict certificate check needs Python 3.13"
+    exit "$failed"
 fi
+test_strict_certificate_check
 exit "$failed"

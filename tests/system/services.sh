@@ -23,9 +23,11 @@ require_root
 # /root/solder.deb there, which starts Solder. `install_from_debian` installs Debian's packages.
 source tests/system/machines.sh
 boards=(kitchen hall attic)
+kitchen_web=10.88.0.1:8080
+hall_web=10.88.0.2:8080
 
-# took DESCRIPTION COMMAND...: repeats a command until it succeeds, and prints how long it took.
-took() {
+# wait_for DESCRIPTION COMMAND...: repeats a command until it succeeds, and prints how long it took.
+wait_for() {
     local what=$1 begun=$SECONDS
     shift
     until "$@" >/dev/null 2>&1; do
@@ -35,12 +37,12 @@ took() {
     say "$what: after $((SECONDS - begun)) s"
 }
 
-# dns BOARD: prints the sorted addresses that the board has for the service, each followed by a space.
-dns() { on "$1" solder service resolve web 2>/dev/null | sort | tr '\n' ' '; }
-# names BOARD ADDRESSES: succeeds if the board has exactly these addresses for the service.
-names() { [ "$(dns "$1")" = "$2" ]; }
-# page MACHINE PATTERN: succeeds if the machine gets a matching page from web.local.
-page() { on "$1" curl -sS --max-time 3 http://web.local:8080/ | grep -q "$2"; }
+# service_addresses BOARD: prints the sorted addresses that the board has for the service, each followed by a space.
+service_addresses() { on "$1" solder service resolve web 2>/dev/null | sort | tr '\n' ' '; }
+# resolves_to BOARD ADDRESSES: succeeds if the board has exactly these addresses for the service.
+resolves_to() { [ "$(service_addresses "$1")" = "$2" ]; }
+# gets_page MACHINE PATTERN: succeeds if the machine gets a matching page from web.local.
+gets_page() { on "$1" curl -sS --max-time 3 http://web.local:8080/ | grep -q "$2"; }
 
 "$host" rm "${boards[@]}" laptop >/dev/null 2>&1 || true
 for machine in "${boards[@]}" laptop; do "$host" up "$machine" >/dev/null; done
@@ -74,46 +76,46 @@ for board in kitchen hall; do
     "$host" push "$board" "$files/page" /root/page
     on "$board" sh -c 'systemctl daemon-reload && systemctl start web.socket && solder service add web --port 8080 --check /'
 done
-took "attic finds both" names attic "10.88.0.1:8080 10.88.0.2:8080 "
+wait_for "attic finds both" resolves_to attic "$kitchen_web $hall_web "
 for machine in attic laptop; do
-    took "$machine opens the page of one by curl" page "$machine" 'kitchen\|hall'
-    took "$machine resolves the name by getent" on "$machine" getent hosts web.local
+    wait_for "$machine opens the page of one by curl" gets_page "$machine" 'kitchen\|hall'
+    wait_for "$machine resolves the name by getent" on "$machine" getent hosts web.local
 done
-took "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
-took "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
+wait_for "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
+wait_for "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
 
 # The packaged service must be able to serve DNS on port 53, so that the laptop can use attic as its name server.
 on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solder && systemctl restart solder' ||
     fail "the packaged unit cannot use port 53"
 on laptop sh -c 'rm -f /etc/resolv.conf && echo nameserver 10.88.0.3 >/etc/resolv.conf'
-took "laptop resolves the name on port 53 of a board" on laptop getent hosts web.solder.internal
+wait_for "laptop resolves the name on port 53 of a board" on laptop getent hosts web.solder.internal
 # nss-mdns asks the DNS server about `.local` first, so it would wait for attic once attic is off.
 on laptop sh -c ': >/etc/resolv.conf'
 
 # Three failures follow: a stopped web server, a power cut and a cut cable. Each time, attic must list only the other
 # instance, and both instances after the repair.
 on kitchen systemctl stop web.socket
-took "a service has ended, and is no longer named" names attic "10.88.0.2:8080 "
-took "laptop opens the page of the other" page laptop hall
+wait_for "a service has ended, and is no longer named" resolves_to attic "$hall_web "
+wait_for "laptop opens the page of the other" gets_page laptop hall
 on kitchen systemctl start web.socket
-took "it is back" names attic "10.88.0.1:8080 10.88.0.2:8080 "
+wait_for "it is back" resolves_to attic "$kitchen_web $hall_web "
 
 "$host" kill hall
-took "a board lost its power, and is no longer named" names attic "10.88.0.1:8080 "
-took "laptop opens the page of the other" page laptop kitchen
+wait_for "a board lost its power, and is no longer named" resolves_to attic "$kitchen_web "
+wait_for "laptop opens the page of the other" gets_page laptop kitchen
 "$host" up hall >/dev/null
 on hall systemctl start web.socket
-took "it is back with its service" names attic "10.88.0.1:8080 10.88.0.2:8080 "
+wait_for "it is back with its service" resolves_to attic "$kitchen_web $hall_web "
 
 "$host" link hall down
-took "a board was cut off, and is no longer named" names attic "10.88.0.1:8080 "
+wait_for "a board was cut off, and is no longer named" resolves_to attic "$kitchen_web "
 "$host" link hall up
-took "it is back" names attic "10.88.0.1:8080 10.88.0.2:8080 "
+wait_for "it is back" resolves_to attic "$kitchen_web $hall_web "
 
 # kitchen is left without a quorum, and must still publish its own instance.
 "$host" kill hall
 "$host" kill attic
-took "without the majority, laptop opens the page of the last" page laptop kitchen
+wait_for "without the majority, laptop opens the page of the last" gets_page laptop kitchen
 # shellcheck disable=SC2016 # the machine's shell expands this
-took "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
+wait_for "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
 say "passed"

@@ -70,14 +70,14 @@ recipe() {
         die "the manual has no bash block ${2:-1} below '$1'"
 }
 
-# serve NAME COMMAND: runs a shell command that starts a server.
-serve() {
+# start_server NAME COMMAND: runs a shell command that starts a server.
+start_server() {
     bash -c "exec $2" >"$work/$1.log" 2>&1 &
     running+=($!)
 }
 
-# ready URL [CURL_OPTION]...: waits until the server at URL serves.
-ready() {
+# wait_until_ready URL [CURL_OPTION]...: waits until the server at URL serves.
+wait_until_ready() {
     for _ in {1..300}; do
         if curl -sf -m 2 "$1/readyz" "${@:2}" >/dev/null; then return; fi
         sleep 0.1
@@ -111,90 +111,105 @@ sign root DNS:root
 openssl req $key -subj /CN=old -keyout old.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out old.crt
 openssl req -x509 $key -subj /CN=stranger -addext basicConstraints=CA:FALSE -keyout stranger.key -out stranger.crt' \
     >openssl.log 2>&1 || die "$(cat openssl.log)"
-get=(curl -sS --cacert ca.crt https://10.0.0.5:2379/kv/lamp)
-certified=(--cacert ca.crt --cert laptop.crt --key laptop.key)
+curl_lamp=(curl -sS --cacert ca.crt https://10.0.0.5:2379/kv/lamp)
+laptop_cert_flags=(--cacert ca.crt --cert laptop.crt --key laptop.key)
 
-# The sections run in order, and share the certificates. With the recipe's own CA, a remote client must have a
-# certificate from that CA or an access token.
-serve own "$(recipe 'Serve clients')"
-ready http://127.0.0.1:2379
-check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe 'Serve clients' 2)"
-# --no-steps skips the runner's comparison of Kubernetes' behavior with a recorded run on etcd.
-check "the recipe for Kubernetes" 'RESULT: PASS' \
-    "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe 'Connect an API server')"
-check "TLS 1.2" '^on$' "${get[@]}" "${certified[@]}" --tls-max 1.2
-check "no credential" '^401$' "${get[@]}" -o /dev/null -w '%{http_code}'
-secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
-solder login "$secret" >phone.log 2>&1 || die "$(cat phone.log)"
-check "an access token beside --trusted-ca-file" '^on$' "${get[@]}" -u "$(grep -o 'phone:[0-9a-f]*' phone.log | head -1)"
-rm -r "$work/.config/solder"
-check "a certificate of another CA" 'alert' "${get[@]}" --cert stranger.crt --key stranger.key
-check "the log names the other CA" 'not signed by a CA in --trusted-ca-file' cat own.log
-check "advice for a rejected certificate" 'Check --cert and --key' \
-    solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert stranger.crt --key stranger.key get lamp
-stop_servers
+# With the recipe's own CA, a remote client must have a certificate from that CA or an access token.
+test_own_ca() {
+    start_server own "$(recipe 'Serve clients')"
+    wait_until_ready http://127.0.0.1:2379
+    check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe 'Serve clients' 2)"
+    # --no-steps skips the runner's comparison of Kubernetes' behavior with a recorded run on etcd.
+    check "the recipe for Kubernetes" 'RESULT: PASS' \
+        "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe 'Connect an API server')"
+    check "TLS 1.2" '^on$' "${curl_lamp[@]}" "${laptop_cert_flags[@]}" --tls-max 1.2
+    check "no credential" '^401$' "${curl_lamp[@]}" -o /dev/null -w '%{http_code}'
+    secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
+    solder login "$secret" >phone.log 2>&1 || die "$(cat phone.log)"
+    check "an access token beside --trusted-ca-file" '^on$' "${curl_lamp[@]}" -u "$(grep -o 'phone:[0-9a-f]*' phone.log | head -1)"
+    rm -r "$work/.config/solder"
+    check "a certificate of another CA" 'alert' "${curl_lamp[@]}" --cert stranger.crt --key stranger.key
+    check "the log names the other CA" 'not signed by a CA in --trusted-ca-file' cat own.log
+    check "advice for a rejected certificate" 'Check --cert and --key' \
+        solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert stranger.crt --key stranger.key get lamp
+    stop_servers
+}
 
 # This server must reject TLS 1.2 and X.509 v1 certificates. It has the data of the last server, with `lamp` on.
-serve modern "$(recipe 'Serve clients') --tls-min-version TLS1.3"
-ready http://127.0.0.1:2379
-# Newer versions of OpenSSL always create version 3.
-if openssl x509 -in old.crt -text | grep 'Version: 1' >/dev/null; then
-    check "an X.509 v1 certificate" 'alert' "${get[@]}" --cert old.crt --key old.key
-    check "the log names X.509 v1" 'X.509 v1' cat modern.log
-fi
-check "TLS 1.2 is turned off" 'protocol version' "${get[@]}" "${certified[@]}" --tls-max 1.2
-check "TLS 1.3" '^on$' "${get[@]}" "${certified[@]}"
-stop_servers
+test_minimum_versions() {
+    start_server modern "$(recipe 'Serve clients') --tls-min-version TLS1.3"
+    wait_until_ready http://127.0.0.1:2379
+    # Newer versions of OpenSSL always create version 3.
+    if openssl x509 -in old.crt -text | grep 'Version: 1' >/dev/null; then
+        check "an X.509 v1 certificate" 'alert' "${curl_lamp[@]}" --cert old.crt --key old.key
+        check "the log names X.509 v1" 'X.509 v1' cat modern.log
+    fi
+    check "TLS 1.2 is turned off" 'protocol version' "${curl_lamp[@]}" "${laptop_cert_flags[@]}" --tls-max 1.2
+    check "TLS 1.3" '^on$' "${curl_lamp[@]}" "${laptop_cert_flags[@]}"
+    stop_servers
+}
 
 # Two members with certificates must form a new cluster, and reject TLS 1.2 on the peer port.
-rm -r kitchen.data
-ip address add 10.0.0.6/24 dev board0
-NAME=kitchen ADDRESS=10.0.0.5 serve kitchen "$(recipe 'Connect members')"
-NAME=hall ADDRESS=10.0.0.6 serve hall "$(recipe 'Connect members')"
-ready https://10.0.0.6:2379 "${certified[@]}"
-check "the recipe for members" OK solder --endpoints https://10.0.0.6:2379 "${certified[@]}" put lamp shared
-check "the other member" '^shared$' "${get[@]}" "${certified[@]}"
-check "TLS 1.2 between members" 'protocol version' curl -sS "${certified[@]}" --tls-max 1.2 https://10.0.0.5:2380
-stop_servers
-ip address del 10.0.0.6/24 dev board0
+test_peer_certificates() {
+    rm -r kitchen.data
+    ip address add 10.0.0.6/24 dev board0
+    NAME=kitchen ADDRESS=10.0.0.5 start_server kitchen "$(recipe 'Connect members')"
+    NAME=hall ADDRESS=10.0.0.6 start_server hall "$(recipe 'Connect members')"
+    wait_until_ready https://10.0.0.6:2379 "${laptop_cert_flags[@]}"
+    check "the recipe for members" OK solder --endpoints https://10.0.0.6:2379 "${laptop_cert_flags[@]}" put lamp shared
+    check "the other member" '^shared$' "${curl_lamp[@]}" "${laptop_cert_flags[@]}"
+    check "TLS 1.2 between members" 'protocol version' curl -sS "${laptop_cert_flags[@]}" --tls-max 1.2 https://10.0.0.5:2380
+    stop_servers
+    ip address del 10.0.0.6/24 dev board0
+}
 
 # With --client-cert-auth, etcdctl must work with a certificate, and fail without one.
-rm -r kitchen.data
-serve required "$(recipe 'Serve clients') --client-cert-auth"
-ready http://127.0.0.1:2379
-without=("$etcdctl" --command-timeout 3s --endpoints https://10.0.0.5:2379 --cacert ca.crt)
-with=("${without[@]}" --cert root.crt --key root.key)
-check "a client certificate" OK "${with[@]}" put lamp on
-check "a client certificate" $'lamp\non' "${with[@]}" get lamp
-check_watch "a watch with a client certificate" "${with[@]}"
-check "no client certificate" 'Error: context deadline exceeded|certificate required' "${without[@]}" get lamp
-# The certificate's name is a user, once users are enabled.
-check "a user" 'User root created' "${with[@]}" user add root --new-user-password secret
-check "a role" 'Role root is granted' "${with[@]}" user grant-role root root
-check "users are enabled" 'Authentication Enabled' "${with[@]}" auth enable
-check "a certificate's user" $'lamp\nwatched' "${with[@]}" get lamp
-check "a password" $'lamp\nwatched' "${with[@]}" --user root:secret get lamp
-check "a wrong password" 'invalid user ID or password' "${with[@]}" --user root:wrong get lamp
-stop_servers
+test_required_client_certificate() {
+    rm -r kitchen.data
+    start_server required "$(recipe 'Serve clients') --client-cert-auth"
+    wait_until_ready http://127.0.0.1:2379
+    etcdctl_without_cert=("$etcdctl" --command-timeout 3s --endpoints https://10.0.0.5:2379 --cacert ca.crt)
+    etcdctl_with_cert=("${etcdctl_without_cert[@]}" --cert root.crt --key root.key)
+    check "a client certificate" OK "${etcdctl_with_cert[@]}" put lamp on
+    check "a client certificate" $'lamp\non' "${etcdctl_with_cert[@]}" get lamp
+    check_watch "a watch with a client certificate" "${etcdctl_with_cert[@]}"
+    check "no client certificate" 'Error: context deadline exceeded|certificate required' "${etcdctl_without_cert[@]}" get lamp
+    # The certificate's name is a user, once users are enabled.
+    check "a user" 'User root created' "${etcdctl_with_cert[@]}" user add root --new-user-password secret
+    check "a role" 'Role root is granted' "${etcdctl_with_cert[@]}" user grant-role root root
+    check "users are enabled" 'Authentication Enabled' "${etcdctl_with_cert[@]}" auth enable
+    check "a certificate's user" $'lamp\nwatched' "${etcdctl_with_cert[@]}" get lamp
+    check "a password" $'lamp\nwatched' "${etcdctl_with_cert[@]}" --user root:secret get lamp
+    check "a wrong password" 'invalid user ID or password' "${etcdctl_with_cert[@]}" --user root:wrong get lamp
+    stop_servers
+}
 
 # Without TLS flags, Solder creates its own CA, and remote clients need an access token.
-serve board "solder serve"
-ready http://127.0.0.1:2379
-invited=$("$binary" access new laptop 2>/dev/null)
-url=$(grep -o 'https://[^ ]*/access/laptop#[^ ]*' <<<"$invited" | head -1)
-"$binary" login "$url" >"$work/login.log" 2>&1 || { cat "$work/login.log" >&2 && exit 1; }
-secret=$(sed -n 's/.*laptop:\([0-9a-f]*\) .*/\1/p' "$work/login.log" | head -1)
-board=$(sed -n 's/.*\(https:\/\/[0-9.]*:[0-9]*\)\/.*/\1/p' "$work/login.log" | head -1)
-laptop=("$etcdctl" --command-timeout 3s --endpoints "$board" --cacert "$work/.config/solder/ca.crt")
-check "an access" OK "${laptop[@]}" --user "laptop:$secret" put lamp on
-check "an access" $'lamp\non' "${laptop[@]}" --user "laptop:$secret" get lamp
-check "the recipe for curl" 'on$' bash -c "$(recipe 'curl and other programs' 1 | sed "s/SECRET/$secret/")"
-check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe 'curl and other programs' 2 | sed "s/SECRET/$secret/")"
-check_watch "a watch of an access" "${laptop[@]}" --user "laptop:$secret"
-check "no access" 'user name is empty' "${laptop[@]}" get lamp
-check "a wrong secret" 'invalid user ID or password' "${laptop[@]}" --user "laptop:${secret//[0-9]/0}" get lamp
-"$binary" access revoke laptop
-check "a revoked access" 'Error: ' "${laptop[@]}" --user "laptop:$secret" get lamp
+test_access_tokens() {
+    start_server board "solder serve"
+    wait_until_ready http://127.0.0.1:2379
+    invited=$("$binary" access new laptop 2>/dev/null)
+    url=$(grep -o 'https://[^ ]*/access/laptop#[^ ]*' <<<"$invited" | head -1)
+    "$binary" login "$url" >"$work/login.log" 2>&1 || { cat "$work/login.log" >&2 && exit 1; }
+    secret=$(sed -n 's/.*laptop:\([0-9a-f]*\) .*/\1/p' "$work/login.log" | head -1)
+    board=$(sed -n 's/.*\(https:\/\/[0-9.]*:[0-9]*\)\/.*/\1/p' "$work/login.log" | head -1)
+    laptop=("$etcdctl" --command-timeout 3s --endpoints "$board" --cacert "$work/.config/solder/ca.crt")
+    check "an access" OK "${laptop[@]}" --user "laptop:$secret" put lamp on
+    check "an access" $'lamp\non' "${laptop[@]}" --user "laptop:$secret" get lamp
+    check "the recipe for curl" 'on$' bash -c "$(recipe 'curl and other programs' 1 | sed "s/SECRET/$secret/")"
+    check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe 'curl and other programs' 2 | sed "s/SECRET/$secret/")"
+    check_watch "a watch of an access" "${laptop[@]}" --user "laptop:$secret"
+    check "no access" 'user name is empty' "${laptop[@]}" get lamp
+    check "a wrong secret" 'invalid user ID or password' "${laptop[@]}" --user "laptop:${secret//[0-9]/0}" get lamp
+    "$binary" access revoke laptop
+    check "a revoked access" 'Error: ' "${laptop[@]}" --user "laptop:$secret" get lamp
+}
 
+# The tests run in order, and share the certificates.
+test_own_ca
+test_minimum_versions
+test_peer_certificates
+test_required_client_certificate
+test_access_tokens
 echo "test result: $passed passed; $failed failed"
 [ "$failed" -eq 0 ]
