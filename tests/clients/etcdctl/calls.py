@@ -22,11 +22,11 @@ import time
 
 here = pathlib.Path(__file__).parent
 tools, endpoint = sys.argv[1:]
-words: dict[str, str] = {}  # The values of $LEASE and the other variables in calls.txt.
+variables: dict[str, str] = {}  # The values of $LEASE and the other variables in calls.txt.
 
 
-def etcdctl(args: list[str], given: str | None = None, seconds: str = "12") -> tuple[int, bytes]:
-    """Runs etcdctl or etcdutl for at most `seconds`, with the input `given`. Returns its exit status and output."""
+def etcdctl(args: list[str], stdin: str | None = None, seconds: str = "12") -> tuple[int, bytes]:
+    """Runs etcdctl or etcdutl for at most `seconds`, with the input `stdin`. Returns its exit status and output."""
     tool = "etcdctl"
     if args[0] == "etcdutl":
         tool, args = args[0], args[1:]
@@ -41,9 +41,9 @@ def etcdctl(args: list[str], given: str | None = None, seconds: str = "12") -> t
     running = subprocess.Popen(
         command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )
-    if given:
+    if stdin:
         assert running.stdin
-        running.stdin.write(given.replace("\\n", "\n").encode())
+        running.stdin.write(stdin.replace("\\n", "\n").encode())
         running.stdin.flush()
         if "-i" in args:  # An interactive command exits when its input closes.
             time.sleep(int(seconds) - 1)
@@ -51,7 +51,7 @@ def etcdctl(args: list[str], given: str | None = None, seconds: str = "12") -> t
     return running.returncode, output
 
 
-def log_line(line: str) -> str:
+def shorten_log_line(line: str) -> str:
     """Reduces a line of etcdctl's JSON log to its level and message."""
     try:
         entry = json.loads(line)
@@ -65,14 +65,16 @@ def normalize(args: list[str], output: bytes) -> str:
     # The byte 0x0a starts protobuf field 1, the response header, and the next byte is the header's length.
     if "protobuf" in args and output[:1] == b"\n":
         output = repr(output[2 + output[1] :]).encode()  # without the header
-    text = "\n".join(log_line(line.rstrip()) for line in output.decode(errors="replace").strip("\n").split("\n"))
+    text = "\n".join(
+        shorten_log_line(line.rstrip()) for line in output.decode(errors="replace").strip("\n").split("\n")
+    )
     if "datascale" in args:
         found = re.findall(r"^(?:PASS|FAIL|.*[Ee]rror.*)", text, re.M)
         return "\n".join(found) or text
     for pattern, new in (
         (r"https?://[^\s\",]+", "URL"),
         (re.escape(endpoint), "ADDR"),
-        (re.escape(words["DIR"]), "DIR"),
+        (re.escape(variables["DIR"]), "DIR"),
         # Cluster, member and lease IDs are 64-bit numbers, in decimal or in hexadecimal.
         (r"\b\d{14,20}\b", "ID"),
         (r"\b[0-9a-f]{12,16}\b", "HEX"),
@@ -88,83 +90,119 @@ def normalize(args: list[str], output: bytes) -> str:
     if "hashkv" in args:
         text = re.sub(r", \d+$", ", HASH", text)
     if "member" in args:
-        text = re.sub(rf"\b{re.escape(words['NAME'])}\b", "NAME", text)
+        text = re.sub(rf"\b{re.escape(variables['NAME'])}\b", "NAME", text)
         # `member add` prints ETCD_INITIAL_CLUSTER="...", in which the order of the members may vary.
         text = re.sub(r'(?<=CLUSTER=")[^"]*', lambda m: ",".join(sorted(m[0].split(","))), text)
+    return simplify_tables(text)
+
+
+def simplify_tables(text: str) -> str:
+    """Removes the borders, column widths and counters of etcdctl's tables, which vary."""
     rows = []
     for line in text.split("\n"):
-        if line.startswith("│"):  # Column widths and counters in tables vary.
+        if line.startswith("│"):
             cells = [c.strip() for c in line.strip("│").split("│")]
             line = " | ".join("N" if re.fullmatch(r"\d+( [kM]?B)?|[0-9a-f]{7,8}", c) else c for c in cells)
         rows.append(line)
     return "\n".join(r for r in rows if not re.fullmatch(r"[┌├└][─┬┼┴]*[┐┤┘]", r))
 
 
-def sections(text: str) -> dict[str, str]:
+def parse_expected(text: str) -> dict[str, str]:
     """Parses expected.txt into a map from each numbered command to its output."""
     return dict(part.split("\n", 1) for part in text.split("### ")[1:])
 
 
-def main() -> int:
+def set_server_variables() -> None:
+    """Sets $SELF and $NAME. Exits unless the server responds, and its store is new."""
     status, output = etcdctl(["get", "x", "-w", "json"])
     if status:
-        sys.exit(
-            f"{output.decode(errors='replace').strip().splitlines()[-1]}\nRESULT: FAIL: no response from {endpoint}"
-        )
+        last_line = output.decode(errors="replace").strip().splitlines()[-1]
+        sys.exit(f"{last_line}\nRESULT: FAIL: no response from {endpoint}")
     header = json.loads(output)["header"]
     # A new store is at revision 1. The recorded output contains revisions, so no earlier write is allowed.
     if header["revision"] != 1:
         sys.exit(f"RESULT: FAIL: a fresh server is needed; this one is at revision {header['revision']}")
-    words["SELF"] = f"{header['member_id']:x}"
-    words["NAME"] = json.loads(etcdctl(["member", "list", "-w", "json"])[1])["members"][0]["name"]
-    got, number = {}, 0
-    for line in (here / "calls.txt").read_text().splitlines():
-        if not line or line.startswith("#"):
-            continue
-        number += 1
-        args = [re.sub(r"\$([A-Z]+)", lambda m: words.get(m[1], m[0]), a) for a in shlex.split(line)]
-        given, seconds = None, "12"
-        if "<<<" in args:
-            *args, _, given = args
-        if re.fullmatch(r"\d+s", args[0]):
-            seconds, *args = args
-        status, output = etcdctl(args, given, seconds.rstrip("s"))
-        for name, pattern in (("LEASE", rb"lease (\w+) granted with"), ("MEMBER", rb"Member +(\w+) added")):
-            if found := re.match(pattern, output):
-                words[name] = found[1].decode()
-        got[f"{number} {line}"] = f"{normalize(args, output)}\n=> {status}\n".lstrip("\n")
-    expected = here / "expected.txt"
+    variables["SELF"] = f"{header['member_id']:x}"
+
+    _, member_list = etcdctl(["member", "list", "-w", "json"])
+    variables["NAME"] = json.loads(member_list)["members"][0]["name"]
+
+
+def expand_variables(argument: str) -> str:
+    """Replaces each $VARIABLE that has a value."""
+    return re.sub(r"\$([A-Z]+)", lambda match: variables.get(match[1], match[0]), argument)
+
+
+def run_call(line: str) -> str:
+    """Runs one line of calls.txt, and returns its normalized output and exit status."""
+    args = [expand_variables(argument) for argument in shlex.split(line)]
+    stdin, seconds = None, "12"
+    if "<<<" in args:
+        *args, _, stdin = args
+    if re.fullmatch(r"\d+s", args[0]):
+        seconds, *args = args
+    status, output = etcdctl(args, stdin, seconds.rstrip("s"))
+
+    if granted := re.match(rb"lease (\w+) granted with", output):
+        variables["LEASE"] = granted[1].decode()
+    if added := re.match(rb"Member +(\w+) added", output):
+        variables["MEMBER"] = added[1].decode()
+    return f"{normalize(args, output)}\n=> {status}\n".lstrip("\n")
+
+
+def read_lines(name: str) -> list[str]:
+    """Returns the lines of a file in this directory, without comments and empty lines."""
+    return [line for line in (here / name).read_text().splitlines() if line and not line.startswith("#")]
+
+
+def differing_lines(expected: str, actual: str) -> list[str]:
+    """Returns the lines of a diff that start with - or +, without its headers."""
+    diff = difflib.unified_diff(expected.splitlines(), actual.splitlines(), n=0, lineterm="")
+    return [line for line in diff if not line.startswith(("---", "+++", "@@"))]
+
+
+def reason_for_difference(command: str, differences: list[str]) -> str | None:
+    """Returns the reason from solder.txt if these differences are intentional."""
+    for entry in read_lines("solder.txt"):
+        listed_command, pattern, reason = entry.split(" | ")
+        if listed_command == command and all(re.fullmatch(pattern, line) for line in differences):
+            return reason
+    return None
+
+
+def check_call(call: str, expected: str, actual: str) -> bool:
+    """Prints any differences in the output of a numbered command. Returns whether they are acceptable."""
+    differences = differing_lines(expected, actual)
+    if not differences:
+        return True
+
+    _number, command = call.split(" ", 1)
+    if reason := reason_for_difference(command, differences):
+        print(f"accepted: {call}: {reason}")
+        return True
+
+    print(f"BAD: {call} (- etcd, + this server)")
+    for line in differences[:6]:
+        print(f"  {line[:200]}")
+    return False
+
+
+def main() -> int:
+    set_server_variables()
+    actual = {f"{number} {line}": run_call(line) for number, line in enumerate(read_lines("calls.txt"), start=1)}
+
+    expected_file = here / "expected.txt"
     if os.environ.get("RECORD"):
-        expected.write_text("".join(f"### {call}\n{text}" for call, text in got.items()))
-    want = sections(expected.read_text())
-    accepted = [line.split(" | ") for line in (here / "solder.txt").read_text().splitlines() if line and line[0] != "#"]
-    bad = 0
-    for call, text in got.items():
-        diff = difflib.unified_diff(want.get(call, "").splitlines(), text.splitlines(), n=0, lineterm="")
-        lines = [line for line in diff if not re.match(r"---|\+\+\+|@@", line)]
-        if not lines:
-            continue
-        reason = next(
-            (
-                why
-                for name, pattern, why in accepted
-                if call.split(" ", 1)[1] == name and all(re.fullmatch(pattern, line) for line in lines)
-            ),
-            None,
-        )
-        if reason:
-            print(f"accepted: {call}: {reason}")
-            continue
-        bad += 1
-        print(f"BAD: {call} (- etcd, + this server)")
-        for line in lines[:6]:
-            print(f"  {line[:200]}")
-    missing = set(want) - set(got)
-    verdict = "FAIL" if bad or missing else "PASS"
-    print(f"RESULT: {verdict}: {len(got) - bad} of {len(want)} commands match etcd")
-    return 1 if bad or missing else 0
+        expected_file.write_text("".join(f"### {call}\n{output}" for call, output in actual.items()))
+    expected = parse_expected(expected_file.read_text())
+
+    matching = sum(check_call(call, expected.get(call, ""), output) for call, output in actual.items())
+    missing_calls = set(expected) - set(actual)
+    has_passed = matching == len(actual) and not missing_calls
+    print(f"RESULT: {'PASS' if has_passed else 'FAIL'}: {matching} of {len(expected)} commands match etcd")
+    return 0 if has_passed else 1
 
 
 with tempfile.TemporaryDirectory() as folder:
-    words["DIR"] = folder
+    variables["DIR"] = folder
     sys.exit(main())

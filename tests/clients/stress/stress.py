@@ -27,20 +27,20 @@ import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import grpc
 from aetcd import rpc
 from servers import Processes
 
-options = argparse.ArgumentParser(prog="run.sh", description="Stress a new cluster of solder or etcd over gRPC.")
-options.add_argument("tools", help=argparse.SUPPRESS)
-options.add_argument("binary", metavar="BINARY")
-options.add_argument("--seed", type=int, default=1)
-options.add_argument("--seconds", type=float, default=15)
-options.add_argument("--board", metavar="PROFILE", help="start Solder with this board profile")
-options.add_argument("--memory", metavar="MB", type=int, help="limit each member with a cgroup (needs root)")
-given = options.parse_args()
+parser = argparse.ArgumentParser(prog="run.sh", description="Stress a new cluster of solder or etcd over gRPC.")
+parser.add_argument("tools", help=argparse.SUPPRESS)
+parser.add_argument("binary", metavar="BINARY")
+parser.add_argument("--seed", type=int, default=1)
+parser.add_argument("--seconds", type=float, default=15)
+parser.add_argument("--board", metavar="PROFILE", help="start Solder with this board profile")
+parser.add_argument("--memory", metavar="MB", type=int, help="limit each member with a cgroup (needs root)")
+options = parser.parse_args()
 
 # The large size is just below the default request limit of 1,572,864 bytes.
 SIZES = {"small": 100, "medium": 100_000, "large": 1_500_000}
@@ -48,10 +48,39 @@ TIMEOUT = 120
 # Large values stop at this total, which fits the quota of the smallest profile.
 WRITTEN_BYTES_MAX = 60_000_000
 # Both servers report these when a request meets a leader change.
-EXCUSED = ("leader changed", "request timed out", "proposal dropped", "no leader", "context deadline exceeded")
+LEADER_CHANGE_ERRORS = (
+    "leader changed",
+    "request timed out",
+    "proposal dropped",
+    "no leader",
+    "context deadline exceeded",
+)
 
-# The revision, whether it is a delete, the key, and the length of the value.
-Event = tuple[int, bool, bytes, int]
+# The event type of a deletion in etcd's API.
+DELETE = 1
+
+
+class Event(NamedTuple):
+    revision: int
+    is_delete: bool
+    key: bytes
+    value_length: int
+
+
+class WatcherGroup(NamedTuple):
+    prefix: bytes
+    pause_max_s: float
+    size: int
+
+
+WATCHER_GROUPS = [
+    WatcherGroup(b"w/", pause_max_s=0.0, size=4),
+    WatcherGroup(b"w/", pause_max_s=0.3, size=4),
+    WatcherGroup(b"w/large/", pause_max_s=4.0, size=4),
+    WatcherGroup(b"w/small/", pause_max_s=0.0, size=8),
+    # Only `check` writes this key, so these streams are idle during the load.
+    WatcherGroup(b"w/end", pause_max_s=0.0, size=300),
+]
 
 
 @dataclass
@@ -61,7 +90,7 @@ class Watcher:
     events: list[Event] = field(default_factory=list)
 
     def revision(self) -> int:
-        return self.events[-1][0] if self.events else 0
+        return self.events[-1].revision if self.events else 0
 
 
 def connect(address: str) -> Any:
@@ -70,15 +99,15 @@ def connect(address: str) -> Any:
     return grpc.aio.insecure_channel(address, [(f"grpc.{name}", value) for name, value in settings.items()])
 
 
-def put(key: bytes, size: int) -> Any:
+def put_op(key: bytes, size: int) -> Any:
     return rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=b"x" * size))
 
 
-def get(size: str) -> Any:
+def get_request(size: str) -> Any:
     return rpc.RangeRequest(key=f"value/{size}".encode())
 
 
-def after(prefix: bytes) -> bytes:
+def prefix_end(prefix: bytes) -> bytes:
     """Returns the end of the range that holds all keys with this prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
@@ -101,28 +130,28 @@ class Stress:
         }
 
     def is_running(self) -> bool:
-        return time.monotonic() < self.start + given.seconds
+        return time.monotonic() < self.start + options.seconds
 
     def rounds(self, name: str) -> Iterator[random.Random]:
         """Yields the same generator, seeded for the worker `name`, until the test's time is over."""
-        rng = random.Random(f"{given.seed} {name}")
+        rng = random.Random(f"{options.seed} {name}")
         while self.is_running():
             yield rng
 
-    def reserve(self, size: int) -> int:
+    def size_within_budget(self, size: int) -> int:
         """Returns the size to write: `size`, or a small size if `size` would use up WRITTEN_BYTES_MAX too early."""
         # The budget grows evenly over the run. The two extra seconds allow some large writes at the very start.
-        if self.written_bytes + size > WRITTEN_BYTES_MAX * (time.monotonic() - self.start + 2) / (given.seconds + 2):
+        if self.written_bytes + size > WRITTEN_BYTES_MAX * (time.monotonic() - self.start + 2) / (options.seconds + 2):
             return SIZES["small"]
         self.written_bytes += size
         return size
 
-    async def result(self, kind: str, call: Any) -> Any:
+    async def await_call(self, kind: str, call: Any) -> Any:
         """Awaits a call, and counts it under `kind`. If the call fails, records that and returns None."""
         try:
             response = await call
         except grpc.aio.AioRpcError as error:
-            if any(text in (error.details() or "") for text in EXCUSED):
+            if any(text in (error.details() or "") for text in LEADER_CHANGE_ERRORS):
                 self.counts["failed in a leader change"] += 1
             else:
                 self.problems["calls succeed"].append(f"{kind}: {error.code().name} {error.details()}")
@@ -130,7 +159,7 @@ class Stress:
         self.counts[kind] += 1
         return response
 
-    async def create(self, channel: Any, sizes: list[int], read: str | None) -> bytes:
+    async def create_keys(self, channel: Any, sizes: list[int], read: str | None) -> bytes:
         """Creates one key of each size under a new prefix, and returns the prefix. Also reads `value/READ`, if given.
 
         This detects a transaction that is applied twice. A create revision of 0 means that the key is absent, so the
@@ -139,13 +168,13 @@ class Stress:
         """
         prefix = b"w/%s/%06d/" % (b"small" if max(sizes) <= SIZES["small"] else b"large", next(self.ids))
         keys = [b"%s%d" % (prefix, number) for number in range(len(sizes))]
-        reads = [rpc.RequestOp(request_range=get(read))] if read else []
+        reads = [rpc.RequestOp(request_range=get_request(read))] if read else []
         request = rpc.TxnRequest(
             compare=[rpc.Compare(key=keys[0], target=rpc.Compare.CREATE, create_revision=0)],
-            success=[*map(put, keys, sizes), *reads],
-            failure=[put(keys[0], 0)],
+            success=[*map(put_op, keys, sizes), *reads],
+            failure=[put_op(keys[0], 0)],
         )
-        if response := await self.result("writes", rpc.KVStub(channel).Txn(request, timeout=TIMEOUT)):
+        if response := await self.await_call("writes", rpc.KVStub(channel).Txn(request, timeout=TIMEOUT)):
             self.acknowledged.update(keys)
             if not response.succeeded:
                 self.problems["writes apply once"].append(f"{keys[0]!r} existed before its only write")
@@ -156,21 +185,23 @@ class Stress:
             kind, count = rng.random(), rng.choice([1, 1, 4, 24])
             if kind < 0.15:
                 # One revision of more than a megabyte, and one of the same size that deletes it.
-                prefix = await self.create(channel, [self.reserve(1_400_000) // 20 + 1] * 20, None)
-                delete = rpc.DeleteRangeRequest(key=prefix, range_end=after(prefix), prev_kv=True)
-                await self.result("deletes", rpc.KVStub(channel).DeleteRange(delete, timeout=TIMEOUT))
+                prefix = await self.create_keys(channel, [self.size_within_budget(1_400_000) // 20 + 1] * 20, None)
+                delete = rpc.DeleteRangeRequest(key=prefix, range_end=prefix_end(prefix), prev_kv=True)
+                await self.await_call("deletes", rpc.KVStub(channel).DeleteRange(delete, timeout=TIMEOUT))
             else:
                 size = rng.choice([20_000, 300_000, SIZES["large"]]) if kind < 0.5 else 10
                 read = rng.choice([None, None, "medium", "large"])
-                await asyncio.gather(*(self.create(channel, [self.reserve(size)], read) for _ in range(count)))
+                await asyncio.gather(
+                    *(self.create_keys(channel, [self.size_within_budget(size)], read) for _ in range(count))
+                )
             await asyncio.sleep(rng.uniform(0, 2))
 
     async def read(self, name: str, channel: Any) -> None:
         for rng in self.rounds(name):
             size, count = rng.choice([("small", 200), ("medium", 100), ("large", 20)])
-            calls = [rpc.KVStub(channel).Range(get(size), timeout=TIMEOUT) for _ in range(count)]
+            calls = [rpc.KVStub(channel).Range(get_request(size), timeout=TIMEOUT) for _ in range(count)]
             for call in calls:
-                response = await self.result("reads", call)
+                response = await self.await_call("reads", call)
                 if response and len(response.kvs[0].value) != SIZES[size]:
                     self.problems["calls succeed"].append(f"a {size} value has the wrong length")
             await asyncio.sleep(rng.uniform(0, 3))
@@ -179,9 +210,9 @@ class Stress:
         """Starts bursts of calls, and cancels them in flight. A cancelled write may or may not be applied."""
         for rng in self.rounds(name):
             kv = rpc.KVStub(channel)
-            calls = [kv.Put(put(b"w/cancelled/%06d" % next(self.ids), 10).request_put) for _ in range(60)]
-            calls += [kv.Range(get("large")) for _ in range(10)]
-            calls += [kv.Put(put(b"w/large/%06d" % next(self.ids), self.reserve(200_000)).request_put)]
+            calls = [kv.Put(put_op(b"w/cancelled/%06d" % next(self.ids), 10).request_put) for _ in range(60)]
+            calls += [kv.Range(get_request("large")) for _ in range(10)]
+            calls += [kv.Put(put_op(b"w/large/%06d" % next(self.ids), self.size_within_budget(200_000)).request_put)]
             await asyncio.sleep(rng.choice([0, 0.001, 0.02]))
             self.counts["cancelled"] += sum(call.cancel() for call in calls)
             await asyncio.sleep(rng.uniform(0.5, 2))
@@ -189,17 +220,19 @@ class Stress:
     async def watch(self, watcher: Watcher, channel: Any, pause: float = 0) -> None:
         """Follows a prefix from the first revision. While the load runs, it pauses up to `pause` after each message."""
         create = rpc.WatchCreateRequest(
-            key=watcher.prefix, range_end=after(watcher.prefix), start_revision=1, prev_kv=True
+            key=watcher.prefix, range_end=prefix_end(watcher.prefix), start_revision=1, prev_kv=True
         )
-        call, rng = rpc.WatchStub(channel).Watch(), random.Random(f"{given.seed} {watcher.name}")
+        call, rng = rpc.WatchStub(channel).Watch(), random.Random(f"{options.seed} {watcher.name}")
         try:
             await call.write(rpc.WatchRequest(create_request=create))
             async for message in call:
                 # All events of a revision must arrive in one message, so each message must start at a newer revision.
-                # Fragments were not requested. The event type 1 is DELETE.
+                # Fragments were not requested.
                 if message.fragment or message.events and message.events[0].kv.mod_revision <= watcher.revision():
                     self.problems["watches are complete"].append(f"{watcher.name}: a revision was split")
-                watcher.events += [(e.kv.mod_revision, e.type == 1, e.kv.key, len(e.kv.value)) for e in message.events]
+                for event in message.events:
+                    kv = event.kv
+                    watcher.events.append(Event(kv.mod_revision, event.type == DELETE, kv.key, len(kv.value)))
                 if self.is_running():
                     await asyncio.sleep(rng.uniform(0, pause))
             self.problems["watches are complete"].append(f"{watcher.name} ended")
@@ -233,10 +266,7 @@ class Stress:
 
     def start_watchers(self) -> list[asyncio.Task[None]]:
         tasks: list[asyncio.Task[None]] = []
-        # The prefix, the longest pause in seconds, and the number of watchers. Only `check` writes `w/end`, so those
-        # 300 streams are idle during the load.
-        kinds = [(b"w/", 0.0, 4), (b"w/", 0.3, 4), (b"w/large/", 4.0, 4), (b"w/small/", 0.0, 8), (b"w/end", 0.0, 300)]
-        for prefix, pause, count in kinds:
+        for prefix, pause, count in WATCHER_GROUPS:
             for number in range(count):
                 self.watchers.append(Watcher(f"watcher {number} of {prefix.decode()}, pause {pause}", prefix))
                 channel = self.channels[len(tasks) % len(self.channels)]
@@ -250,13 +280,14 @@ class Stress:
     def events_of_etcdctl(self) -> list[Event]:
         # etcdctl prints one response per line. It is still running, so the last line may be incomplete.
         lines = (self.processes.folder / "watch.json").read_text().split("\n")[:-1]
-        events = [event for line in lines for event in json.loads(line)["Events"]]
-        return [
-            (kv["mod_revision"], event.get("type") == 1, base64.b64decode(kv["key"]), len(value))
-            for event in events
-            for kv in [event["kv"]]
-            for value in [base64.b64decode(kv.get("value", ""))]
-        ]
+        events = []
+        for line in lines:
+            for event in json.loads(line)["Events"]:
+                kv = event["kv"]
+                key = base64.b64decode(kv["key"])
+                value = base64.b64decode(kv.get("value", ""))
+                events.append(Event(kv["mod_revision"], event.get("type") == DELETE, key, len(value)))
+        return events
 
     async def load(self) -> None:
         workers = [self.stall_go_clients(), self.change_leaders()]
@@ -267,27 +298,47 @@ class Stress:
 
     async def check(self) -> None:
         """Writes a last revision that every watcher must see, and compares each with a new watch of the history."""
-        last = rpc.TxnRequest(success=[put(key, 1) for key in (b"w/end", b"w/large/end", b"w/small/end")])
+        last = rpc.TxnRequest(success=[put_op(key, 1) for key in (b"w/end", b"w/large/end", b"w/small/end")])
         revision = (await rpc.KVStub(self.channels[0]).Txn(last, timeout=TIMEOUT)).header.revision
-        history, etcdctl = Watcher("history", b"w/"), Watcher("etcdctl", b"w/small/")
-        task, end = asyncio.create_task(self.watch(history, connect(self.addresses[1]))), time.monotonic() + TIMEOUT
-        watchers, problems = [history, etcdctl, *self.watchers], self.problems["watches are complete"]
-        while min(map(Watcher.revision, watchers)) < revision and time.monotonic() < end and not problems:
+
+        history = Watcher("history", b"w/")
+        etcdctl = Watcher("etcdctl", b"w/small/")
+        watchers = [history, etcdctl, *self.watchers]
+        history_task = asyncio.create_task(self.watch(history, connect(self.addresses[1])))
+        deadline = time.monotonic() + TIMEOUT
+        while any(watcher.revision() < revision for watcher in watchers):
+            if time.monotonic() >= deadline or self.problems["watches are complete"]:
+                break
             await asyncio.sleep(0.2)
             etcdctl.events = self.events_of_etcdctl()
-        task.cancel()
-        events = [event for event in history.events if event[0] <= revision]
+        history_task.cancel()
+
+        events = [event for event in history.events if event.revision <= revision]
+        self.check_watches_are_complete(watchers, events, revision)
+        self.check_writes_apply_once(events)
+        self.check_load_is_complete()
+
+    def check_watches_are_complete(self, watchers: list[Watcher], history: list[Event], last_revision: int) -> None:
+        problems = self.problems["watches are complete"]
         # A new store is at revision 1, and the keys `value/SIZE` took the next revisions. All later revisions change a
         # key below `w/`.
-        if {event[0] for event in events} != set(range(len(SIZES) + 2, revision + 1)):
+        first_revision = len(SIZES) + 2
+        if {event.revision for event in history} != set(range(first_revision, last_revision + 1)):
             problems.append("the history lacks revisions")
+
         for watcher in watchers:
-            expected = [event for event in events if event[2].startswith(watcher.prefix)]
-            if [event for event in watcher.events if event[0] <= revision] != expected:
+            expected = [event for event in history if event.key.startswith(watcher.prefix)]
+            received = [event for event in watcher.events if event.revision <= last_revision]
+            if received != expected:
                 problems.append(f"{watcher.name} has {len(watcher.events)} of {len(expected)} events")
-        writes = collections.Counter(key for _, is_delete, key, _ in events if not is_delete)
-        wrong = [key for key, count in writes.items() if count > 1] + sorted(self.acknowledged - set(writes))
-        self.problems["writes apply once"] += [f"{key!r} was written {writes[key]} times" for key in wrong]
+
+    def check_writes_apply_once(self, history: list[Event]) -> None:
+        writes = collections.Counter(event.key for event in history if not event.is_delete)
+        repeated = [key for key, count in writes.items() if count > 1]
+        lost = sorted(self.acknowledged - set(writes))
+        self.problems["writes apply once"] += [f"{key!r} was written {writes[key]} times" for key in repeated + lost]
+
+    def check_load_is_complete(self) -> None:
         # A run that lacks one kind of load would pass without having tested it.
         for kind in ("writes", "reads", "deletes", "cancelled", "stalls", "leader changes"):
             if not self.counts[kind]:
@@ -295,17 +346,19 @@ class Stress:
 
 
 async def run(processes: Processes) -> bool:
-    flags = [f"--board={given.board}", "--dns=off"] if given.board else []
-    addresses = processes.cluster(given.binary, flags, given.memory)
-    stress = Stress(processes, addresses, processes.proxy(f"{given.tools}/etcd", addresses[0]))
+    flags = [f"--board={options.board}", "--dns=off"] if options.board else []
+    addresses = processes.cluster(options.binary, flags, options.memory)
+    stress = Stress(processes, addresses, processes.proxy(f"{options.tools}/etcd", addresses[0]))
     for name, size in SIZES.items():
-        await rpc.KVStub(stress.channels[0]).Put(put(f"value/{name}".encode(), size).request_put, timeout=TIMEOUT)
+        await rpc.KVStub(stress.channels[0]).Put(put_op(f"value/{name}".encode(), size).request_put, timeout=TIMEOUT)
     with open(processes.folder / "watch.json", "wb") as output:
         arguments = [f"--endpoints={addresses[0]}", "watch", "--prefix", "w/small/", "--rev=1", "-w=json"]
-        processes.start("etcdctl", f"{given.tools}/etcdctl", *arguments, "--keepalive-timeout=60s", stdout=output)
+        processes.start("etcdctl", f"{options.tools}/etcdctl", *arguments, "--keepalive-timeout=60s", stdout=output)
     script = str(pathlib.Path(__file__).with_name("probe.py"))
     probe = processes.start("probe", sys.executable, script, addresses[0], stdin=subprocess.PIPE)
-    stress.start, watching = time.monotonic(), stress.start_watchers()
+
+    stress.start = time.monotonic()
+    watching = stress.start_watchers()
     await stress.load()
     # This closes the probe's input, which makes it exit.
     probe.communicate()
@@ -316,9 +369,13 @@ async def run(processes: Processes) -> bool:
         print("peak resident MB:", *(processes.peak_megabytes(f"m{number}") for number in range(3)))
     for task in watching:
         task.cancel()
+    return print_report(stress, processes)
 
+
+def print_report(stress: Stress, processes: Processes) -> bool:
+    """Prints what the run did and which invariants it broke. Returns whether all invariants hold."""
     times = sorted(float(line) for line in processes.log("probe").split())
-    print(f"seed {given.seed}:", ", ".join(f"{count} {kind}" for kind, count in sorted(stress.counts.items())))
+    print(f"seed {options.seed}:", ", ".join(f"{count} {kind}" for kind, count in sorted(stress.counts.items())))
     print(f"small get: median {times[len(times) // 2]} ms, p99 {times[len(times) * 99 // 100]} ms, {len(times)} gets")
     for name, problems in stress.problems.items():
         for problem, count in collections.Counter(problems).most_common(5):
