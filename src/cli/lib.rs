@@ -102,7 +102,7 @@ enum Command {
     /// If the board has newer data of the same cluster, its users, passwords, invitations and
     /// access tokens stay as they are now. Otherwise they come from the snapshot, and you choose
     /// which tokens stay valid. The CA key comes from the board's data or from FILE.authority.
-    /// Without the key, each laptop and phone needs a new token.
+    /// Without that key or your own HTTPS certificate, each laptop and phone needs a new token.
     ///
     /// Authentication is on afterwards if it is on in the snapshot or on the board. If only the
     /// board has it on, the board keeps its users. If the board's database is unreadable, the
@@ -110,7 +110,7 @@ enum Command {
     ///
     /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
     /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
-    /// the board has either the old or the new data.
+    /// the board has either the old or the new data. If it has the old data, run the command again.
     Restore(restore::RestoreArgs),
     /// Recover from a lost quorum using only this board
     ///
@@ -120,7 +120,7 @@ enum Command {
     ///
     /// The command undoes its changes if a step fails, if you interrupt it, or if the server is not
     /// ready after 10 minutes. It keeps running if your SSH connection is lost. After a power cut,
-    /// the board has either the old or the new data.
+    /// the board has either the old or the new data. If it has the old data, run the command again.
     Recover(restore::recover::RecoverArgs),
     /// Print keys as a text file for version control
     ///

@@ -179,14 +179,14 @@ pub const KEYS: &[Key] = &[
         "Type of login token: 'simple', or \
          'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'. The methods are ES256 (the \
          fastest on a small board), ES384, EdDSA, and RS, PS or HS with 256, 384 or 512. RSA keys \
-         need 2048 bits. With HS, priv-key is a file that contains the secret",
+         need at least 2048 bits. With HS, priv-key is a file that contains the secret",
     ),
     Key::supported("Clients", "auth-token-ttl", "SECONDS")
         .default("300")
         .help("Time after which an unused simple token expires"),
     Key::supported("Clients", "bcrypt-cost", "COST").default("10").in_profiles().help(
         "Cost of hashing a password. Each step doubles the time. A board computes one hash at a \
-         time, and caches a correct password for five minutes",
+         time, and caches a correct password for five minutes, or until users or roles change",
     ),
     Key::supported("Clients", "max-request-bytes", "BYTES")
         .default("1572864")

@@ -4,7 +4,8 @@
 //! left for the TOML parser to report.
 //!
 //! The repairs allow unquoted values, `name: kitchen`, and comments that start with `;` or `//`.
-//! Only `#` starts a comment after a quoted value.
+//! They do not look for quotes. So if a word in a quoted value starts with a comment marker, only a
+//! `#` comment can follow that value.
 
 use std::borrow::Cow;
 

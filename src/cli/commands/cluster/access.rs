@@ -23,10 +23,10 @@ pub(crate) enum AccessCommand {
     /// HTTPS. A standalone board also creates a CA, and starts to listen for other boards on port
     /// 2380.
     ///
-    /// A token's --ttl counts the time for which the boards are off only if NTP or a real-time
-    /// clock has confirmed a board's clock. --trust-clock does not count. Without a confirmed
-    /// clock, a power cut can also delay the expiry by 5 minutes or 1% of the TTL, whichever is
-    /// longer.
+    /// A token's --ttl counts the time for which the boards were off, or the age of a restored
+    /// backup, only if NTP or a real-time clock has confirmed a board's clock. --trust-clock does
+    /// not count. Without a confirmed clock, a power cut can also delay the expiry by up to 5
+    /// minutes or 1% of the TTL, whichever is longer.
     New {
         /// The token's name in 'solder access list', for example laptop.
         name: String,

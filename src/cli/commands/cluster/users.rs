@@ -77,7 +77,7 @@ pub(crate) enum UserCommand {
     ///
     /// If authentication is enabled, this needs the role root or an access token without limits,
     /// even for your own password. On a board, 'sudo solder user passwd root' needs no login. Every
-    /// board logs the change.
+    /// board logs a change of root's password.
     Passwd {
         /// The user's name.
         name: String,

@@ -1,5 +1,4 @@
-//! `backup` and `snapshot save`: write a snapshot to a file or to standard output. An existing file
-//! is replaced only when the new file is complete.
+//! `backup` and `snapshot save`: write a snapshot to a file or to standard output.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
@@ -27,9 +26,9 @@ const HASH_BYTES: usize = 32;
 
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
-    /// The file to write. An existing file is replaced, except with --data-dir. With -, the
-    /// snapshot goes to standard output. Check the exit status in that case, because a failed
-    /// transfer leaves partial output.
+    /// The file to write. An existing file is replaced once the new file is complete, but never
+    /// with --data-dir. With -, the snapshot goes to standard output. Check the exit status in that
+    /// case, because a failed transfer leaves partial output.
     file: Option<PathBuf>,
     /// Read this data directory directly. Stop its server first. The directory may be on a
     /// read-only SD card.

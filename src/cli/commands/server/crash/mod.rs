@@ -1,8 +1,8 @@
 //! Handles a crash of the server: a panic, a memory fault or the watchdog's SIGABRT.
 //!
 //! The handler prints a backtrace, drives the outputs to their safe level, and then lets the
-//! process die of the original signal. The handler replaces the process on the way, so a core dump
-//! does not show the original crash.
+//! process die of the original signal. On a board with devices, the handler replaces the process on
+//! the way, so a core dump does not show the original crash.
 
 #![allow(unsafe_code)]
 
