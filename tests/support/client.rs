@@ -1,5 +1,6 @@
 //! A client for etcd's JSON API.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,14 @@ use serde_json::{Value, json};
 use crate::fault::network;
 use crate::http::{Connection, RESPONSE_TIMEOUT, Request, Response};
 use crate::wait;
+
+/// Every server under test can send this many keys in one response.
+const PAGE_KEYS: i64 = 2000;
+
+/// The gRPC codes that leave the result of a call unknown. With every other code, the server
+/// rejected the call before it was proposed, or when it was applied.
+const DEADLINE_EXCEEDED: i64 = 4;
+const UNAVAILABLE: i64 = 14;
 
 /// Connects at its first request and keeps the connection open. It reconnects after a failure.
 pub struct Client {
@@ -93,10 +102,10 @@ impl Client {
         }
         let code = value["code"].as_i64().unwrap_or(-1);
         let message = value["message"].as_str().unwrap_or_default().to_owned();
-        // Code 4 is "deadline exceeded" and 14 is "unavailable": the result is unknown. With every
-        // other code, the server rejected the call before it was proposed, or when it was applied.
         match code {
-            4 | 14 => Err(CallError::Unknown(format!("{path}: {} {message}", response.status))),
+            DEADLINE_EXCEEDED | UNAVAILABLE => {
+                Err(CallError::Unknown(format!("{path}: {} {message}", response.status)))
+            }
             _ => Err(CallError::Rejected { status: response.status, code, message }),
         }
     }
@@ -105,12 +114,7 @@ impl Client {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let open = || Connection::open_with_timeout(self.address, self.timeout);
-                let opened = match &self.namespace {
-                    Some(namespace) => network::inside(namespace, open),
-                    None => open(),
-                };
-                opened.map_err(|error| CallError::NotSent(format!("{path}: {error}")))?
+                self.connect().map_err(|error| CallError::NotSent(format!("{path}: {error}")))?
             }
         };
         let response = connection
@@ -120,6 +124,14 @@ impl Client {
             response.header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close"));
         self.connection = (!closes).then_some(connection);
         Ok(response)
+    }
+
+    fn connect(&self) -> io::Result<Connection> {
+        let open = || Connection::open_with_timeout(self.address, self.timeout);
+        match &self.namespace {
+            Some(namespace) => network::inside(namespace, open),
+            None => open(),
+        }
     }
 
     /// Puts a value, and returns the revision of the write.
@@ -150,10 +162,12 @@ impl Client {
             next.push(0);
             // Read every page at the revision of the first page, so that concurrent writes cannot
             // make the result inconsistent.
-            let revision = all.revision.to_string();
-            let page = self.range(
-                &json!({"key": b64(&next), "range_end": end, "limit": PAGE_KEYS, "revision": revision}),
-            )?;
+            let page = self.range(&json!({
+                "key": b64(&next),
+                "range_end": end,
+                "limit": PAGE_KEYS,
+                "revision": all.revision.to_string(),
+            }))?;
             all.kvs.extend(page.kvs);
             all.more = page.more;
         }
@@ -206,9 +220,6 @@ impl Client {
         wait::until_ok(timeout, || call(self))
     }
 }
-
-/// Every server under test can send this many keys in one response.
-const PAGE_KEYS: i64 = 2000;
 
 pub fn b64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)

@@ -50,19 +50,23 @@ pub fn assert_message(label: &str, message: &str) {
 /// Asserts that the output equals a whole file. `advice` is printed if they differ.
 #[track_caller]
 pub fn assert_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
+    let path = repo_path(path);
     if should_update() {
-        return write(&repo_path(path), actual);
+        return write(&path, actual);
     }
-    // This only compares the file, and never writes it.
-    assert_released_file(path, actual, advice);
+    compare_file(&path, actual, advice);
 }
 
 /// Like [`assert_file`], for what a released version wrote. Such a file is never updated.
 #[track_caller]
 pub fn assert_released_file(path: impl AsRef<Path>, actual: &str, advice: &str) {
-    let path = repo_path(path);
+    compare_file(&repo_path(path), actual, advice);
+}
+
+#[track_caller]
+fn compare_file(path: &Path, actual: &str, advice: &str) {
     let expected =
-        fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert!(expected == actual, "{} differs:\n{}{advice}", path.display(), diff(&expected, actual));
 }
 

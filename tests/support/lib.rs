@@ -48,6 +48,7 @@ pub mod fault;
 pub mod files;
 pub mod golden;
 pub mod http;
+mod json_schema;
 pub mod openapi;
 pub mod process;
 pub mod program;

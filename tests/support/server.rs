@@ -2,8 +2,7 @@
 //!
 //! The server is `solder serve`, or the program that `SOLDER_UNDER_TEST` names, such as etcd. By
 //! default, it has a free port on the loopback address and a temporary directory, and its long
-//! waits are shortened by `SPEEDUP`. A condition is a problem or state that `solder status`
-//! reports, identified by a code.
+//! waits are shortened by `SPEEDUP`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -199,11 +198,14 @@ impl Server {
 
     /// Waits until the server is healthy or has exited. The error includes the end of its log.
     pub fn wait_until_ready(&mut self) -> Result<(), String> {
-        let exit_status =
-            until_ok(START_TIMEOUT, || match (self.is_healthy(), self.exit_status()) {
-                (false, None) => Err("the server is not ready"),
-                (_, exit_status) => Ok(exit_status),
-            });
+        let exit_status = until_ok(START_TIMEOUT, || {
+            let is_healthy = self.is_healthy();
+            let exit_status = self.exit_status();
+            if !is_healthy && exit_status.is_none() {
+                return Err("the server is not ready");
+            }
+            Ok(exit_status)
+        });
         match exit_status {
             None => Ok(()),
             Some(status) => Err(format!("the server did not start: {status}\n{}", self.log_tail())),
@@ -346,8 +348,8 @@ impl Server {
         prometheus::value(response.text(), name)
     }
 
-    /// Returns the conditions with this code that the server has detected locally. Repeats the
-    /// request until it succeeds.
+    /// Returns the conditions (problems that `solder status` reports) with this code that the
+    /// server has detected locally. Repeats the request until it succeeds.
     #[track_caller]
     pub fn conditions(&self, code: &str) -> Vec<Value> {
         let is_defined = solder_client::rpc::conditions::ALL.iter().any(|(name, _)| *name == code);
@@ -430,22 +432,28 @@ pub(crate) fn is_healthy(address: SocketAddr) -> bool {
 /// Finds a free port below the range that the kernel gives to clients, so that no client takes it
 /// between two starts.
 pub fn free_address() -> SocketAddr {
+    const FIRST_PORT: u16 = 10_000;
+    const PORT_COUNT: u16 = 20_000;
+    const ATTEMPTS: u32 = 2000;
     static NEXT: AtomicU16 = AtomicU16::new(0);
+
     // Each test program starts at a different port, so that parallel programs rarely collide.
-    let start = (std::process::id() % 1000) as u16 * 20;
-    for _ in 0..2000 {
-        let port = 10_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // The socket must not listen. A process that another test is starting briefly holds copies
-        // of all descriptors, and with SO_REUSEADDR only a listening copy would block the
-        // port.
-        let socket =
-            socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-                .expect("a socket");
-        set_socket_reuseaddr(&socket, true).expect("a socket option");
-        if bind(&socket, &address).is_ok() {
+    let program_offset = (std::process::id() % 1000) as u16 * 20;
+    for _ in 0..ATTEMPTS {
+        let offset = program_offset + NEXT.fetch_add(1, Ordering::Relaxed);
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST_PORT + offset % PORT_COUNT));
+        if can_bind(address) {
             return address;
         }
     }
-    panic!("2000 ports in a row are in use")
+    panic!("{ATTEMPTS} ports in a row are in use")
+}
+
+/// The socket must not listen. A process that another test is starting briefly holds copies of all
+/// descriptors, and with SO_REUSEADDR only a listening copy would block the port.
+fn can_bind(address: SocketAddr) -> bool {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+        .expect("a socket");
+    set_socket_reuseaddr(&socket, true).expect("a socket option");
+    bind(&socket, &address).is_ok()
 }

@@ -52,6 +52,16 @@ pub fn open<D: Disk>(
     Wal::open(disk, options.clone(), checkpoint, fastrand::Rng::with_seed(seed))
 }
 
+/// Like [`open`], for a store that has applied nothing, and with a fixed seed.
+pub fn open_with_empty_store<D: Disk>(
+    disk: D,
+    options: &Options,
+) -> Result<(Wal<D>, Recovered), WalError> {
+    let applied = 0;
+    let seed = 1;
+    open(disk, options, applied, seed)
+}
+
 /// Makes the records durable.
 pub fn write_and_sync<D: Disk>(wal: &mut Wal<D>, records: &[Record]) -> Result<(), WalError> {
     wal.write(records, &members())?;

@@ -1,9 +1,7 @@
-//! Starts, stops and adds members.
+//! Starts, stops and adds the members of a `Cluster`, which are real server processes.
 //!
-//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
-//! server by its name or its position, counted from 0. A member list becomes the flag
-//! `--initial-cluster`, and `more` holds additional flags. A learner is a member that receives the
-//! log, but does not vote.
+//! `spawn_*` methods return as soon as the process exists, and `start_*` methods wait until it is
+//! healthy. A `Member` argument selects a server by its name, or by its position from 0.
 
 use std::fs;
 use std::path::Path;
@@ -27,10 +25,10 @@ impl Cluster {
         &mut self,
         member: impl Member,
         members: &[impl Member],
-        more: &[&str],
+        flags: &[&str],
     ) {
         self.kill(member);
-        self.configure(member, members, more);
+        self.configure(member, members, flags);
         self.spawn(member);
     }
 
@@ -69,6 +67,7 @@ impl Cluster {
         self.server(member).resume();
     }
 
+    /// Stops a member with SIGKILL, if it is running.
     pub fn kill(&mut self, member: impl Member) {
         self.server_mut(member).kill();
     }
@@ -78,7 +77,7 @@ impl Cluster {
         self.server_mut(member).terminate();
     }
 
-    /// Like [`Cluster::stop`], and checks the exit status.
+    /// Like [`Cluster::stop`], and asserts that the exit status is 0.
     pub fn stop_and_assert_success(&mut self, member: impl Member) {
         let status = self.server_mut(member).terminate();
         assert!(status.success(), "{status}\n{}", self.log_tail(member));
@@ -87,10 +86,10 @@ impl Cluster {
     /// Waits until the member exits with an error, and returns the message.
     pub fn wait_for_exit_error(&mut self, member: impl Member) -> String {
         let status = self.server_mut(member).wait_for_exit();
-        let last = self.log(member).lines().last().unwrap_or_default().to_owned();
-        assert_eq!(status.code(), Some(1), "{last}");
-        assert!(last.starts_with("Error: "), "{last}");
-        last
+        let last_line = self.log(member).lines().last().unwrap_or_default().to_owned();
+        assert_eq!(status.code(), Some(1), "{last_line}");
+        assert!(last_line.starts_with("Error: "), "{last_line}");
+        last_line
     }
 
     /// Deletes the whole data directory of a stopped member, as if it got a new SD card.
@@ -104,11 +103,12 @@ impl Cluster {
         self.server_mut(member).set_env(name, value);
     }
 
-    /// Adds `member` to the member list through the member `at`, and returns its id. The request is
-    /// repeated until it succeeds, because a new cluster rejects it in its first seconds.
-    pub fn add_member(&self, at: impl Member, member: impl Member, is_learner: bool) -> u64 {
+    /// Adds `member` to the member list through the member `via`, and returns its id. The request
+    /// is repeated until it succeeds, because a new cluster rejects it in its first seconds.
+    pub fn add_member(&self, via: impl Member, member: impl Member, is_learner: bool) -> u64 {
         let request = json!({"peerURLs": [self.peer_url(member)], "isLearner": is_learner});
-        id(&self.call(at, "/v3/cluster/member/add", &request)["member"]["ID"])
+        let response = self.call(via, "/v3/cluster/member/add", &request);
+        id(&response["member"]["ID"])
     }
 
     /// Adds and starts a learner. Returns its position and its ID.

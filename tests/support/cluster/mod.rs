@@ -29,7 +29,7 @@ pub struct Cluster {
     pub flags: Vec<String>,
     names: Vec<String>,
     /// The URL at which each member listens for the other members.
-    peers: Vec<String>,
+    peer_urls: Vec<String>,
     /// The program that new boards run, which can be etcd or an older Solder.
     binary: PathBuf,
     /// `None` if the members share the loopback interface.
@@ -130,9 +130,12 @@ impl Cluster {
         self.all_but(member).iter().map(|other| self.address(other)).collect()
     }
 
-    /// The member's peer URL.
+    fn name_of(&self, member: impl Member) -> &str {
+        &self.names[member.position(self)]
+    }
+
     pub fn peer_url(&self, member: impl Member) -> &str {
-        &self.peers[member.position(self)]
+        &self.peer_urls[member.position(self)]
     }
 
     /// The folder that holds the member's data directory and log.
@@ -154,12 +157,11 @@ impl Cluster {
 
     /// The end of every member's log.
     pub fn log_tails(&self) -> String {
-        let tails = self
-            .names
-            .iter()
-            .zip(&self.boards)
-            .map(|(name, board)| format!("{name}: {}\n", board.log_tail()));
-        tails.collect()
+        let mut tails = String::new();
+        for (name, board) in self.names.iter().zip(&self.boards) {
+            tails += &format!("{name}: {}\n", board.log_tail());
+        }
+        tails
     }
 }
 

@@ -1,8 +1,7 @@
-//! Sends requests to members, and waits for the cluster to reach a state.
+//! Sends requests to the members of a `Cluster`, and waits for the cluster to reach a state.
 //!
-//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
-//! server by its name or its position, counted from 0. Methods that return a `usize` for a member
-//! return that position. Every wait fails the test after `TIMEOUT`.
+//! A `Member` argument selects a server by its name, or by its position from 0. Methods that return
+//! a member return its position. Every wait fails the test after `TIMEOUT`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,8 +36,8 @@ impl Cluster {
 
     /// Repeats a linearizable read until it succeeds.
     pub fn value(&self, member: impl Member, key: &str) -> Option<String> {
-        let rows = self.client(member).retry(TIMEOUT, |client| client.get(key.as_bytes())).kvs;
-        rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
+        let result = self.client(member).retry(TIMEOUT, |client| client.get(key.as_bytes()));
+        result.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
     }
 
     /// Returns whether the member serves a linearizable read now.
@@ -55,32 +54,32 @@ impl Cluster {
         until_ok(TIMEOUT, || {
             let exit = self.server_mut(member).exit_status();
             assert!(exit.is_none(), "the member exited: {exit:?}\n{}", self.log_tail(member));
+
             let mut client = self.client(member).with_timeout(STATUS_TIMEOUT);
             client.get(b"alive")?;
+
             let list = client.call("/v3/cluster/member/list", &json!({}))?;
-            let mut members = list["members"].as_array().into_iter().flatten();
-            let own = members.find(|listed| listed["ID"] == list["header"]["member_id"]);
-            match own.and_then(|own| own["clientURLs"].get(0)) {
-                Some(_) => Ok(()),
-                None => Err(CallError::Unknown(format!(
-                    "the member has not published its client URLs: {list}"
-                ))),
+            if !lists_own_client_url(&list) {
+                let problem = format!("the member has not published its client URLs: {list}");
+                return Err(CallError::Unknown(problem));
             }
+            Ok(())
         });
     }
 
     pub fn wait_for_log(&self, member: impl Member, text: &str) {
-        until(&format!("{} logs {text:?}", self.names[member.position(self)]), || {
+        until(&format!("{} logs {text:?}", self.name_of(member)), || {
             self.log(member).contains(text)
         });
     }
 
     /// Returns `None` if the member is stopped or does not respond.
     pub fn status(&self, member: impl Member) -> Option<Status> {
-        let mut client = self
-            .server(member)
-            .is_running()
-            .then(|| self.client(member).with_timeout(STATUS_TIMEOUT))?;
+        if !self.server(member).is_running() {
+            return None;
+        }
+
+        let mut client = self.client(member).with_timeout(STATUS_TIMEOUT);
         let response = client.call("/v3/maintenance/status", &json!({})).ok()?;
         let header = &response["header"];
         Some(Status {
@@ -104,36 +103,46 @@ impl Cluster {
 
     /// The ids of all members by name, from a linearizable read. A member that has never served has
     /// an empty name.
-    pub fn member_ids(&self, at: impl Member) -> BTreeMap<String, u64> {
-        let response = self.call(at, "/v3/cluster/member/list", &json!({"linearizable": true}));
-        let entry = |member: &Value| {
-            (member["name"].as_str().unwrap_or_default().to_owned(), id(&member["ID"]))
-        };
-        response["members"].as_array().expect("a member list").iter().map(entry).collect()
+    pub fn member_ids(&self, via: impl Member) -> BTreeMap<String, u64> {
+        let response = self.call(via, "/v3/cluster/member/list", &json!({"linearizable": true}));
+
+        let mut ids = BTreeMap::new();
+        for member in response["members"].as_array().expect("a member list") {
+            let name = member["name"].as_str().unwrap_or_default();
+            ids.insert(name.to_owned(), id(&member["ID"]));
+        }
+        ids
     }
 
-    /// The leader, once all running members agree on it.
+    /// Waits until all running members agree on a leader, and returns it.
     pub fn leader(&self) -> usize {
-        let agreed = || {
-            let running = self.all().into_iter().filter(|member| self.boards[*member].is_running());
-            let statuses: Vec<_> = running
-                .map(|member| Some((member, self.status(member)?)))
-                .collect::<Option<_>>()?;
-            let (leader, own) = statuses.iter().find(|(_, status)| status.id == status.leader)?;
-            statuses.iter().all(|(_, status)| status.leader == own.id).then_some(*leader)
-        };
-        until_ok(TIMEOUT, || agreed().ok_or("the members do not agree on a leader"))
+        until_ok(TIMEOUT, || self.agreed_leader().ok_or("the members do not agree on a leader"))
+    }
+
+    fn agreed_leader(&self) -> Option<usize> {
+        let mut statuses = Vec::new();
+        for member in self.all() {
+            if self.server(member).is_running() {
+                statuses.push((member, self.status(member)?));
+            }
+        }
+
+        let (leader, leader_status) = statuses.iter().find(|(_, status)| is_leader(status))?;
+        let all_agree = statuses.iter().all(|(_, status)| status.leader == leader_status.id);
+        all_agree.then_some(*leader)
     }
 
     /// Returns the one of these members that reports being the leader. If several do, the newest
     /// term wins.
     pub fn leader_among(&self, members: &[usize]) -> usize {
         until_ok(TIMEOUT, || {
-            let statuses =
-                members.iter().filter_map(|member| Some((*member, self.status(member)?)));
-            let newest = statuses
-                .filter(|(_, status)| status.id == status.leader)
-                .max_by_key(|(_, status)| status.term);
+            let mut leaders = Vec::new();
+            for &member in members {
+                if let Some(status) = self.status(member).filter(is_leader) {
+                    leaders.push((member, status.term));
+                }
+            }
+            let newest = leaders.into_iter().max_by_key(|&(_, term)| term);
             newest.map(|(leader, _)| leader).ok_or("there is no leader")
         })
     }
@@ -151,12 +160,15 @@ impl Cluster {
     /// Makes this member the leader.
     pub fn move_leader_to(&self, member: usize) {
         let request = json!({"targetID": self.id(member).to_string()});
-        until_ok(TIMEOUT, || match self.newest_leader() {
-            leader if leader == member => Ok(()),
-            leader => {
-                let mut client = self.client(leader).with_timeout(Duration::from_secs(2));
-                Err(client.call("/v3/maintenance/transfer-leadership", &request))
+        until_ok(TIMEOUT, || {
+            let leader = self.newest_leader();
+            if leader == member {
+                return Ok(());
             }
+
+            // Even after a successful transfer, the next attempt must confirm the new leader.
+            let mut client = self.client(leader).with_timeout(Duration::from_secs(2));
+            Err(client.call("/v3/maintenance/transfer-leadership", &request))
         });
     }
 
@@ -167,7 +179,11 @@ impl Cluster {
         let response = self.call(leader, "/v3/maintenance/alarm", &json!({}));
         let alarms = response["alarms"].as_array().map_or(&[][..], Vec::as_slice);
         for alarm in alarms {
-            let request = json!({"action": "DEACTIVATE", "alarm": alarm["alarm"], "memberID": alarm["memberID"]});
+            let request = json!({
+                "action": "DEACTIVATE",
+                "alarm": alarm["alarm"],
+                "memberID": alarm["memberID"],
+            });
             self.call(leader, "/v3/maintenance/alarm", &request);
         }
         alarms.len()
@@ -176,19 +192,39 @@ impl Cluster {
     /// Waits until all members have reached `revision`, and checks that their data at that revision
     /// is equal.
     pub fn assert_same_data_at(&self, revision: i64) {
-        let hash = |member: usize| {
-            let has_reached =
-                || self.status(member).is_some_and(|status| status.revision >= revision);
-            until(&format!("{} reaches revision {revision}", self.names[member]), has_reached);
-            let request = json!({"revision": revision.to_string()});
-            let response =
-                self.client(member).call("/v3/maintenance/hashkv", &request).expect("a hash");
-            json!([response["hash"], response["compact_revision"]])
-        };
-        let hashes: Vec<Value> = self.all().into_iter().map(hash).collect();
-        assert!(
-            hashes.iter().all(|hash| *hash == hashes[0]),
-            "members differ at {revision}: {hashes:?}"
-        );
+        let mut hashes = Vec::new();
+        for member in self.all() {
+            self.wait_until_at_revision(member, revision);
+            hashes.push(self.hash_at(member, revision));
+        }
+
+        let all_equal = hashes.iter().all(|hash| *hash == hashes[0]);
+        assert!(all_equal, "members differ at {revision}: {hashes:?}");
     }
+
+    fn wait_until_at_revision(&self, member: usize, revision: i64) {
+        until(&format!("{} reaches revision {revision}", self.name_of(member)), || {
+            self.status(member).is_some_and(|status| status.revision >= revision)
+        });
+    }
+
+    /// Returns the hash of the member's history, and the compacted revision at which it begins.
+    fn hash_at(&self, member: usize, revision: i64) -> Value {
+        let request = json!({"revision": revision.to_string()});
+        let response =
+            self.client(member).call("/v3/maintenance/hashkv", &request).expect("a hash");
+        json!([response["hash"], response["compact_revision"]])
+    }
+}
+
+fn is_leader(status: &Status) -> bool {
+    status.id == status.leader
+}
+
+/// Returns whether a member list has a client URL for the member that sent the list.
+fn lists_own_client_url(list: &Value) -> bool {
+    let own_id = &list["header"]["member_id"];
+    let mut members = list["members"].as_array().into_iter().flatten();
+    let own = members.find(|member| member["ID"] == *own_id);
+    own.is_some_and(|own| own["clientURLs"].get(0).is_some())
 }

@@ -1,9 +1,7 @@
-//! Creates clusters, and sets the flags of their members.
+//! Creates clusters of real server processes (`boards`), and sets the flags of their members.
 //!
-//! A `Cluster` is a set of real server processes, its `boards`. A `Member` argument selects a
-//! server by its name or its position, counted from 0. The servers share the loopback interface, or
-//! each has a network namespace, which needs root. A machine is such a namespace with its own host
-//! name.
+//! The servers share the loopback interface, or each has a network namespace, which needs root. A
+//! `Member` argument selects a server by its name, or by its position from 0.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -24,13 +22,14 @@ const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
 impl Cluster {
+    /// Without a `net`, the members share the loopback interface.
     fn empty(binary: PathBuf, net: Option<Network>) -> Cluster {
         let scratch = TempDir::new().expect("a temporary directory");
         Cluster {
             boards: Vec::new(),
             flags: Vec::new(),
             names: Vec::new(),
-            peers: Vec::new(),
+            peer_urls: Vec::new(),
             binary,
             net,
             scratch,
@@ -39,7 +38,6 @@ impl Cluster {
 
     /// Members with these names, which are not started yet.
     pub fn named(names: &[&str]) -> Cluster {
-        // Without a network (`None`), the members share the loopback interface.
         let mut cluster = Cluster::empty(server_binary(), None);
         for name in names {
             cluster.add_board(name);
@@ -52,6 +50,7 @@ impl Cluster {
         Cluster::with_binary(server_binary(), size)
     }
 
+    /// Like [`Cluster::with_voters`], but the members run this program.
     pub fn with_binary(binary: PathBuf, size: usize) -> Cluster {
         let mut cluster = Cluster::empty(binary, None);
         for position in 0..size {
@@ -63,8 +62,8 @@ impl Cluster {
     /// A running cluster of one member with these flags. Others may join it.
     pub fn single_member(flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::named(&["m0"]);
-        // Member 0 gets a member list that contains only itself.
-        cluster.configure(0, &[0], flags);
+        let member = 0;
+        cluster.configure(member, &[member], flags);
         cluster.start_all();
         // This call waits for the election.
         cluster.leader();
@@ -95,7 +94,7 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// A stopped server on the machine at this position of the network.
+    /// A stopped server on a simulated machine: the namespace at this position, with a host name.
     pub fn server_on_machine(&self, position: usize, host: &str) -> Server {
         let net = self.net();
         // The machine gets its own `/etc/hosts` with only `localhost`, and no DNS server.
@@ -115,25 +114,24 @@ impl Cluster {
         let position = self.boards.len();
         let dir = self.scratch.path().join(name);
         fs::create_dir(&dir).expect("a directory");
-        // The wrapper is a command prefix that runs the server in its network namespace.
-        let (peer, client, wrapper) = match &self.net {
-            Some(net) => (
-                net.address(position, PEER_PORT),
-                net.address(position, CLIENT_PORT),
-                net.wrapper(position),
-            ),
-            None => (free_address(), free_address(), Vec::new()),
+
+        let server = Server::in_dir(&dir).binary(self.binary.clone());
+        let (peer_address, server) = match &self.net {
+            Some(net) => {
+                let server = server.listen_at(net.address(position, CLIENT_PORT));
+                (net.address(position, PEER_PORT), server.wrapper(net.wrapper(position)))
+            }
+            None => (free_address(), server),
         };
+
         self.names.push(name.to_owned());
-        self.peers.push(format!("http://{peer}"));
-        self.boards.push(
-            Server::in_dir(&dir).listen_at(client).wrapper(wrapper).binary(self.binary.clone()),
-        );
+        self.peer_urls.push(format!("http://{peer_address}"));
+        self.boards.push(server);
         position
     }
 
     pub fn use_https_peer_urls(&mut self) {
-        for url in &mut self.peers {
+        for url in &mut self.peer_urls {
             *url = url.replace("http:", "https:");
         }
     }
@@ -172,34 +170,35 @@ impl Cluster {
     /// The leader stores the cluster version after all members have published theirs. It is the
     /// last write at startup.
     fn has_cluster_version(&self, member: usize) -> bool {
-        let connection = Connection::open(self.address(member));
-        let response =
-            connection.and_then(|mut connection| connection.call(&Request::get("/version")));
-        response.is_ok_and(|response| {
-            response.status == 200 && !response.text().contains("not_decided")
-        })
+        let Ok(mut connection) = Connection::open(self.address(member)) else { return false };
+        let Ok(response) = connection.call(&Request::get("/version")) else { return false };
+        response.status == 200 && !response.text().contains("not_decided")
     }
 
     /// The value of `--initial-cluster` for these members.
     pub fn initial_cluster(&self, members: &[impl Member]) -> String {
-        let entry = |member| {
-            format!("{}={}", self.names[Member::position(member, self)], self.peer_url(member))
-        };
-        members.iter().map(entry).collect::<Vec<_>>().join(",")
+        let mut entries = Vec::new();
+        for &member in members {
+            entries.push(format!("{}={}", self.name_of(member), self.peer_url(member)));
+        }
+        entries.join(",")
     }
 
-    /// Sets the flags of a member's next start: its name and addresses, this member list, and
-    /// `more`.
-    pub fn configure(&mut self, member: impl Member, members: &[impl Member], more: &[&str]) {
-        let flags = [
-            format!("--name={}", self.names[member.position(self)]),
-            format!("--initial-advertise-peer-urls={}", self.peer_url(member)),
-            format!("--initial-cluster={}", self.initial_cluster(members)),
-        ];
-        self.set_flags(
-            member,
-            &flags.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>(),
-        );
+    /// Sets the flags of a member's next start: its name and addresses, `members` as the initial
+    /// cluster, and `extra_flags`.
+    pub fn configure(
+        &mut self,
+        member: impl Member,
+        members: &[impl Member],
+        extra_flags: &[&str],
+    ) {
+        let name = format!("--name={}", self.name_of(member));
+        let peer_url = format!("--initial-advertise-peer-urls={}", self.peer_url(member));
+        let initial_cluster = format!("--initial-cluster={}", self.initial_cluster(members));
+
+        let mut flags = vec![name.as_str(), &peer_url, &initial_cluster];
+        flags.extend(extra_flags);
+        self.set_flags(member, &flags);
     }
 
     /// Configures all boards as the members of one new cluster.
@@ -210,13 +209,15 @@ impl Cluster {
         }
     }
 
+    /// Gives the member's next start its peer address, the cluster's common flags, and `flags`.
     pub(super) fn set_flags(&mut self, member: impl Member, flags: &[&str]) {
-        let own =
-            [vec![format!("--listen-peer-urls={}", self.peer_url(member))], self.flags.clone()]
-                .concat();
-        let flags: Vec<&str> =
-            own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
-        self.server_mut(member).set_args(&flags);
+        let listen = format!("--listen-peer-urls={}", self.peer_url(member));
+        let common_flags = self.flags.clone();
+
+        let mut all = vec![listen.as_str()];
+        all.extend(common_flags.iter().map(String::as_str));
+        all.extend(flags);
+        self.server_mut(member).set_args(&all);
     }
 
     /// Puts the data of a member that has not started yet on this disk.

@@ -11,8 +11,7 @@
 //! a link, the sender's entry is changed to an unused MAC address. Packets in that direction are
 //! then lost silently, and the opposite direction still works.
 //!
-//! A member is a machine that runs one Solder server. `wire1` and `wire2` are the bridge's ends of
-//! the virtual cables.
+//! A member is a machine that runs one Solder server.
 
 use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -93,14 +92,14 @@ impl Network {
 
     fn build_member(&self, member: usize) -> Result<(), String> {
         let namespace = self.namespace_name(member);
-        let wire = wire(member);
+        let port = bridge_port(member);
         let mac = mac(member);
 
         ip(&format!("netns add {namespace}"))?;
         self.ip_at_hub(&format!(
-            "link add name {wire} type veth peer name eth0 address {mac} netns {namespace}"
+            "link add name {port} type veth peer name eth0 address {mac} netns {namespace}"
         ))?;
-        self.ip_at_hub(&format!("link set {wire} master switch up"))?;
+        self.ip_at_hub(&format!("link set {port} master switch up"))?;
 
         self.ip_at(member, "link set lo up")?;
         self.ip_at(member, &format!("address add {}/24 dev eth0", self.addresses[member]))?;
@@ -159,8 +158,8 @@ impl Network {
         let _ = self.ip_at_hub(&format!("address add {}/24 dev switch", hub_address(address)));
 
         self.addresses[member] = address.into();
-        self.configure(member, "address flush dev eth0 scope global");
-        self.configure(member, &format!("address add {address}/24 dev eth0"));
+        self.ip_or_panic(member, "address flush dev eth0 scope global");
+        self.ip_or_panic(member, &format!("address add {address}/24 dev eth0"));
         self.reset_all_neighbours().expect("the neighbour tables can be changed");
     }
 
@@ -169,7 +168,7 @@ impl Network {
     pub fn switch_to_ipv6(&mut self, member: usize) -> bool {
         let address = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host_number(member).into());
         self.addresses[member] = address.into();
-        self.configure(member, "-4 address flush dev eth0");
+        self.ip_or_panic(member, "-4 address flush dev eth0");
 
         // `nodad` skips duplicate address detection, which takes time.
         self.ip_at(member, &format!("address add {address}/64 dev eth0 nodad")).is_ok()
@@ -179,15 +178,18 @@ impl Network {
     /// Gives the member another interface, on a network without other hosts.
     pub fn add_isolated_interface(&self, member: usize, interface: &str, address: Ipv4Addr) {
         let far_end = format!("{interface}-far");
-        self.configure(member, &format!("link add name {interface} type veth peer name {far_end}"));
-        self.configure(member, &format!("link set {far_end} up"));
-        self.configure(member, &format!("link set {interface} up"));
-        self.configure(member, &format!("address add {address}/24 dev {interface}"));
+        self.ip_or_panic(
+            member,
+            &format!("link add name {interface} type veth peer name {far_end}"),
+        );
+        self.ip_or_panic(member, &format!("link set {far_end} up"));
+        self.ip_or_panic(member, &format!("link set {interface} up"));
+        self.ip_or_panic(member, &format!("address add {address}/24 dev {interface}"));
     }
 
     /// Adds an unconnected interface with this MAC address, which other members may have too.
     pub fn add_interface_with_mac(&self, member: usize, mac: &str) {
-        self.configure(
+        self.ip_or_panic(
             member,
             &format!("link add name card0 address {mac} type veth peer name card1"),
         );
@@ -196,11 +198,14 @@ impl Network {
     /// Connects two members with a dedicated cable. Both get an interface with this name.
     pub fn link_directly(&self, members: [usize; 2], interface: &str, addresses: [Ipv4Addr; 2]) {
         let far_end = format!("name {interface} netns {}", self.namespace_name(members[1]));
-        self.configure(members[0], &format!("link add name {interface} type veth peer {far_end}"));
+        self.ip_or_panic(
+            members[0],
+            &format!("link add name {interface} type veth peer {far_end}"),
+        );
 
         for (member, address) in members.into_iter().zip(addresses) {
-            self.configure(member, &format!("address add {address}/24 dev {interface}"));
-            self.configure(member, &format!("link set {interface} up"));
+            self.ip_or_panic(member, &format!("address add {address}/24 dev {interface}"));
+            self.ip_or_panic(member, &format!("link set {interface} up"));
         }
     }
 
@@ -209,7 +214,7 @@ impl Network {
         let IpAddr::V4(address) = self.addresses[member] else {
             panic!("member {member} has no IPv4 address");
         };
-        self.configure(member, &format!("route replace default via {}", hub_address(address)));
+        self.ip_or_panic(member, &format!("route replace default via {}", hub_address(address)));
     }
 
     /// Sets the member's `/etc/hosts` to lines such as `10.0.0.1 name`. The first call applies from
@@ -239,7 +244,7 @@ impl Network {
 impl Network {
     /// Drops all packets from `from` to `to`.
     pub fn cut(&self, from: usize, to: usize) {
-        self.configure(from, &self.neighbour_command(to, UNUSED_MAC));
+        self.ip_or_panic(from, &self.neighbour_command(to, UNUSED_MAC));
     }
 
     pub fn cut_both(&self, one: usize, other: usize) {
@@ -249,17 +254,19 @@ impl Network {
 
     /// Undoes [`Network::cut`].
     pub fn heal(&self, from: usize, to: usize) {
-        self.configure(from, &self.neighbour_command(to, &mac(to)));
+        self.ip_or_panic(from, &self.neighbour_command(to, &mac(to)));
     }
 
     /// Unplugs the member's cable, so that neither members nor clients can reach it. Its interface
     /// reports the lost link.
     pub fn unplug(&self, member: usize) {
-        self.ip_at_hub(&format!("link set {} down", wire(member))).expect("the member's cable");
+        self.ip_at_hub(&format!("link set {} down", bridge_port(member)))
+            .expect("the member's cable");
     }
 
     pub fn plug(&self, member: usize) {
-        self.ip_at_hub(&format!("link set {} up", wire(member))).expect("the member's cable");
+        self.ip_at_hub(&format!("link set {} up", bridge_port(member)))
+            .expect("the member's cable");
     }
 
     /// Limits the rate at which the member sends. Returns false if the kernel cannot do that.
@@ -301,9 +308,8 @@ impl Network {
         format!("neighbour replace {} lladdr {mac} dev eth0 nud permanent", self.addresses[member])
     }
 
-    /// Runs an `ip` command that must succeed.
     #[track_caller]
-    fn configure(&self, member: usize, args: &str) {
+    fn ip_or_panic(&self, member: usize, args: &str) {
         if let Err(error) = self.ip_at(member, args) {
             panic!("{error}");
         }
@@ -391,7 +397,8 @@ fn host_number(member: usize) -> u8 {
     u8::try_from(member + 1).expect("fewer than 255 members")
 }
 
-fn wire(member: usize) -> String {
+/// Returns the name of the bridge's end of the member's virtual cable.
+fn bridge_port(member: usize) -> String {
     format!("wire{}", host_number(member))
 }
 

@@ -1,7 +1,8 @@
 //! Methods for tests of the HTTP protocol itself. They panic on any I/O error.
 //!
 //! A `Connection` normally checks each response against Solder's OpenAPI description. Writing or
-//! reading raw bytes turns that check off (`is_checked`).
+//! reading raw bytes turns that check off, because responses can then no longer be matched to
+//! requests.
 
 use std::io::{BufRead, Read, Write};
 use std::time::Duration;
@@ -18,8 +19,7 @@ impl Connection {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
         );
-        // Record which operation of the OpenAPI description the response must match.
-        self.expect_response(method, path);
+        self.openapi.on_request(method, path);
         self.socket().write_all(head.as_bytes()).expect("the server reads");
         // A server that rejects a large body does not wait for all of it.
         let _ = self.socket().write_all(body);
@@ -33,7 +33,8 @@ impl Connection {
 
     /// The response to an earlier request.
     pub fn receive(&mut self) -> Response {
-        self.read_response(false).expect("a response")
+        let is_head = false;
+        self.read_response(is_head).expect("a response")
     }
 
     pub fn head(&mut self) -> (u16, Vec<(String, String)>) {
@@ -46,36 +47,32 @@ impl Connection {
     }
 
     pub fn write(&mut self, bytes: &[u8]) {
-        self.is_checked = false;
+        self.openapi.disable();
         self.socket().write_all(bytes).expect("the server reads");
     }
 
-    /// A message of a stream that may have several chunks: its line, and the number of chunks.
+    /// Reads one JSON message of a stream. Returns it, and the number of chunks that it took.
     pub fn multi_chunk_message(&mut self) -> (Value, usize) {
-        let (mut line, mut chunks) = (Vec::new(), 0);
-        while line.last() != Some(&b'\n') {
+        let mut line = Vec::new();
+        let mut chunk_count = 0;
+        while !line.ends_with(b"\n") {
             line.extend(self.chunk().expect("another chunk"));
-            chunks += 1;
+            chunk_count += 1;
         }
-        assert_eq!(
-            line.iter().position(|&byte| byte == b'\n'),
-            Some(line.len() - 1),
-            "one line a message"
-        );
-        self.check_body(&line);
-        (serde_json::from_slice(&line).unwrap(), chunks)
+        (self.parse_message(&line), chunk_count)
     }
 
-    /// A message of a stream: one chunk with one line.
+    /// Reads one JSON message of a stream, which must be exactly one chunk.
     pub fn message(&mut self) -> Value {
         let chunk = self.chunk().expect("another chunk");
-        assert_eq!(
-            chunk.iter().position(|&byte| byte == b'\n'),
-            Some(chunk.len() - 1),
-            "one line a chunk"
-        );
-        self.check_body(&chunk);
-        serde_json::from_slice(&chunk).unwrap()
+        self.parse_message(&chunk)
+    }
+
+    fn parse_message(&self, line: &[u8]) -> Value {
+        let first_newline = line.iter().position(|&byte| byte == b'\n');
+        assert_eq!(first_newline, Some(line.len() - 1), "a message must be exactly one line");
+        self.openapi.check_body(line);
+        serde_json::from_slice(line).unwrap()
     }
 
     /// Waits for more data, and returns whether the server has closed the connection instead.
@@ -94,7 +91,7 @@ impl Connection {
     }
 
     pub fn read_exact(&mut self, bytes: &mut [u8]) {
-        self.is_checked = false;
+        self.openapi.disable();
         self.reader.read_exact(bytes).expect("the server sends more");
     }
 

@@ -3,17 +3,17 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use super::{Connection, Framing, Request, framing};
+use super::{Connection, Framing, Request};
 
 /// A response with one message on each line. It may never end, or it may be a single error.
 pub struct Stream {
     connection: Connection,
     status: u16,
-    chunked: bool,
+    is_chunked: bool,
     /// Received bytes that have not been returned as messages yet.
-    rest: Vec<u8>,
-    /// Whether the whole body has been received. `rest` may still hold messages.
-    ended: bool,
+    buffer: Vec<u8>,
+    /// Whether the whole body has been received. `buffer` may still hold messages.
+    has_ended: bool,
     /// The numbers of received chunks and returned messages, for `has_one_message_per_chunk`.
     chunks: u64,
     messages: u64,
@@ -25,22 +25,22 @@ impl Stream {
     pub fn open(mut connection: Connection, request: &Request<'_>) -> io::Result<Stream> {
         connection.write_request(request)?;
         let (status, headers) = connection.read_head()?;
-        let chunked = matches!(framing(&headers)?, Framing::Chunked);
+        let framing = Framing::from_headers(&headers)?;
         let mut stream = Stream {
             connection,
             status,
-            chunked,
-            rest: Vec::new(),
-            ended: false,
+            is_chunked: matches!(framing, Framing::Chunked),
+            buffer: Vec::new(),
+            has_ended: false,
             chunks: 0,
             messages: 0,
         };
         // A body with a `Content-Length` is not a stream but a single response, such as an error.
         // Read all of it now.
-        if let Framing::Length(bytes) = framing(&headers)? {
-            stream.rest.resize(bytes, 0);
-            stream.connection.reader.read_exact(&mut stream.rest)?;
-            stream.ended = true;
+        if let Framing::Length(bytes) = framing {
+            stream.buffer.resize(bytes, 0);
+            stream.connection.reader.read_exact(&mut stream.buffer)?;
+            stream.has_ended = true;
         }
         Ok(stream)
     }
@@ -55,24 +55,24 @@ impl Stream {
 
     /// Returns whether each message so far was exactly one chunk, including its newline.
     pub fn has_one_message_per_chunk(&self) -> bool {
-        self.rest.is_empty() && self.chunks == self.messages
+        self.buffer.is_empty() && self.chunks == self.messages
     }
 
     /// Returns the next line, or `None` at the regular end of the response.
     pub fn message(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
-            if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.rest.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 let line = line.trim_ascii();
                 if !line.is_empty() {
                     self.messages += 1;
-                    // This panics if the line does not match Solder's OpenAPI description.
-                    self.connection.check_body(line);
+                    self.connection.openapi.check_body(line);
                     return Ok(Some(line.to_vec()));
                 }
-            } else if self.ended {
-                let line = std::mem::take(&mut self.rest);
-                return Ok((!line.trim_ascii().is_empty()).then(|| line.trim_ascii().to_vec()));
+            } else if self.has_ended {
+                // The last line may lack its newline.
+                let line = std::mem::take(&mut self.buffer).trim_ascii().to_vec();
+                return Ok(if line.is_empty() { None } else { Some(line) });
             } else {
                 self.fill_buffer()?;
             }
@@ -80,20 +80,20 @@ impl Stream {
     }
 
     fn fill_buffer(&mut self) -> io::Result<()> {
-        if self.chunked {
+        if self.is_chunked {
             match self.connection.read_chunk()? {
                 Some(chunk) => {
                     self.chunks += 1;
-                    self.rest.extend_from_slice(&chunk);
+                    self.buffer.extend_from_slice(&chunk);
                 }
-                None => self.ended = true,
+                None => self.has_ended = true,
             }
             return Ok(());
         }
         let mut bytes = [0; 4096];
         let read = self.connection.reader.read(&mut bytes)?;
-        self.ended = read == 0;
-        self.rest.extend_from_slice(&bytes[..read]);
+        self.has_ended = read == 0;
+        self.buffer.extend_from_slice(&bytes[..read]);
         Ok(())
     }
 }
