@@ -74,27 +74,32 @@ fn writes_to_and_compacts_the_database_of_0_1_0() {
     let dir = copy_sample(usize::BITS);
     let mut fixture = open(dir.path());
 
-    // The sample has versions 1 and 2 of the key, and ends at revision 6. So each new version N
-    // gets revision N + 4. Each version's value is its number. The alarm would reject puts.
+    // The sample has versions 1 and 2 of the key, and ends at revision 6.
+    let revision_of = |new_version: i64| Revision(new_version + 4);
+
+    // Each version's value is its number. The alarm would reject puts.
     fixture.apply_ok(&clear_alarm(NodeId(1), AlarmKind::NoSpace));
     fixture.flush();
     for version in 3..300 {
         fixture.put("boards/a", version.to_string());
         fixture.flush();
     }
-    for (revision, version) in [(2, 1), (3, 2), (6, 2), (7, 3), (150, 146), (303, 299)] {
-        assert_version_at(&fixture, Revision(revision), version);
+    assert_version_at(&fixture, Revision(2), 1);
+    assert_version_at(&fixture, Revision(3), 2);
+    assert_version_at(&fixture, Revision(6), 2);
+    for version in [3, 146, 299] {
+        assert_version_at(&fixture, revision_of(version), version);
     }
 
     // GC has to delete versions in both formats: the sample's index has one row for each version,
     // and the new rows hold several versions.
-    fixture.apply_ok(&compact(Revision(200)));
+    fixture.apply_ok(&compact(revision_of(196)));
     fixture.flush();
-    assert!(fixture.store.is_gc_done(Revision(200)));
+    assert!(fixture.store.is_gc_done(revision_of(196)));
 
     fixture.crash();
-    for (revision, version) in [(200, 196), (201, 197), (303, 299)] {
-        assert_version_at(&fixture, Revision(revision), version);
+    for version in [196, 197, 299] {
+        assert_version_at(&fixture, revision_of(version), version);
     }
 }
 

@@ -128,18 +128,22 @@ impl SimLeader {
         self.coverage
     }
 
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.rng.usize(..choices.len())]
+    }
+
     fn random_lease(&mut self) -> Option<LeaseId> {
         let position = self.rng.usize(..self.leases.len().max(1));
         self.leases.keys().nth(position).copied()
     }
 
     fn advance_clock(&mut self) {
-        let step_max = [10, 500, 3000][self.rng.usize(..3)];
+        let step_max = self.pick(&[10, 500, 3000]);
         self.now += millis(self.rng.u64(..step_max));
     }
 
     fn grant(&mut self) {
-        let ttl_s = [2, 5, 20, 31, 60, 300][self.rng.usize(..6)];
+        let ttl_s = self.pick(&[2, 5, 20, 31, 60, 300]);
         let command = Command::LeaseGrant { id: LeaseId(self.next_lease_id), ttl_s };
         self.next_lease_id += 1;
         self.unapplied.push_back(Proposal { command, renews_until: None });
@@ -179,8 +183,8 @@ impl SimLeader {
     /// Appends one of the lessor's proposals to the log. One in ten is rejected instead.
     fn propose(&mut self, proposal: Proposal) {
         if self.rng.u8(..10) == 0 {
-            // The lessor may propose the command again after 100 ms.
-            self.lessor.on_rejected(&proposal.command, self.now + millis(100));
+            let retry_at = self.now + millis(100);
+            self.lessor.on_rejected(&proposal.command, retry_at);
         } else {
             self.unapplied.push_back(proposal);
         }
@@ -243,9 +247,9 @@ impl SimLeader {
             }
             Command::LeaseRevoke { id, only_in } => {
                 if self.leases.remove(&id).is_none() {
-                    // The lease is already gone, so the store would reject this revocation. The
-                    // second argument is the earliest time for a retry.
-                    self.lessor.on_rejected(&proposal.command, self.now + secs(60));
+                    // The lease is already gone, so the store would reject this revocation.
+                    let retry_at = self.now + secs(60);
+                    self.lessor.on_rejected(&proposal.command, retry_at);
                     return;
                 }
                 // Only the lessor's own revocations are tied to a term.
@@ -294,10 +298,13 @@ impl SimLeader {
         self.lessor.restore(stored);
         self.lessor.promote(self.term, self.now);
 
-        // Move both bounds. Downtime does not count against a lease, so the time that was left at
-        // the crash starts again now.
-        //
-        // The lease may also gain time, because the lessor counts from the last checkpoint and
+        self.move_bounds_after_restart(crashed_at);
+    }
+
+    /// Downtime does not count against a lease, so the time that was left at the crash starts again
+    /// now.
+    fn move_bounds_after_restart(&mut self, crashed_at: Duration) {
+        // A lease may also gain time, because the lessor counts from the last checkpoint and
         // forgets what has passed since. A checkpoint is due one interval after the previous one,
         // or after a renewal. The other two terms are slack for checkpoints that are rounded up,
         // rejected or applied late. A lease never gets more than its TTL.

@@ -110,24 +110,18 @@ pub(super) fn clear_sample_alarm(fixture: &mut StoreFixture) {
 
 /// Returns the contents of a snapshot file of the store's current state.
 pub(super) fn snapshot_bytes(store: &Store) -> Vec<u8> {
-    let mut cursor = SnapshotCursor::begin(store, SnapshotScope::Full).unwrap();
-    with_sha256(read_chunks(store, &mut cursor, usize::MAX, 1 << 20))
+    snapshot_bytes_in_chunks(store, 1 << 20)
 }
 
-/// Reads up to `count` chunks of a snapshot stream, and returns their concatenation.
-pub(super) fn read_chunks(
-    store: &Store,
-    cursor: &mut SnapshotCursor,
-    count: usize,
-    chunk_bytes: usize,
-) -> Vec<u8> {
+/// Like `snapshot_bytes`, but requests at most `chunk_bytes` at a time.
+pub(super) fn snapshot_bytes_in_chunks(store: &Store, chunk_bytes: usize) -> Vec<u8> {
+    let mut cursor = SnapshotCursor::begin(store, SnapshotScope::Full).unwrap();
     let mut stream = Vec::new();
-    for _ in 0..count {
-        let Some(chunk) = next_chunk(store, cursor, chunk_bytes).unwrap() else { break };
+    while let Some(chunk) = next_chunk(store, &mut cursor, chunk_bytes).unwrap() {
         assert!(chunk.len() <= chunk_bytes);
         stream.extend(chunk);
     }
-    stream
+    with_sha256(stream)
 }
 
 /// Turns a snapshot stream into a snapshot file, which ends with the stream's SHA-256.

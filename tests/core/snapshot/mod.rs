@@ -9,4 +9,5 @@ mod format;
 mod offline;
 mod restore;
 mod restore_dir;
+mod restore_wal;
 mod save;

@@ -32,7 +32,7 @@ use crate::store::fixture::{open_lmdb, redact_dir, temp_dir};
 /// Everything in the WAL of a sole voter is committed.
 #[test]
 fn includes_the_wal_of_a_sole_voter() {
-    let server = CrashedServer::with_other_voters(&[]);
+    let server = CrashedServer::sole_voter();
 
     assert_saves(&server, &server.snapshot_with_wal);
 }
@@ -61,7 +61,7 @@ fn assert_saves(server: &CrashedServer, expected: &[u8]) {
 
 #[test]
 fn rejects_a_directory_that_is_in_use() {
-    let server = CrashedServer::with_other_voters(&[]);
+    let server = CrashedServer::sole_voter();
     let _open_store = open_store(&server.data_dir);
 
     let error = server.save().unwrap_err();
@@ -85,7 +85,7 @@ fn rejects_a_missing_directory() {
 
 #[test]
 fn rejects_the_wal_of_another_cluster() {
-    let server = CrashedServer::with_other_voters(&[]);
+    let server = CrashedServer::sole_voter();
     let applied = open_store(&server.data_dir).store.applied();
     let wal_dir = server.data_dir.join("wal");
     fs::remove_dir_all(&wal_dir).unwrap();
@@ -101,7 +101,7 @@ fn rejects_the_wal_of_another_cluster() {
 /// until the copy ends. Index 1000 only has to be ahead of this store.
 #[test]
 fn rejects_a_store_that_is_catching_up() {
-    let server = CrashedServer::with_other_voters(&[]);
+    let server = CrashedServer::sole_voter();
     let base = TransferBase { applied: EntryId::new(3, 1000), ..TransferBase::default() };
     open_store(&server.data_dir).store.receive_begin(base).unwrap();
 
@@ -123,6 +123,10 @@ struct CrashedServer {
 }
 
 impl CrashedServer {
+    fn sole_voter() -> CrashedServer {
+        CrashedServer::with_other_voters(&[])
+    }
+
     fn with_other_voters(voters: &[NodeId]) -> CrashedServer {
         let dir = temp_dir();
         let data_dir = dir.path().join("data");

@@ -1,33 +1,28 @@
-//! Tests what a restore puts into the new data directory.
+//! Tests the store that a restore creates from a snapshot.
 //!
 //! A restore starts a new cluster. It keeps the keys, history, leases and users of the snapshot,
-//! replaces the cluster ID and the members, and creates an empty write-ahead log (WAL).
+//! and replaces the cluster ID and the members.
 //!
 //! `sample_store` is a small store in memory, with two keys, some history, two leases, a learner (a
-//! non-voting member) and an active NOSPACE alarm. Its entries have term 3. It ends at revision 11,
+//! non-voting member) and an active NOSPACE alarm. It ends at revision 11,
 //! and its key `a` has version 3, from revision 8. `SnapshotFile::of` saves a store to a temporary
 //! file. `restore` creates `file.data_dir` for the sole voter `NEW_MEMBER`, and adds a dummy
 //! `member.toml`. `writable_sample_store` is the sample without its alarm, which rejects puts.
 
 use std::fs;
 
-use fastrand::Rng;
 use solder_base::types::{
-    AuthState, ClusterId, Entry, EntryId, Error, HardState, KeyRange, KeyRev, LeaseId, Membership,
-    MembershipChange, NodeId, Payload, Revision, Term, USERS_ROW,
+    AuthState, ClusterId, Error, KeyRange, KeyRev, LeaseId, Membership, MembershipChange, NodeId,
+    Revision, USERS_ROW,
 };
-use solder_core::replica::boot::{self, RecoveredLog};
-use solder_core::snapshot::{
-    InternalKeys, RestoreOptions, SnapshotCursor, SnapshotScope, count_keys,
-};
+use solder_core::snapshot::{InternalKeys, RestoreOptions, count_keys};
 use solder_core::store::{ReadError, Store};
-use solder_core::wal::{Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 use test_support::golden;
 
 use super::fixture::{
     NEW_CLUSTER, NEW_MEMBER, OLD_CLUSTER, OLD_MEMBER, SAMPLE_LEARNER, SAMPLE_LEASE, SnapshotFile,
-    clear_sample_alarm, empty_store, open_store, read_chunks, restore_options, sample_store,
-    snapshot_bytes, wal_options, with_sha256, writable_sample_store,
+    clear_sample_alarm, empty_store, open_store, restore_options, sample_store, snapshot_bytes,
+    snapshot_bytes_in_chunks, writable_sample_store,
 };
 use crate::store::commands::{
     add_user, delete, delete_range, grant_lease, membership_payload, put_with_lease, revoke_lease,
@@ -154,52 +149,6 @@ fn replaces_internal_keys_on_request() {
     }
 }
 
-#[test]
-fn restored_wal_starts_where_the_store_ends() {
-    let file = SnapshotFile::of(&sample_store().store);
-    let applied = file.restore().unwrap().applied;
-    let members = Membership::from_voters([NEW_MEMBER]);
-    let checkpoint =
-        StoreCheckpoint { applied: applied.index, catching_up: false, members: &members };
-    let open_wal = |cluster, member| {
-        let disk = WalDirectory::open(file.data_dir.join("wal")).unwrap();
-        Wal::open(disk, wal_options(cluster, member), checkpoint, Rng::with_seed(2))
-    };
-
-    // The WAL belongs to the new member of the new cluster.
-    assert!(matches!(open_wal(OLD_CLUSTER, NEW_MEMBER), Err(WalError::Foreign { .. })));
-    assert!(matches!(open_wal(NEW_CLUSTER, OLD_MEMBER), Err(WalError::Foreign { .. })));
-
-    // The WAL is empty. It has the term of the snapshot's last entry, and no vote.
-    let (mut wal, recovered) = open_wal(NEW_CLUSTER, NEW_MEMBER).unwrap();
-    assert_eq!(recovered.start, applied);
-    assert_eq!(recovered.entries, []);
-    assert_eq!(recovered.warning, None);
-    assert_eq!(recovered.hard_state, HardState { term: Term(3), vote: None });
-
-    // It accepts the entry that follows the snapshot.
-    let id = EntryId { term: Term(4), index: applied.index.next() };
-    let entry = Entry { id, payload: Payload::Empty };
-    wal.write(&[Record::Entry(entry.clone())], &members).unwrap();
-    wal.sync().unwrap();
-    drop(wal);
-    let (_, recovered) = open_wal(NEW_CLUSTER, NEW_MEMBER).unwrap();
-    assert_eq!(recovered.start, applied);
-    assert_eq!(recovered.entries, [entry]);
-
-    // A server that starts on this directory finds no gap between the store and the WAL.
-    // `log_start` would be set if the server had to restart the log at the store's last entry.
-    let log = RecoveredLog {
-        hard_state: recovered.hard_state,
-        start: recovered.start,
-        entries: Vec::new(),
-        committed: None,
-    };
-    let boot = boot::reconcile(&open_store(&file.data_dir).store, log).unwrap();
-    assert_eq!(boot.log_start, None);
-    assert_eq!(boot.restored.applied, applied);
-}
-
 /// With `--bump-revision --mark-compacted`, no client sees a revision twice, and all watches have
 /// to start again.
 #[test]
@@ -276,10 +225,8 @@ fn restores_a_large_store() {
             original.flush();
         }
     }
-    let mut cursor = SnapshotCursor::begin(&original.store, SnapshotScope::Full).unwrap();
-    // Read all chunks, of at most 32 KiB each. A snapshot file is this stream and its SHA-256.
-    let stream = read_chunks(&original.store, &mut cursor, usize::MAX, 32 << 10);
-    let file = SnapshotFile::with_bytes(&with_sha256(stream));
+    let chunk_bytes = 32 << 10;
+    let file = SnapshotFile::with_bytes(&snapshot_bytes_in_chunks(&original.store, chunk_bytes));
 
     // 3000 small keys, and six versions of the huge one.
     assert_eq!(file.restore().unwrap().records, 3006);

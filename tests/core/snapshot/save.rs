@@ -16,24 +16,30 @@ use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use solder_core::store::{RangeCursor, ReadError, Store, TransferBase};
 
 use super::fixture::{
-    SAMPLE_LEASE, SnapshotFile, read_chunks, sample_store, snapshot_bytes, with_sha256,
-    writable_sample_store,
+    SAMPLE_LEASE, SnapshotFile, sample_store, snapshot_bytes, with_sha256, writable_sample_store,
 };
 use crate::store::commands::{compact, delete, grant_lease, put_with_lease, revoke_lease};
 use crate::store::fixture::{LATEST, LIMITS, StoreFixture};
 
+const SMALL_CHUNK_BYTES: usize = 64;
+
+/// The store is changed each time that this many chunks have been read.
+const CHUNKS_PER_ROUND: u32 = 5;
+
 #[test]
 fn concurrent_writes_do_not_change_a_snapshot() {
-    check_snapshot_during_writes(100, |_| {});
+    let chunk_bytes = 100;
+    check_snapshot_during_writes(chunk_bytes, |_| {});
 }
 
 #[test]
 fn concurrent_writes_and_flushes_do_not_change_a_snapshot() {
-    check_snapshot_during_writes(64, StoreFixture::flush);
-    check_snapshot_during_writes(1000, StoreFixture::flush);
+    for chunk_bytes in [SMALL_CHUNK_BYTES, 1000] {
+        check_snapshot_during_writes(chunk_bytes, StoreFixture::flush);
+    }
 }
 
-/// Alternates between reading five chunks of a snapshot, and changing and compacting the store.
+/// Alternates between reading chunks of a snapshot, and changing and compacting the store.
 /// Each chunk has at most `chunk_bytes` bytes. `after_writes` runs after each round of changes.
 fn check_snapshot_during_writes(chunk_bytes: usize, after_writes: fn(&mut StoreFixture)) {
     let mut fixture = writable_sample_store();
@@ -56,8 +62,9 @@ fn check_snapshot_during_writes(chunk_bytes: usize, after_writes: fn(&mut StoreF
         }
 
         chunks += 1;
-        if chunks.is_multiple_of(5) {
-            write_and_compact(&mut fixture, chunks / 5 - 1);
+        if chunks.is_multiple_of(CHUNKS_PER_ROUND) {
+            let round = chunks / CHUNKS_PER_ROUND - 1;
+            write_and_compact(&mut fixture, round);
             after_writes(&mut fixture);
         }
     }
@@ -117,13 +124,16 @@ fn unpinned_stream_fails_instead_of_omitting_records() {
         fixture.put("a", [n; 100]);
     }
     let mut cursor = SnapshotCursor::begin(&fixture.store, SnapshotScope::Full).unwrap();
-    // Read only the start of the stream: three chunks of at most 64 bytes.
-    read_chunks(&fixture.store, &mut cursor, 3, 64);
+    // Read only the start of the stream.
+    for _ in 0..3 {
+        let chunk = next_chunk(&fixture.store, &mut cursor, SMALL_CHUNK_BYTES).unwrap().unwrap();
+        assert!(chunk.len() <= SMALL_CHUNK_BYTES);
+    }
 
     fixture.compact_all();
     fixture.flush();
 
-    let error = read_until_error(&fixture.store, &mut cursor, 64);
+    let error = read_until_error(&fixture.store, &mut cursor, SMALL_CHUNK_BYTES);
     assert!(matches!(error, ReadError::Refused(Error::Compacted(_))), "{error}");
 }
 

@@ -67,11 +67,14 @@ fn limits_the_size_of_users_and_roles() {
 }
 
 /// A server checks permissions before it proposes a write. The entry records the *auth revision* of
-/// that check, which counts the changes to users and roles. It is 0 if the client had no user.
+/// that check, which counts the changes to users and roles.
 #[test]
 fn rejects_a_write_if_users_changed_since_it_was_authorized() {
+    /// The auth revision in the entry of a client that has not logged in.
+    const NO_USER: u64 = 0;
+
     let mut fixture = StoreFixture::new();
-    assert!(matches!(put_authorized_at(&mut fixture, 0), Outcome::Put(_)));
+    assert!(matches!(put_at_auth_revision(&mut fixture, NO_USER), Outcome::Put(_)));
     assert_eq!(fixture.store.revision(), Revision(2));
 
     // Enable authentication. That leads to auth revision 3, and creates no store revision.
@@ -82,19 +85,19 @@ fn rejects_a_write_if_users_changed_since_it_was_authorized() {
     assert_eq!(fixture.store.revision(), Revision(2));
 
     // A write now needs a user, whose permissions were checked at the current auth revision.
-    assert_eq!(put_authorized_at(&mut fixture, 0), rejected(AuthError::UserNameEmpty));
-    assert_eq!(put_authorized_at(&mut fixture, 2), rejected(AuthError::OldRevision));
-    assert!(matches!(put_authorized_at(&mut fixture, 3), Outcome::Put(_)));
+    assert_eq!(put_at_auth_revision(&mut fixture, NO_USER), rejected(AuthError::UserNameEmpty));
+    assert_eq!(put_at_auth_revision(&mut fixture, 2), rejected(AuthError::OldRevision));
+    assert!(matches!(put_at_auth_revision(&mut fixture, 3), Outcome::Put(_)));
 
     // The checks also work after the users have been flushed to the database. Adding Alice raises
     // the auth revision to 4, which makes revision 3 stale.
     fixture.flush();
     assert_eq!(fixture.apply(&add_user(ROOT)), rejected(AuthError::UserExists));
     fixture.apply_ok(&add_user("alice"));
-    assert_eq!(put_authorized_at(&mut fixture, 3), rejected(AuthError::OldRevision));
+    assert_eq!(put_at_auth_revision(&mut fixture, 3), rejected(AuthError::OldRevision));
 
     fixture.apply_ok(&Command::Auth(AuthChange::Disable));
-    assert!(matches!(put_authorized_at(&mut fixture, 0), Outcome::Put(_)));
+    assert!(matches!(put_at_auth_revision(&mut fixture, NO_USER), Outcome::Put(_)));
 }
 
 #[test]
@@ -110,7 +113,7 @@ fn stops_at_an_entry_with_an_unknown_encoding() {
 }
 
 /// Applies a put whose permissions were checked at this auth revision.
-fn put_authorized_at(fixture: &mut StoreFixture, auth_revision: u64) -> Outcome {
+fn put_at_auth_revision(fixture: &mut StoreFixture, auth_revision: u64) -> Outcome {
     let data = put("a", "").encode_authorized(auth_revision);
     fixture.apply_payload(Payload::Command { id: ProposalId::default(), data })
 }

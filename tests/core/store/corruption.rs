@@ -185,8 +185,9 @@ fn corrupt_encoding<T: Serialize + DeserializeOwned>(message: &mut T, rng: &mut 
 fn set_extreme_field(slice: &mut TransferSlice, tail: &mut TransferTail, rng: &mut Rng) {
     const EXTREMES: [i64; 9] = [i64::MIN, -1, 0, 1, 3, 1 << 40, 1 << 61, i64::MAX - 1, i64::MAX];
     let mut extreme = || rng.choice(EXTREMES).unwrap();
-    let position = KeyRev::new(extreme(), extreme() as u32);
-    let number = extreme();
+    let first_number = extreme();
+    let position = KeyRev::new(first_number, extreme() as u32);
+    let second_number = extreme();
     let index = rng.usize(..slice.records.len());
 
     match rng.u8(..12) {
@@ -194,15 +195,15 @@ fn set_extreme_field(slice: &mut TransferSlice, tail: &mut TransferTail, rng: &m
         1 => slice.records[index].rev = position,
         2 => slice.records[index].key = vec![b'k'; limits::KEY_BYTES_MAX + 1].into(),
         3 => slice.records[index].key = Bytes::new(),
-        4 => slice.records[index].version = position.main.0,
+        4 => slice.records[index].version = first_number,
         5 => slice.records.swap(0, index),
-        6 => tail.revision = Revision(number),
-        7 => tail.compacted = Revision(number),
+        6 => tail.revision = Revision(second_number),
+        7 => tail.compacted = Revision(second_number),
         8 => tail.last = position,
-        9 => tail.at.index = Index(number as u64),
+        9 => tail.at.index = Index(second_number as u64),
         10 => {
-            let lease = Lease { ttl_s: position.main.0, remaining_s: None };
-            tail.leases.push((LeaseId(number), lease));
+            let lease = Lease { ttl_s: first_number, remaining_s: None };
+            tail.leases.push((LeaseId(second_number), lease));
         }
         _ => slice.after = position,
     }

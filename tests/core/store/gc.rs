@@ -6,10 +6,7 @@
 //! fixture's `flush` repeats flush jobs until there is no work left, and `try_flush_once` runs one
 //! job. `is_gc_done(revision)` means that everything compacted at that revision is deleted.
 //! `is_gc_pending` means that another flush would advance GC.
-//!
-//! `ALL_SYNCED` tells `start_flush` that the write-ahead log has synced every entry, so all changes
-//! may be flushed. `headroom_bytes` is the disk space that the database preallocates beyond the
-//! pages in use.
+//! `ALL_SYNCED` lets a flush write every applied entry.
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
 use solder_core::store::{LmdbOptions, TransferId};

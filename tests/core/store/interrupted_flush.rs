@@ -24,11 +24,11 @@ const KEYS: u32 = 300;
 
 #[test]
 fn restart_deletes_orphan_rows() {
-    // Build the expected rows without a power loss (`None`), and count the pauses of a flush.
+    // Build the expected rows, and count the pauses of a flush.
     let mut uninterrupted = open(&SimBackend::new());
     let empty_rows = uninterrupted.rows();
     put_all_keys(&mut uninterrupted, "old");
-    let pauses = flush_with_power_loss(&mut uninterrupted, None);
+    let pauses = flush_and_count_pauses(&mut uninterrupted);
     assert!(pauses > 5, "only {pauses} pauses");
     put_all_keys(&mut uninterrupted, "new");
     uninterrupted.flush();
@@ -39,7 +39,7 @@ fn restart_deletes_orphan_rows() {
         // The later entries never write this key, so they cannot hide an orphan row by overwriting
         // it.
         fixture.put("also", "");
-        assert_eq!(flush_with_power_loss(&mut fixture, Some(pause)), pause);
+        flush_until_power_loss_at(&mut fixture, pause);
         assert_ne!(fixture.rows(), empty_rows);
 
         fixture.crash();
@@ -62,18 +62,18 @@ fn reads_ignore_orphan_rows_while_the_disk_is_full() {
     put_all_keys(&mut fixture, "first");
     fixture.flush();
 
-    let write_and_flush = |sim: &SimBackend, fail_at_pause| {
+    let open_with_unflushed_puts = |sim: &SimBackend| {
         let mut fixture = open(sim);
         put_all_keys(&mut fixture, "lost");
         fixture.put("also lost", "");
-        flush_with_power_loss(&mut fixture, fail_at_pause)
+        fixture
     };
-    let pauses = write_and_flush(&clean.copy(), None);
+    let pauses = flush_and_count_pauses(&mut open_with_unflushed_puts(&clean.copy()));
     assert!(pauses > 5, "only {pauses} pauses");
 
     for pause in 1..=pauses {
         let with_orphans = clean.copy();
-        assert_eq!(write_and_flush(&with_orphans, Some(pause)), pause);
+        flush_until_power_loss_at(&mut open_with_unflushed_puts(&with_orphans), pause);
         check_restart_on_full_disk(&with_orphans, open(&clean.copy()));
     }
 }
@@ -140,9 +140,18 @@ fn put_all_keys(fixture: &mut StoreFixture, value: &str) {
     }
 }
 
+fn flush_and_count_pauses(fixture: &mut StoreFixture) -> u32 {
+    run_flush(fixture, None)
+}
+
+#[track_caller]
+fn flush_until_power_loss_at(fixture: &mut StoreFixture, pause: u32) {
+    assert_eq!(run_flush(fixture, Some(pause)), pause, "the flush ended before the power loss");
+}
+
 /// Flushes everything, unless the power fails at the given pause between two transactions. Returns
 /// the number of pauses that were reached.
-fn flush_with_power_loss(fixture: &mut StoreFixture, fail_at_pause: Option<u32>) -> u32 {
+fn run_flush(fixture: &mut StoreFixture, fail_at_pause: Option<u32>) -> u32 {
     let mut pauses = 0;
     while let Some(job) = fixture.store.start_flush(ALL_SYNCED) {
         let power_fails = || {

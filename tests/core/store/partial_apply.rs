@@ -4,6 +4,8 @@
 //! must not see the command before its last part, and the result must be the same as without
 //! pauses, even if the store crashes at every pause.
 
+use std::ops::Range;
+
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Entry, EntryId,
     KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, Revision, Term, TxnOp, TxnOutcome, TxnRequest,
@@ -56,15 +58,15 @@ fn large_transaction_has_the_same_result_in_parts() {
     // Key 0 is deleted before the nested transaction runs. Its comparison still holds, because
     // comparisons see the store as it was before the outer transaction.
     let nested = TxnRequest {
-        compare: vec![version_is(0, 1)],
-        success: vec![delete_op(1500, KEYS), put_op(KEYS + 1), delete_op(0, KEYS)],
+        compare: vec![has_version(key(0), 1)],
+        success: vec![delete_op(1500..KEYS), put_op(KEYS + 1), delete_op(0..KEYS)],
         failure: vec![put_op(KEYS + 3)],
     };
     let mut success =
-        vec![delete_op(0, 700), put_op(KEYS + 2), delete_op(0, 1500), TxnOp::Txn(Box::new(nested))];
+        vec![delete_op(0..700), put_op(KEYS + 2), delete_op(0..1500), TxnOp::Txn(Box::new(nested))];
     success.extend((KEYS + 10..KEYS + 60).map(put_op));
     // Both comparisons hold: key 1 has version 1, and a missing key counts as version 0.
-    let compare = vec![version_is(1, 1), version_is(KEYS, 0)];
+    let compare = vec![has_version(key(1), 1), has_version(key(KEYS), 0)];
     let txn = TxnRequest { compare, success, failure: Vec::new() };
 
     let outcome = apply_whole_and_in_parts(&Command::Txn(txn));
@@ -100,7 +102,8 @@ fn applies_thousands_of_puts_in_parts() {
 #[test]
 fn rejects_a_different_entry_while_one_is_partly_applied() {
     // With a limit of one byte, even a delete of three keys pauses.
-    let mut fixture = empty_store(1);
+    let pending_bytes_max = 1;
+    let mut fixture = empty_store(pending_bytes_max);
     for n in 0..3 {
         apply_in_parts(&mut fixture, &put(key(n), "value"), AtPause::Continue);
     }
@@ -215,16 +218,14 @@ fn put_op(n: usize) -> TxnOp {
     TxnOp::Put(put_request(key(n), "value"))
 }
 
-/// Deletes the keys with the numbers `start..end`.
-fn delete_op(start: usize, end: usize) -> TxnOp {
-    let range = KeyRange::new(key(start), key(end));
+fn delete_op(keys: Range<usize>) -> TxnOp {
+    let range = KeyRange::new(key(keys.start), key(keys.end));
     TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: true })
 }
 
-/// Checks that key number `n` has this version.
-fn version_is(n: usize, version: i64) -> Compare {
+fn has_version(key: Bytes, version: i64) -> Compare {
     Compare {
-        range: KeyRange::single(key(n)),
+        range: KeyRange::single(key),
         result: CompareResult::Equal,
         value: CompareValue::Version(version),
     }

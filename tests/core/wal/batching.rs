@@ -1,10 +1,7 @@
-//! Tests how many disk writes and syncs the WAL needs. It groups records into *batches*, each of
-//! which costs one write of whole blocks and one sync.
+//! Counts the disk writes and syncs of the write-ahead log (WAL). It groups records into *batches*,
+//! each of which costs one write of whole blocks and one sync.
 //!
-//! The write-ahead log (WAL) runs on a simulated disk that counts operations. A block has 4096
-//! bytes, and a *segment* is one WAL file. `entry(term, index, bytes)` is a log entry with that
-//! much data. The fixture's `append` writes and syncs, and its `write` only writes. `ensure_spare`
-//! allocates the next file if none is ready.
+//! A *segment* is one WAL file. `entry(term, index, bytes)` is a log entry with that much data.
 
 use solder_base::types::limits::COMMAND_BYTES_MAX;
 use solder_core::wal::{Options, Record};
@@ -21,7 +18,7 @@ fn small_record_costs_one_block_and_one_sync() {
     let mut fixture = wal_with_segment_bytes(Options::SEGMENT_BYTES);
     let before = fixture.disk.counts();
 
-    fixture.append(&[entry(1, 1, 200)]);
+    fixture.write_and_sync(&[entry(1, 1, 200)]);
     // The WAL's user is meant to call this after a sync. A spare file is already available, so the
     // call must add no write or sync.
     fixture.wal.ensure_spare().unwrap();
@@ -34,10 +31,10 @@ fn small_record_costs_one_block_and_one_sync() {
 #[test]
 fn empty_write_does_not_touch_the_disk() {
     let mut fixture = wal_with_segment_bytes(Options::SEGMENT_BYTES);
-    fixture.append(&[entry(1, 1, 200)]);
+    fixture.write_and_sync(&[entry(1, 1, 200)]);
     let before = fixture.disk.counts();
 
-    fixture.append(&[]);
+    fixture.write_and_sync(&[]);
 
     assert_eq!(fixture.disk.counts(), before);
 }
@@ -48,7 +45,7 @@ fn many_small_records_cost_one_write_and_one_sync() {
     let before = fixture.disk.counts();
 
     let records: Vec<Record> = (1..=64).map(|index| entry(1, index, 200)).collect();
-    fixture.append(&records);
+    fixture.write_and_sync(&records);
 
     let after = fixture.disk.counts();
     assert_eq!(after.writes - before.writes, 1);
@@ -60,7 +57,7 @@ fn large_write_is_split_into_batches() {
     let mut fixture = wal_with_segment_bytes(Options::SEGMENT_BYTES_MIN);
     let before = fixture.disk.counts();
 
-    fixture.append(&[
+    fixture.write_and_sync(&[
         entry(1, 1, 700_000),
         entry(1, 2, 700_000),
         entry(1, 3, COMMAND_BYTES_MAX),
@@ -73,17 +70,15 @@ fn large_write_is_split_into_batches() {
     let after = fixture.disk.counts();
     assert_eq!(after.writes - before.writes, 5);
     assert_eq!(after.syncs - before.syncs, 5);
-    // A restart with an empty store recovers all four entries.
-    fixture.assert_recovers_model(0);
+    fixture.assert_recovers_all();
 }
 
 /// Recovery relies on this order: it treats a later batch as proof that an earlier one was synced.
 #[test]
 #[should_panic(expected = "batch 2 is written before the one before is durable")]
 fn second_write_without_a_sync_panics() {
-    // The argument is the number of blocks per segment.
-    let mut fixture = WalFixture::new(options(5));
-    fixture.write(&[entry(1, 1, 10)]).unwrap();
+    let mut fixture = wal_with_segment_bytes(5 * BLOCK as u32);
+    fixture.write_without_sync(&[entry(1, 1, 10)]).unwrap();
 
-    let _ = fixture.write(&[entry(1, 2, 10)]);
+    let _ = fixture.write_without_sync(&[entry(1, 2, 10)]);
 }

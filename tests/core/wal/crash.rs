@@ -27,6 +27,11 @@ use test_support::wal::{
 };
 
 const STARTS_PER_SEED: u64 = 25;
+const WRITES_PER_START_MAX: u32 = 40;
+
+/// A power cut interrupts one of the first this many disk operations of a recovery, or of a run.
+const RECOVERY_OPERATIONS: u64 = 6;
+const RUN_OPERATIONS: u64 = 60;
 
 /// In a batch, each record is preceded by its length.
 const RECORD_LENGTH_BYTES: usize = 4;
@@ -137,7 +142,7 @@ impl CrashSimulation {
 
     /// Opens the WAL. If the power fails during recovery, the second attempt must succeed.
     fn start(&mut self) -> Result<(Wal<SimDisk>, Recovered), String> {
-        self.maybe_cut_power_within(6);
+        self.maybe_cut_power_within(RECOVERY_OPERATIONS);
         let seed = self.rng.u64(..);
         if let Ok(opened) = open(self.disk.clone(), &self.options, self.applied, seed) {
             return Ok(opened);
@@ -172,28 +177,26 @@ impl CrashSimulation {
     }
 
     fn run_until_crash(&mut self, mut wal: Wal<SimDisk>) {
-        self.maybe_cut_power_within(60);
-        for _ in 0..self.rng.u32(..40) {
+        self.maybe_cut_power_within(RUN_OPERATIONS);
+        for _ in 0..self.rng.u32(..WRITES_PER_START_MAX) {
             if self.append_random_records(&mut wal).is_err() {
                 break;
             }
         }
 
-        // One time in four, only the process dies, and the kernel keeps its unsynced writes.
-        let is_power_cut = self.rng.u8(..4) > 0;
-        if is_power_cut {
+        // Sometimes only the process dies, and the kernel keeps its unsynced writes.
+        let has_power = self.one_in(4);
+        if !has_power {
             self.disk.crash(&mut self.rng);
         }
         self.disk.set_faults(Faults::default());
     }
 
-    /// Half of the time, plans a power cut during one of the next disk operations.
+    /// Half of the time, plans a power cut during one of the next disk operations. The WAL then
+    /// returns an error, which the test treats as a crash.
     fn maybe_cut_power_within(&mut self, operations: u64) {
         let mut faults = Faults::default();
         if self.rng.bool() {
-            // The power fails in the middle of the nth operation from now, not counting reads. All
-            // later operations fail too, so the WAL returns an error, which the test treats as a
-            // crash.
             faults.operations_until_power_cut = Some(self.rng.u64(1..=operations));
         }
         self.disk.set_faults(faults);
@@ -212,7 +215,7 @@ impl CrashSimulation {
         }
 
         wal.write(&records, &members())?;
-        let is_killed_before_sync = self.rng.u8(..10) == 0;
+        let is_killed_before_sync = self.one_in(10);
         if is_killed_before_sync {
             return Err(Crashed);
         }
@@ -228,10 +231,15 @@ impl CrashSimulation {
         Ok(wal.ensure_spare()?)
     }
 
+    /// Returns true with a probability of 1 / `n`.
+    fn one_in(&mut self, n: u8) -> bool {
+        self.rng.u8(..n) == 0
+    }
+
     /// Sometimes advances the store, which lets the WAL reuse segments.
     fn maybe_apply_entries(&mut self, wal: &mut Wal<SimDisk>) {
         let last_index = self.synced.last().index.0;
-        if self.rng.u8(..3) == 0 && last_index > self.applied {
+        if self.one_in(3) && last_index > self.applied {
             self.applied = self.rng.u64(self.applied..=last_index);
             wal.release(Index(self.applied));
         }
@@ -250,7 +258,8 @@ impl CrashSimulation {
             // An election.
             0..3 => {
                 self.term += 1;
-                records.push(hard_state(self.term, self.rng.u64(1..4)));
+                let vote = self.rng.u64(1..4);
+                records.push(hard_state(self.term, vote));
             }
             // The store receives a snapshot from a peer, and the log restarts after it.
             3 => {
@@ -273,7 +282,7 @@ impl CrashSimulation {
 
     /// Returns entries that extend the log, or that replace some of its unapplied entries.
     fn random_entries(&mut self, last_index: u64) -> Vec<Record> {
-        let truncates = self.rng.u8(..4) == 0;
+        let truncates = self.one_in(4);
         let previous = if truncates { self.rng.u64(self.applied..=last_index) } else { last_index };
         let count = [1, 1, 2, 5][self.rng.usize(..4)];
 

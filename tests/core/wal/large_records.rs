@@ -1,14 +1,11 @@
-//! Tests of WAL records that are larger than a segment (one WAL file) of the configured size.
+//! Tests records that are larger than a segment (one file) of the write-ahead log (WAL).
 //!
-//! The write-ahead log (WAL) runs on a simulated disk. `entry(term, index, bytes)` is a log entry
-//! with that much data. The fixture's `write` does not sync. Its `append` writes, syncs, and adds
-//! the records to a model of the expected content. `reopen(0, seed)` and `assert_recovers_model(0)`
-//! restart with an empty store, so all entries must be recovered. `ensure_spare` allocates the next
-//! file, and `clear_faults` gives the disk unlimited space.
+//! `entry(term, index, bytes)` is a log entry with that much data. `fixture.model` is the content
+//! that the WAL should have. `ensure_spare` allocates the next segment.
 
 use test_support::wal::{BLOCK, Model, entry, options};
 
-use super::fixture::{WalFixture, assert_disk_full, set_capacity};
+use super::fixture::{Restart, WalFixture, assert_disk_full, set_capacity};
 
 const SEGMENT_BLOCKS: u32 = 4;
 const SEGMENT_BYTES: usize = SEGMENT_BLOCKS as usize * BLOCK;
@@ -20,11 +17,15 @@ fn recovers_records_that_are_larger_than_a_segment() {
     let mut index = 1;
     for bytes in [SEGMENT_BYTES, 10, 9 * SEGMENT_BYTES, 10] {
         // The record under test is between two small ones.
-        fixture.append(&[entry(1, index, 10), entry(1, index + 1, bytes), entry(1, index + 2, 10)]);
+        fixture.write_and_sync(&[
+            entry(1, index, 10),
+            entry(1, index + 1, bytes),
+            entry(1, index + 2, 10),
+        ]);
         fixture.wal.ensure_spare().unwrap();
         index += 3;
 
-        let recovered = fixture.reopen(0, index);
+        let recovered = fixture.reopen(Restart { applied: 0, seed: index });
         assert_eq!(Model::from(recovered), fixture.model);
     }
 }
@@ -35,10 +36,10 @@ fn large_record_can_be_retried_after_a_full_disk() {
     let records = [entry(1, 1, 4 * SEGMENT_BYTES)];
 
     set_capacity(&fixture.disk, 3 * SEGMENT_BYTES);
-    assert_disk_full(fixture.write(&records));
+    assert_disk_full(fixture.write_without_sync(&records));
 
-    fixture.clear_faults();
-    fixture.append(&records);
+    fixture.clear_faults_and_size_limit();
+    fixture.write_and_sync(&records);
     fixture.wal.ensure_spare().unwrap();
-    fixture.assert_recovers_model(0);
+    fixture.assert_recovers_all();
 }

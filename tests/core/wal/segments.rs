@@ -7,17 +7,15 @@
 //! `ensure_spare` allocates or deletes spares. The WAL keeps as many as the last release freed, but
 //! at least 2 and at most `SPARES_MAX`. The segment that is being written is always live.
 //!
-//! `entry(term, index, bytes)` is a log entry with that much data. The fixture's `append` writes,
-//! syncs, and adds the records to a model of the expected content. The first argument of `recover`,
-//! `reopen` and `assert_recovers_model` is the last index that the store has applied. Recovery
-//! returns only later entries. The second argument of `reopen` is a random seed.
+//! `entry(term, index, bytes)` is a log entry with that much data. `fixture.model` is the content
+//! that the WAL should have.
 
 use fastrand::Rng;
 use solder_base::types::{EntryId, Index};
 use solder_core::wal::SPARES_MAX;
 use test_support::wal::{BLOCK, Model, entry, options};
 
-use super::fixture::WalFixture;
+use super::fixture::{Restart, WalFixture};
 
 /// Two header blocks, and two blocks for records.
 const SEGMENT_BLOCKS: u32 = 4;
@@ -31,7 +29,7 @@ fn reused_segments_never_return_stale_entries() {
     let mut rng = Rng::with_seed(7);
 
     for index in 1..=5000_u64 {
-        fixture.append(&[entry(1, index, rng.usize(..6000))]);
+        fixture.write_and_sync(&[entry(1, index, rng.usize(..6000))]);
 
         // The store stays three entries behind the WAL.
         let applied = index.saturating_sub(3);
@@ -41,7 +39,7 @@ fn reused_segments_never_return_stale_entries() {
 
         if index % 50 == 0 {
             fixture.disk.crash(&mut rng);
-            let recovered = fixture.reopen(applied, index);
+            let recovered = fixture.reopen(Restart { applied, seed: index });
             assert_eq!(recovered.warning, None);
             assert_eq!(Model::from(recovered), fixture.model);
         }
@@ -60,7 +58,7 @@ fn wal_grows_while_the_store_lags_and_shrinks_afterwards() {
 
     // The store applies nothing, so all segments stay live.
     for index in 1..=40 {
-        fixture.append(&[entry(1, index, FILLS_A_SEGMENT)]);
+        fixture.write_and_sync(&[entry(1, index, FILLS_A_SEGMENT)]);
     }
     let (live, _) = fixture.wal.segments();
     assert_eq!(live, 40);
@@ -74,35 +72,35 @@ fn wal_grows_while_the_store_lags_and_shrinks_afterwards() {
 
     // While the store keeps up, the WAL needs even fewer spares.
     for index in 41..=44 {
-        fixture.append(&[entry(1, index, FILLS_A_SEGMENT)]);
+        fixture.write_and_sync(&[entry(1, index, FILLS_A_SEGMENT)]);
         fixture.wal.release(Index(index));
         fixture.wal.ensure_spare().unwrap();
     }
     assert_eq!(fixture.wal.segments(), (1, 2));
-    assert_eq!(fixture.recover(44).last(), EntryId::new(1, 44));
+    assert_eq!(fixture.recover_after(44).last(), EntryId::new(1, 44));
 }
 
 #[test]
 fn new_segment_size_applies_as_old_segments_are_released() {
     let mut fixture = WalFixture::new(options(SEGMENT_BLOCKS));
     for index in 1..=10 {
-        fixture.append(&[entry(1, index, FILLS_A_SEGMENT)]);
+        fixture.write_and_sync(&[entry(1, index, FILLS_A_SEGMENT)]);
     }
 
-    // Restart with segments of twice the size.
-    fixture.options = options(8);
-    let recovered = fixture.reopen(5, 1);
+    let new_segment_blocks = 2 * SEGMENT_BLOCKS;
+    fixture.options = options(new_segment_blocks);
+    let recovered = fixture.reopen(Restart { applied: 5, seed: 1 });
     assert_eq!(Model::from(recovered), fixture.model.without_applied(5));
 
     // These entries are too large for a segment of the old size.
     for index in 11..=20 {
-        fixture.append(&[entry(1, index, 20_000)]);
+        fixture.write_and_sync(&[entry(1, index, 20_000)]);
         fixture.wal.release(Index(index - 2));
         fixture.wal.ensure_spare().unwrap();
     }
 
     for (slot, file) in fixture.disk.files() {
-        assert_eq!(file.len(), 8 * BLOCK, "file {slot}");
+        assert_eq!(file.len(), new_segment_blocks as usize * BLOCK, "file {slot}");
     }
-    fixture.assert_recovers_model(18);
+    fixture.assert_recovers_after(18);
 }

@@ -13,10 +13,10 @@
 use solder_base::types::{KeyRange, Revision};
 use solder_core::watch::{HubPayload, Options, StreamId, WatchId, WatchRequest};
 
-use super::fixture::{Change, HubFixture};
+use super::event::Change;
+use super::fixture::HubFixture;
 
-/// The store's current revision.
-const REVISIONS: i64 = 1000;
+const LAST_REVISION: i64 = 1000;
 const EVENTS_PER_SCAN: usize = 10;
 
 /// A hub with a long history, whose clients read every message immediately.
@@ -28,8 +28,8 @@ struct ReplayFixture {
 }
 
 impl ReplayFixture {
-    /// Creates a history up to `REVISIONS`, in which each revision changes this many keys.
-    fn new(keys_per_revision: u8) -> ReplayFixture {
+    /// Creates a history up to `LAST_REVISION`, in which each revision changes this many keys.
+    fn with_keys_per_revision(keys_per_revision: u8) -> ReplayFixture {
         let mut fixture = HubFixture::new(Options::default());
         fixture.store.scan_limit = EVENTS_PER_SCAN;
 
@@ -39,19 +39,19 @@ impl ReplayFixture {
         }
 
         // An empty store is already at revision 1.
-        fixture.store.apply(vec![transaction; REVISIONS as usize - 1]);
+        fixture.store.apply(vec![transaction; LAST_REVISION as usize - 1]);
         fixture.deliver_report();
 
         ReplayFixture { fixture, streams: Vec::new(), received: Vec::new() }
     }
 
     /// Creates a watch from revision `start`, and returns its number.
-    fn watch_on_new_stream(&mut self, start: i64) -> usize {
+    fn watch_on_new_stream_from(&mut self, start: i64) -> usize {
         self.streams.push(self.fixture.hub.open_stream());
-        self.watch_on_last_stream(start)
+        self.watch_on_last_stream_from(start)
     }
 
-    fn watch_on_last_stream(&mut self, start: i64) -> usize {
+    fn watch_on_last_stream_from(&mut self, start: i64) -> usize {
         let stream = *self.streams.last().expect("a stream is open");
         let watch = self.received.len();
         let range = KeyRange::prefix(b"k");
@@ -62,8 +62,8 @@ impl ReplayFixture {
         watch
     }
 
-    /// Returns the number of scans that it takes until `watch` has received `revision`.
-    fn scans_until(&mut self, watch: usize, revision: i64) -> usize {
+    /// Runs scans until `watch` has received `revision`, and returns their number.
+    fn scan_until_received(&mut self, watch: usize, revision: i64) -> usize {
         let mut scans = 0;
         loop {
             self.read_messages();
@@ -91,27 +91,27 @@ impl ReplayFixture {
 
 #[test]
 fn recent_watch_does_not_wait_for_replays() {
-    let mut replays = ReplayFixture::new(1);
+    let mut replays = ReplayFixture::with_keys_per_revision(1);
     // Start 20 long replays. The recent watch below must not wait for a scan of each of them.
     for start in (2..500).step_by(25) {
-        replays.watch_on_new_stream(start);
+        replays.watch_on_new_stream_from(start);
     }
 
     for _ in 0..5 {
-        let recent = replays.watch_on_new_stream(REVISIONS);
-        let scans = replays.scans_until(recent, REVISIONS);
+        let recent = replays.watch_on_new_stream_from(LAST_REVISION);
+        let scans = replays.scan_until_received(recent, LAST_REVISION);
         assert!(scans <= 3, "{scans} scans");
     }
 }
 
 #[test]
 fn watch_between_two_replays_makes_progress() {
-    let mut replays = ReplayFixture::new(1);
-    replays.watch_on_new_stream(2);
-    let middle = replays.watch_on_new_stream(400);
-    replays.watch_on_new_stream(600);
+    let mut replays = ReplayFixture::with_keys_per_revision(1);
+    replays.watch_on_new_stream_from(2);
+    let middle = replays.watch_on_new_stream_from(400);
+    replays.watch_on_new_stream_from(600);
 
-    let scans = replays.scans_until(middle, 449);
+    let scans = replays.scan_until_received(middle, 449);
 
     // These 50 revisions fill five scans, and the three watches take turns.
     assert!(scans <= 3 * 5, "{scans} scans");
@@ -121,15 +121,15 @@ fn watch_between_two_replays_makes_progress() {
 fn fragmented_replay_yields_to_another_watch_on_its_stream() {
     // With these sizes, a scan usually ends inside a revision, so messages are sent in fragments.
     for keys_per_revision in [7, 11, 29, 31] {
-        let mut replays = ReplayFixture::new(keys_per_revision);
-        let replay = replays.watch_on_new_stream(2);
-        replays.scans_until(replay, 2);
+        let mut replays = ReplayFixture::with_keys_per_revision(keys_per_revision);
+        let replay = replays.watch_on_new_stream_from(2);
+        replays.scan_until_received(replay, 2);
         // The replay is now inside this revision. The recent watch shares its stream, so it has to
         // wait for the end of that revision, but not for any later one.
         let in_progress = replays.received[replay] + 1;
 
-        let recent = replays.watch_on_last_stream(REVISIONS);
-        replays.scans_until(recent, REVISIONS);
+        let recent = replays.watch_on_last_stream_from(LAST_REVISION);
+        replays.scan_until_received(recent, LAST_REVISION);
 
         assert_eq!(replays.received[replay], in_progress, "the replay finishes only one revision");
     }
@@ -137,12 +137,15 @@ fn fragmented_replay_yields_to_another_watch_on_its_stream() {
 
 #[test]
 fn many_replays_still_share_their_scans() {
-    let mut replays = ReplayFixture::new(1);
-    let watches: Vec<usize> =
-        (2..REVISIONS).step_by(13).map(|start| replays.watch_on_new_stream(start)).collect();
+    let mut replays = ReplayFixture::with_keys_per_revision(1);
+    let watches: Vec<usize> = (2..LAST_REVISION)
+        .step_by(13)
+        .map(|start| replays.watch_on_new_stream_from(start))
+        .collect();
 
-    let scans: usize = watches.iter().map(|&watch| replays.scans_until(watch, REVISIONS)).sum();
+    let scans: usize =
+        watches.iter().map(|&watch| replays.scan_until_received(watch, LAST_REVISION)).sum();
 
     // All 77 watches together need at most three passes over the history.
-    assert!(scans <= 3 * REVISIONS as usize / EVENTS_PER_SCAN, "{scans} scans");
+    assert!(scans <= 3 * LAST_REVISION as usize / EVENTS_PER_SCAN, "{scans} scans");
 }

@@ -6,10 +6,10 @@
 //! is still needed (`pinned_from`). `7.2 a=x` is an event: the third change of revision 7. A
 //! *fragment* is a message that ends inside a revision.
 
-use solder_base::types::{KeyRange, Revision};
+use solder_base::types::KeyRange;
 use solder_core::watch::{HubMessage, HubPayload, KeyInterest, Scan, ScanSlice};
 
-use super::fixture::Event;
+use super::event::{Event, previous};
 
 /// Longer values are shown by their size.
 const SHOWN_BYTES_MAX: usize = 20;
@@ -63,7 +63,7 @@ pub(super) fn scan(scan: &Scan) -> String {
 pub(super) fn slice(slice: &ScanSlice<Event>) -> String {
     let count = slice.events.len();
     if slice.next.sub == 0 {
-        format!("events={count} through={}", Revision(slice.next.main.0 - 1))
+        format!("events={count} through={}", previous(slice.next.main))
     } else {
         format!("events={count} next={}", slice.next)
     }

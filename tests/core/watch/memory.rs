@@ -12,7 +12,10 @@ use std::rc::Rc;
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 use solder_core::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
 
-use super::fixture::revision_start;
+use super::event::revision_start;
+
+const EMPTY_STORE_REVISION: Revision = Revision(1);
+const NEVER_COMPACTED: Revision = Revision(-1);
 
 /// The length of the keys that `key` returns.
 const KEY_BYTES: usize = 10;
@@ -59,8 +62,7 @@ struct Watchers {
 fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usize {
     let count = layout.streams * layout.per_stream;
     let allocated_before = ALLOCATED_BYTES.get();
-    // The store is empty: it is at revision 1, and was never compacted.
-    let mut hub = Hub::new(Options::default(), Revision(1), Revision(-1));
+    let mut hub = Hub::new(Options::default(), EMPTY_STORE_REVISION, NEVER_COMPACTED);
 
     for stream_number in 0..layout.streams {
         let stream = hub.open_stream();
@@ -71,26 +73,30 @@ fn bytes_per_watcher(layout: Watchers, range: impl Fn(usize) -> KeyRange) -> usi
         assert!(hub.next_message(stream).is_none());
     }
 
-    // The hub asks the store for missed events in a scan. An empty response makes the watchers
-    // live, which means that they get new events directly from `publish`.
-    let revision = Revision(2);
-    hub.scan().unwrap();
-    hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: revision_start(revision) }));
+    deliver_one_revision(&mut hub, (0..count).map(|n| range(n).key));
 
-    let events =
-        (0..count).map(|n| Put::new(KeyRev { main: revision, sub: n as u32 }, range(n).key));
-    // The arguments are the last revision that the events cover, and the store's revision. They are
-    // equal, so no watcher has to read from history.
-    hub.publish(events.collect(), revision, revision);
-    // `woken` returns the waiting streams that now have messages.
-    for stream in hub.woken() {
-        while hub.next_message(stream).is_some() {}
-    }
     // All events have been delivered, so none of the measured memory is buffered events.
     assert_eq!(hub.held_bytes(), 0);
     assert_eq!(hub.watchers(), count);
 
     (ALLOCATED_BYTES.get() - allocated_before) / count
+}
+
+/// Publishes a revision that puts these keys, and reads all resulting messages.
+fn deliver_one_revision(hub: &mut Hub<Put>, keys: impl Iterator<Item = Bytes>) {
+    let revision = EMPTY_STORE_REVISION.next();
+
+    // New watchers first ask the store for events that they have missed. There are none.
+    hub.scan().unwrap();
+    hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: revision_start(revision) }));
+
+    let events = (0..).zip(keys).map(|(sub, key)| Put::new(KeyRev { main: revision, sub }, key));
+    let complete_through = revision;
+    hub.publish(events.collect(), complete_through, revision);
+
+    for stream in hub.woken() {
+        while hub.next_message(stream).is_some() {}
+    }
 }
 
 /// An event. It is only a pointer, so the size of its data does not inflate the hub's queues.

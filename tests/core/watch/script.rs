@@ -57,7 +57,9 @@ use goldenscript::{Command, Context};
 use solder_base::types::{Bytes, KeyRange, Revision};
 use solder_core::watch::{KeyInterest, Options, StreamId, WatchId, WatchRequest};
 
-use super::fixture::{Change, HubFixture, Report};
+use super::event::Change;
+use super::fake_store::Report;
+use super::fixture::HubFixture;
 use super::format;
 use crate::raft::scripting::{Args, ScriptResult, run_scripts};
 
@@ -139,7 +141,7 @@ impl WatchRunner {
             "delete" => self.fixture.store.apply(vec![vec![change(&args.required()?, None)]]),
             "txn" => self.txn(args),
             "compact" => self.fixture.store.compact(Revision(args.required()?.parse()?)),
-            "drop_pinned" => self.fixture.store.pinned_after = None,
+            "drop_pinned" => self.fixture.store.retention.drop_pin(),
             "scan_limit" => self.fixture.store.scan_limit = args.required()?.parse()?,
             "publish_limit" => self.fixture.store.publish_limit = args.required()?.parse()?,
             "pause_store" => self.is_store_paused = true,

@@ -23,12 +23,21 @@ fn near(u: &mut Unstructured, value: u64) -> Result<u64> {
     })
 }
 
+/// Returns a member or an unknown node.
+fn any_node(u: &mut Unstructured) -> Result<NodeId> {
+    Ok(NodeId(u.int_in_range(0..=6)?))
+}
+
+fn zeros_up_to(u: &mut Unstructured, bytes_max: usize) -> Result<Bytes> {
+    Ok(Bytes::from(vec![0; u.int_in_range(0..=bytes_max)?]))
+}
+
 pub(super) fn request_id(u: &mut Unstructured) -> Result<ProposalId> {
     Ok(ProposalId { origin: NodeId(u.int_in_range(0..=5)?), number: u.int_in_range(0..=9)? })
 }
 
 pub(super) fn membership_change(u: &mut Unstructured) -> Result<MembershipChange> {
-    let id = NodeId(u.int_in_range(0..=6)?);
+    let id = any_node(u)?;
     Ok(match u.int_in_range(0..=4)? {
         0 => MembershipChange::AddVoter(id),
         1 => MembershipChange::AddLearner(id),
@@ -41,7 +50,7 @@ pub(super) fn membership_change(u: &mut Unstructured) -> Result<MembershipChange
 /// Generates a message from any sender. One in twenty is addressed to another node.
 pub(super) fn envelope(u: &mut Unstructured, node: &Node) -> Result<Envelope> {
     let term = Term(near(u, node.term().0)?);
-    let from = NodeId(u.int_in_range(0..=6)?);
+    let from = any_node(u)?;
     let to = NodeId(if u.ratio(1, 20)? { 2 } else { 1 });
     Ok(Envelope { from, to, term, message: message(u, node)? })
 }
@@ -69,10 +78,7 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
         },
         7 => Message::Heartbeat { commit: index, round: near(u, 1)? },
         8 => Message::HeartbeatAck { round: near(u, 1)?, has_room: flag },
-        9 => Message::Propose {
-            id: request_id(u)?,
-            data: Bytes::from(vec![0; u.int_in_range(0..=500)?]),
-        },
+        9 => Message::Propose { id: request_id(u)?, data: zeros_up_to(u, 500)? },
         10 => Message::ChangeMembers {
             id: request_id(u)?,
             change: membership_change(u)?,
@@ -99,7 +105,7 @@ fn message(u: &mut Unstructured, node: &Node) -> Result<Message> {
 /// (non-voting members). `number` identifies the leader's assignment of a learner to a sender.
 fn relay_message(u: &mut Unstructured, node: &Node, index: Index) -> Result<RelayMessage> {
     let number = near(u, 1)?;
-    let other = NodeId(u.int_in_range(0..=6)?);
+    let other = any_node(u)?;
     let request = RelayRequest { assignment: number, responses: near(u, 0)? };
     let kind = u.int_in_range(0..=7)?;
     let Append { prev, entries, .. } = append(u, node)?;
@@ -159,9 +165,6 @@ fn payload(u: &mut Unstructured) -> Result<Payload> {
             change: membership_change(u)?,
             info: Bytes::new(),
         },
-        _ => Payload::Command {
-            id: request_id(u)?,
-            data: Bytes::from(vec![0; u.int_in_range(0..=900)?]),
-        },
+        _ => Payload::Command { id: request_id(u)?, data: zeros_up_to(u, 900)? },
     })
 }

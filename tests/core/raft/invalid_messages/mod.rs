@@ -3,8 +3,7 @@
 //! Each test runs one real node, and makes up the messages of its peers. A Raft node does no I/O.
 //! It returns its work as a `Ready`: a write for the disk, messages to send, and committed entries
 //! to apply. `SimNode` queues the writes in `unsynced` until `sync`, and the entries until `apply`.
-//! `EntryId::new` takes a term and an index. The last argument of `SimNode::start` is a random
-//! seed.
+//! `EntryId::new` takes a term and an index.
 
 mod generate;
 
@@ -38,7 +37,7 @@ fn tolerates_arbitrary_messages() {
 
 #[test]
 fn does_not_commit_past_the_end_of_a_truncated_log() {
-    let mut node = SimNode::start(options(), Disk::new(voters(2)), 1);
+    let mut node = new_follower();
 
     // The leader replaces three entries with one, all in the same term. No correct leader does
     // that.
@@ -60,7 +59,7 @@ fn does_not_commit_past_the_end_of_a_truncated_log() {
 fn limits_pending_writes_while_the_disk_is_blocked() {
     /// The most unsynced writes that a node may have requested.
     const PENDING_WRITES_MAX: usize = 1024;
-    let mut node = SimNode::start(options(), Disk::new(voters(2)), 1);
+    let mut node = new_follower();
     let message = append(&[EntryId::new(LEADER_TERM, 1)]);
 
     for _ in 0..10 * PENDING_WRITES_MAX {
@@ -77,6 +76,12 @@ fn limits_pending_writes_while_the_disk_is_blocked() {
     assert!(node.unsynced.is_empty());
 }
 
+/// Starts an empty node in a cluster whose other voter is `LEADER`.
+fn new_follower() -> SimNode {
+    let seed = 1;
+    SimNode::start(options(), Disk::new(voters(2)), seed)
+}
+
 /// Starts a voter, or a node that belongs to no cluster yet, with a short log of a few terms.
 fn random_node(u: &mut Unstructured) -> Result<SimNode> {
     let members = voters(u.int_in_range(1..=4)?);
@@ -89,7 +94,8 @@ fn random_node(u: &mut Unstructured) -> Result<SimNode> {
     }
     disk.hard_state.term = Term(term);
 
-    Ok(SimNode::start(options(), disk, u.arbitrary()?))
+    let seed = u.arbitrary()?;
+    Ok(SimNode::start(options(), disk, seed))
 }
 
 fn give_random_input(u: &mut Unstructured, node: &mut SimNode) -> Result<()> {

@@ -15,20 +15,21 @@ use fastrand::Rng;
 use solder_base::types::{Bugs, Bytes, Membership, MembershipChange, NodeId, Payload, ProposalId};
 use solder_core::raft::{Envelope, Options, Role};
 
+use super::network::Network;
 use super::safety::{CheckResult, SafetyChecker};
 use super::workload::{Action, Workload, random_options};
 use crate::raft::sim_node::{Disk, SimNode, voters};
 
 const RUNNING_NODES_MAX: usize = 7;
-/// The next message to arrive is one of this many oldest messages.
-const REORDER_WINDOW: usize = 12;
-/// The share of all one-way links that a partition breaks.
-const BROKEN_LINKS_PERCENT: u32 = 35;
 
 /// Once the faults stop, the cluster must commit a proposal within this many ticks.
 const RECOVERY_TICKS_MAX: u32 = 600;
 /// A leader change can lose that proposal, so it is repeated at this interval.
 const RETRY_TICKS: u32 = 50;
+/// Without faults, a tick has several rounds that deliver, sync and apply. The counts only need to
+/// be generous: work that is left over continues in the next tick.
+const ROUNDS_PER_TICK: u32 = 8;
+const SYNCS_PER_ROUND: u32 = 4;
 
 pub(super) struct RandomCluster {
     rng: Rng,
@@ -38,9 +39,7 @@ pub(super) struct RandomCluster {
     nodes: BTreeMap<NodeId, SimNode>,
     /// The disks of the nodes that are not running. A restart moves a node back to `nodes`.
     crashed: BTreeMap<NodeId, Disk>,
-    in_flight: Vec<Envelope>,
-    /// Links that drop all messages, as (sender, receiver).
-    broken_links: BTreeSet<(NodeId, NodeId)>,
+    network: Network,
     /// The copies of the store that leaders have requested, as (sender, receiver).
     catch_ups: BTreeSet<(NodeId, NodeId)>,
     next_node_id: u64,
@@ -58,12 +57,11 @@ impl RandomCluster {
         let mut cluster = RandomCluster {
             rng,
             next_node_id: workload.voter_count + 1,
+            network: Network::new(&workload),
             workload,
             options,
             nodes: BTreeMap::new(),
             crashed: BTreeMap::new(),
-            in_flight: Vec::new(),
-            broken_links: BTreeSet::new(),
             catch_ups: BTreeSet::new(),
             last_request_number: 1,
             checker: SafetyChecker::default(),
@@ -91,7 +89,7 @@ impl RandomCluster {
             Action::Crash => self.crash(id),
             Action::Restart => self.restart_random_node(),
             Action::Partition => self.partition(),
-            Action::Heal => self.broken_links.clear(),
+            Action::Heal => self.network.heal(),
             Action::Reconfigure => self.reconfigure(id),
             Action::CatchUp => self.advance_catch_up(),
         }
@@ -100,7 +98,7 @@ impl RandomCluster {
 
     /// Ends all faults. The cluster must then elect a leader, and apply a new entry on all members.
     pub(super) fn check_recovery(&mut self) -> CheckResult {
-        self.broken_links.clear();
+        self.network.heal();
         while !self.crashed.is_empty() {
             self.restart_random_node();
         }
@@ -148,29 +146,8 @@ impl RandomCluster {
         ProposalId { origin, number: self.last_request_number }
     }
 
-    /// Delivers more messages when many are in flight. Otherwise, none would arrive in time.
     fn deliver_some(&mut self) {
-        for _ in 0..=self.in_flight.len() / 8 {
-            self.deliver_one();
-        }
-    }
-
-    fn deliver_one(&mut self) {
-        if self.in_flight.is_empty() {
-            return;
-        }
-
-        let position = self.rng.usize(..self.in_flight.len().min(REORDER_WINDOW));
-        let is_duplicated = self.rng.u32(..100) < self.workload.message_duplication_percent;
-        // A duplicated message stays in flight, so a later call picks it again.
-        let envelope = if is_duplicated {
-            self.in_flight[position].clone()
-        } else {
-            self.in_flight.remove(position)
-        };
-
-        let is_lost = self.rng.u32(..100) < self.workload.message_loss_percent;
-        if !is_lost && !self.broken_links.contains(&(envelope.from, envelope.to)) {
+        for envelope in self.network.take_some(&mut self.rng) {
             self.deliver(envelope);
         }
     }
@@ -184,7 +161,7 @@ impl RandomCluster {
     fn sync_some(&mut self, id: NodeId) {
         let count = 1 + self.rng.usize(..4);
         let released = self.node(id).sync(count);
-        self.in_flight.extend(released);
+        self.network.send(released);
     }
 
     fn apply_some(&mut self, id: NodeId) -> CheckResult {
@@ -208,10 +185,11 @@ impl RandomCluster {
     }
 
     fn reconfigure(&mut self, id: NodeId) {
-        if self.rng.u32(..4) == 0 {
-            // `None` lets the node choose the target. This fails unless the node is the leader and
-            // has a voter to transfer to.
-            let _ = self.node(id).raft.transfer_leader(None);
+        let is_leader_transfer = self.rng.u32(..4) == 0;
+        if is_leader_transfer {
+            // This fails unless the node is the leader and has a voter to transfer to.
+            let any_voter = None;
+            let _ = self.node(id).raft.transfer_leader(any_voter);
             return;
         }
 
@@ -229,21 +207,33 @@ impl RandomCluster {
         let member = self.rng.choice(members);
         let learner = self.rng.choice(&membership.learners).copied();
 
-        // 30% of the calls add a learner, 40% promote, 15% demote and 10% remove. The last two arms
-        // overlap: half of the rolls 7 to 9 demote, and the rest remove if they are 8 or 9.
-        match self.rng.u32(..10) {
-            0..3 if self.nodes.len() < RUNNING_NODES_MAX => {
-                let new_id = NodeId(self.next_node_id);
-                self.next_node_id += 1;
-                // The new node knows no members. It learns them from the leader.
-                self.start_node(new_id, Disk::new(Membership::default()));
-                Some(MembershipChange::AddLearner(new_id))
-            }
+        let roll = self.rng.u32(..10);
+        match roll {
+            0..3 => self.start_new_node().map(MembershipChange::AddLearner),
             3..7 => learner.map(MembershipChange::Promote),
-            7.. if member.is_some() && self.rng.bool() => member.map(MembershipChange::Demote),
-            8.. => member.map(MembershipChange::Remove),
-            _ => None,
+            _ => {
+                let member = member?;
+                if self.rng.bool() {
+                    Some(MembershipChange::Demote(member))
+                } else if roll >= 8 {
+                    Some(MembershipChange::Remove(member))
+                } else {
+                    None
+                }
+            }
         }
+    }
+
+    /// Starts a node that knows no members yet, unless too many nodes are running.
+    fn start_new_node(&mut self) -> Option<NodeId> {
+        if self.nodes.len() >= RUNNING_NODES_MAX {
+            return None;
+        }
+
+        let id = NodeId(self.next_node_id);
+        self.next_node_id += 1;
+        self.start_node(id, Disk::new(Membership::default()));
+        Some(id)
     }
 
     fn crash(&mut self, id: NodeId) {
@@ -272,13 +262,7 @@ impl RandomCluster {
 
     fn partition(&mut self) {
         let ids: Vec<NodeId> = self.nodes.keys().chain(self.crashed.keys()).copied().collect();
-        for &from in &ids {
-            for &to in &ids {
-                if self.rng.u32(..100) < BROKEN_LINKS_PERCENT {
-                    self.broken_links.insert((from, to));
-                }
-            }
-        }
+        self.network.partition(&ids, &mut self.rng);
     }
 
     /// Begins a requested catch-up, or ends one that has begun. Other actions happen between the
@@ -296,17 +280,21 @@ impl RandomCluster {
         }
 
         self.catch_ups.remove(&(from, to));
-        if is_possible && self.rng.u32(..10) < 8 {
-            let store = self.nodes[&from].store.clone();
-            // The leader must keep the entries that follow the copy, because the peer needs them
-            // next.
-            self.node(from).raft.pin_log_for(to, store.applied().index);
-            self.node(to).finish_catch_up(store);
+        let succeeds = is_possible && self.rng.u32(..10) < 8;
+        if succeeds {
+            self.copy_store(from, to);
         }
         // The sender learns that the catch-up is over, whether it succeeded or failed.
         if let Some(sender) = self.nodes.get_mut(&from) {
             sender.raft.catch_up_ended(to);
         }
+    }
+
+    fn copy_store(&mut self, from: NodeId, to: NodeId) {
+        let store = self.nodes[&from].store.clone();
+        // The leader must keep the entries that follow the copy, because the peer needs them next.
+        self.node(from).raft.pin_log_for(to, store.applied().index);
+        self.node(to).finish_catch_up(store);
     }
 
     /// Checks the preconditions of a catch-up, which may have changed since it was requested. A
@@ -331,7 +319,7 @@ impl RandomCluster {
                 }
                 self.checker.check_ready(&ready)?;
                 self.catch_ups.extend(ready.catch_up.iter().map(|&peer| (id, peer)));
-                self.in_flight.extend(ready.send);
+                self.network.send(ready.send);
             }
 
             if node.raft.role() == Role::Leader {
@@ -347,17 +335,15 @@ impl RandomCluster {
             node.raft.tick();
         }
 
-        // Each round delivers the messages in flight, and then syncs and applies. The counts only
-        // need to be generous: work that is left over continues in the next tick.
-        for _ in 0..8 {
+        for _ in 0..ROUNDS_PER_TICK {
             self.poll_all()?;
-            for envelope in std::mem::take(&mut self.in_flight) {
+            for envelope in self.network.take_all() {
                 self.deliver(envelope);
             }
             self.poll_all()?;
 
             for id in self.running_ids() {
-                for _ in 0..4 {
+                for _ in 0..SYNCS_PER_ROUND {
                     self.sync_some(id);
                 }
                 self.apply_some(id)?;

@@ -11,6 +11,7 @@
 //! runs rarely trigger have golden scripts instead (`tests/scripts/raft/*_bug_*`).
 
 mod cluster;
+mod network;
 mod safety;
 mod workload;
 
@@ -29,8 +30,12 @@ const FIRST_BUG_SEED: u64 = 470;
 
 #[test]
 fn stays_safe_and_recovers_under_random_faults() {
-    // The seeds run in parallel. The last argument would collect their results, which are empty.
-    random::run_seeds(random::seed_range(0..200), |seed| simulate(seed, Bugs::default()), |()| {});
+    let ignore_result = |()| {};
+    random::run_seeds(
+        random::seed_range(0..200),
+        |seed| simulate(seed, Bugs::default()),
+        ignore_result,
+    );
 }
 
 #[test]

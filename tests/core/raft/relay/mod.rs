@@ -25,6 +25,9 @@ use super::sim_node::empty_entry;
 
 /// The first learner in a cluster of three voters.
 const LEARNER: u64 = 4;
+/// A tick that commits this many entries is busy, with the options of `RelayCluster`.
+const BUSY: usize = 5;
+const IDLE: usize = 0;
 /// The only entry in the log of a new cluster.
 const FIRST_ENTRY: EntryId = EntryId::new(1, 1);
 
@@ -133,10 +136,11 @@ fn leader_and_learner_both_notice_a_partition() {
     assert!(!cluster.node(LEADER).is_responsive(NodeId(5)));
     assert_eq!(cluster.node(5).leader(), None);
 
-    // The statuses list nodes 2, 3, 4 and 5. The leader still has one for learner 4, but it is
-    // older than a check interval, because the learner has not responded since.
+    // The leader's status of learner 4 is older than a check interval, because the learner has not
+    // responded since.
     let statuses = cluster.node(LEADER).replication_statuses();
-    assert!(statuses[2].age_ticks > CHECK_TICKS.into());
+    let isolated = statuses.iter().find(|status| status.id == NodeId(4)).unwrap();
+    assert!(isolated.age_ticks > CHECK_TICKS.into());
 }
 
 #[test]
@@ -233,17 +237,16 @@ fn learner_applies_immediately_and_writes_once_per_tick() {
 fn sources_batch_entries_under_sustained_load_in_a_large_cluster() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 17 });
 
-    // A cluster is large if it has more than `2 * FANOUT` (16) learners. With the fixture's
-    // options, a tick is busy if it commits at least 5 entries. From the fourth busy tick on, all
-    // learners get their entries only at the end of the tick.
+    // A cluster is large if it has more than `2 * FANOUT` (16) learners. From the fourth busy tick
+    // on, all 17 learners get their entries only at the end of the tick.
     for _ in 0..3 {
-        assert_eq!(count_delayed_in_tick(&mut cluster, 5), 0);
+        assert_eq!(count_delayed_in_tick(&mut cluster, BUSY), 0);
     }
-    assert_eq!(count_delayed_in_tick(&mut cluster, 5), 17);
+    assert_eq!(count_delayed_in_tick(&mut cluster, BUSY), 17);
 
     // One idle tick ends the batching.
-    assert_eq!(count_delayed_in_tick(&mut cluster, 0), 0);
-    assert_eq!(count_delayed_in_tick(&mut cluster, 5), 0);
+    assert_eq!(count_delayed_in_tick(&mut cluster, IDLE), 0);
+    assert_eq!(count_delayed_in_tick(&mut cluster, BUSY), 0);
 }
 
 /// 16 learners are one too few for the batching in the previous test.
@@ -251,7 +254,7 @@ fn sources_batch_entries_under_sustained_load_in_a_large_cluster() {
 fn sources_never_batch_entries_in_a_small_cluster() {
     let mut cluster = RelayCluster::start(Size { voters: 3, learners: 16 });
 
-    for entry_count in [5, 5, 5, 5, 0, 5] {
+    for entry_count in [BUSY, BUSY, BUSY, BUSY, IDLE, BUSY] {
         assert_eq!(count_delayed_in_tick(&mut cluster, entry_count), 0);
     }
 }

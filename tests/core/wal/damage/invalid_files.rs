@@ -4,8 +4,6 @@
 //! Each file of the write-ahead log (WAL) starts with two copies of a header, one block each. The
 //! sample's `used_slots` are the files with records, oldest first. Any other file is an unused
 //! *spare*. `sample.recover` opens a disk for a store that has applied the entries up to `APPLIED`.
-//! The last two arguments of `open` are the last index that the store has applied, and a random
-//! seed.
 
 use arbtest::arbitrary::{self, Unstructured};
 use solder_base::types::NodeId;
@@ -13,7 +11,7 @@ use solder_core::wal::{Options, Slot, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BLOCK, Model, SEGMENT_HEADERS_BYTES, open, options};
 
-use super::sample::{APPLIED, SampleWal, file_name};
+use super::sample::{APPLIED, RECOVERY_SEED, SEGMENT_BLOCKS, SampleWal, file_name};
 use crate::wal::fixture::set_format_version;
 
 /// Two header blocks and one batch.
@@ -72,7 +70,9 @@ fn rejects_a_wal_with_a_missing_file() {
     for missing in older_slots {
         let remaining = sample.files.iter().filter(|(slot, _)| slot != missing).cloned();
         // With an empty store, all files are needed.
-        let error = open(SimDisk::with_files(remaining), &sample.options, 0, 2).err();
+        let applied = 0;
+        let error =
+            open(SimDisk::with_files(remaining), &sample.options, applied, RECOVERY_SEED).err();
 
         let is_rejected = matches!(error, Some(WalError::Damaged { .. } | WalError::Gap { .. }));
         assert!(is_rejected, "slot {missing}: {error:?}");
@@ -83,7 +83,7 @@ fn rejects_a_wal_with_a_missing_file() {
 fn rejects_an_empty_disk_if_the_store_has_entries() {
     let applied = 7;
 
-    let error = open(SimDisk::new(), &options(5), applied, 2).err();
+    let error = open(SimDisk::new(), &options(SEGMENT_BLOCKS), applied, RECOVERY_SEED).err();
 
     assert!(matches!(error, Some(WalError::Missing { .. })), "{error:?}");
 }
@@ -93,7 +93,7 @@ fn rejects_the_wal_of_another_member() {
     let sample = SampleWal::new();
     let other_member = Options { member: NodeId(9), ..sample.options.clone() };
 
-    let error = open(sample.copy(), &other_member, APPLIED, 2).err();
+    let error = open(sample.copy(), &other_member, APPLIED, RECOVERY_SEED).err();
 
     assert!(matches!(error, Some(WalError::Foreign { .. })), "{error:?}");
 }
@@ -123,7 +123,9 @@ fn opening_arbitrary_files_does_not_panic() {
         }
 
         let applied = input.int_in_range(0..=50)?;
-        if let Ok((_, recovered)) = open(SimDisk::with_files(files), &sample.options, applied, 2) {
+        if let Ok((_, recovered)) =
+            open(SimDisk::with_files(files), &sample.options, applied, RECOVERY_SEED)
+        {
             // The sample never had this many entries.
             assert!(recovered.entries.len() <= 50);
         }

@@ -27,15 +27,16 @@ fn salvage_restores_an_earlier_state() {
         for offset in (0..sample.file(slot).len()).step_by(DAMAGE_STEP) {
             let disk = sample.damaged_copy(slot, |file| file[offset] ^= 0x10);
             if needs_salvage(&sample, &disk) {
-                check_salvage(&sample, disk, offset as u64);
+                let seed = offset as u64;
+                check_salvage(&sample, disk, seed);
                 salvaged += 1;
             }
         }
 
         let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
         if needs_salvage(&sample, &disk) {
-            // The last argument is only a seed for the power cuts.
-            check_salvage(&sample, disk, 1);
+            let seed = 1;
+            check_salvage(&sample, disk, seed);
             salvaged += 1;
         }
     }
@@ -58,8 +59,7 @@ fn check_salvage(sample: &SampleWal, mut disk: SimDisk, seed: u64) {
 /// first attempt, during the second operation of the second attempt, and so on.
 fn salvage_with_power_cuts(disk: &mut SimDisk, seed: u64) {
     for attempt in 1..12 {
-        // The callback would receive the items that the plan discards.
-        let Some(plan) = SalvagePlan::build(disk, &mut |_| {}).unwrap() else {
+        let Some(plan) = SalvagePlan::build(disk, &mut |_discarded_item| {}).unwrap() else {
             return;
         };
 

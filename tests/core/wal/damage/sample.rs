@@ -1,11 +1,9 @@
-//! Builds the WAL that the damage tests corrupt, and records where each of its batches is stored.
+//! Builds the write-ahead log (WAL) that the damage tests corrupt, and records where each of its
+//! batches is stored.
 //!
-//! A *batch* is the group of records that one sync covers. A *slot* is the number of a WAL file.
-//!
-//! Each file of the write-ahead log (WAL) has five blocks of 4096 bytes: two for headers, and three
-//! for batches. A batch is padded to whole blocks. `entry(term, index, bytes)` is a log entry with
-//! that much data. `hard_state(term, vote)` records a vote. `release` lets the WAL reuse the files
-//! of applied entries. A `Model` is the logical content of a WAL.
+//! A *batch* is the group of records that one sync covers. A *slot* is the number of a WAL file. A
+//! `Model` is a WAL's term, vote and entries. The records are `entry(term, index, bytes)` and
+//! `hard_state(term, vote)`.
 
 use std::cell::RefCell;
 use std::io;
@@ -15,12 +13,19 @@ use solder_base::types::{EntryId, Index};
 use solder_core::wal::{Disk, Options, Record, Recovered, Slot, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{
-    BATCH_HEADER_BYTES, Model, entry, hard_state, open, options, write_and_sync,
+    BATCH_HEADER_BYTES, Model, entry, hard_state, open, open_with_empty_store, options,
+    write_and_sync,
 };
 
 /// The store has the entries up to this index, so the WAL has reused their files. Each of these
 /// entries is a batch of one block, so together they fill about four files.
 pub(super) const APPLIED: u64 = 12;
+
+/// Two blocks for headers, and three for batches. A batch is padded to whole blocks of 4096 bytes.
+pub(super) const SEGMENT_BLOCKS: u32 = 5;
+
+/// The checksums of segments that recovery creates depend on this seed.
+pub(super) const RECOVERY_SEED: u64 = 2;
 
 /// The field of a batch header that holds the size of the payload. See `src/core/wal/batch.rs`.
 const PAYLOAD_SIZE_FIELD: Range<usize> = 24..28;
@@ -46,12 +51,11 @@ pub(super) struct BatchLocation {
 
 impl SampleWal {
     pub(super) fn new() -> SampleWal {
-        let options = options(5);
+        let options = options(SEGMENT_BLOCKS);
         let disk = SimDisk::new();
         let batches = RefCell::new(Vec::new());
         let recording_disk = RecordingDisk { inner: disk.clone(), batches: &batches };
-        // The store has applied nothing yet (0), and the random seed is 1.
-        let (mut wal, _) = open(recording_disk, &options, 0, 1).unwrap();
+        let (mut wal, _) = open_with_empty_store(recording_disk, &options).unwrap();
 
         let mut model = Model::default();
         let mut history = vec![model.clone()];
@@ -100,8 +104,7 @@ impl SampleWal {
 
     /// Opens a copy of the WAL. This may repair the copy.
     pub(super) fn recover(&self, disk: &SimDisk) -> Result<Recovered, WalError> {
-        // The last argument is an arbitrary random seed.
-        let (_, recovered) = open(disk.clone(), &self.options, APPLIED, 2)?;
+        let (_, recovered) = open(disk.clone(), &self.options, APPLIED, RECOVERY_SEED)?;
         Ok(recovered)
     }
 }

@@ -12,18 +12,21 @@
 //! *pinned* while a watch that was once up to date (*live*) still needs it. A stream is *synced* if
 //! all its watches have received everything.
 
+mod generate;
 mod model;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_base::types::{Bytes, KeyRange, Revision};
-use solder_core::watch::{Options, StreamId, WatchId, WatchRequest};
+use solder_base::types::Revision;
+use solder_core::watch::{HubMessage, HubPayload, Options, StreamId, WatchId};
 use test_support::random;
 
-use self::model::{Coverage, StreamModel};
-use super::fixture::{Change, HubFixture};
+use self::generate::{one_in, pick, random_range, random_request, random_transaction};
+use self::model::StreamModel;
+use super::event::Event;
+use super::fixture::HubFixture;
 use super::format;
 
 const STEPS_PER_RUN: u32 = 2000;
@@ -81,15 +84,15 @@ impl WatchSimulation {
     fn new(seed: u64) -> WatchSimulation {
         let mut rng = Rng::with_seed(seed);
         let options = Options {
-            window_bytes_max: [30, 100, 1000][rng.usize(..3)],
-            message_events_max: [1, 3, 1000][rng.usize(..3)],
-            message_bytes_max: [1, 50, 10_000][rng.usize(..3)],
+            window_bytes_max: pick(&mut rng, &[30, 100, 1000]),
+            message_events_max: pick(&mut rng, &[1, 3, 1000]),
+            message_bytes_max: pick(&mut rng, &[1, 50, 10_000]),
             // The hub discards a scan result if no watcher reads from it for this long.
             slice_timeout: Duration::from_millis(100),
         };
         let mut fixture = HubFixture::new(options);
-        fixture.store.scan_limit = [1, 2, 5, 100][rng.usize(..4)];
-        fixture.store.publish_limit = [1, 3, 100][rng.usize(..3)];
+        fixture.store.scan_limit = pick(&mut rng, &[1, 2, 5, 100]);
+        fixture.store.publish_limit = pick(&mut rng, &[1, 3, 100]);
 
         WatchSimulation {
             rng,
@@ -175,7 +178,7 @@ impl WatchSimulation {
 
     /// Applies a batch of transactions. Most batches consist of a single change.
     fn write(&mut self) {
-        let count = if self.rng.u8(..4) == 0 { self.rng.usize(2..6) } else { 1 };
+        let count = if one_in(&mut self.rng, 4) { self.rng.usize(2..6) } else { 1 };
         let transactions = (0..count).map(|_| random_transaction(&mut self.rng)).collect();
         self.fixture.store.apply(transactions);
     }
@@ -193,7 +196,7 @@ impl WatchSimulation {
     fn compact(&mut self) {
         let store = &mut self.fixture.store;
         let newest = store.revision.0;
-        let oldest = (newest - 5).max(store.compacted.0 + 1);
+        let oldest = (newest - 5).max(store.retention.compacted().0 + 1);
         if oldest <= newest {
             store.compact(Revision(self.rng.i64(oldest..=newest)));
         }
@@ -203,7 +206,7 @@ impl WatchSimulation {
     /// this if a watcher takes too long to read pinned history.
     fn drop_pinned(&mut self) {
         if self.may_drop_pinned {
-            self.fixture.store.pinned_after = None;
+            self.fixture.store.retention.drop_pin();
             self.has_dropped_pinned = true;
         }
     }
@@ -299,50 +302,21 @@ impl WatchSimulation {
     }
 }
 
-/// Returns one or two of the letters a, b and c. With only these twelve keys, watches and changes
-/// often overlap.
-fn random_key(rng: &mut Rng) -> Bytes {
-    let length = rng.usize(1..3);
-    let key: Vec<u8> = (0..length).map(|_| rng.u8(b'a'..b'd')).collect();
-    key.into()
+/// Counts what a run has exercised.
+#[derive(Debug, Default)]
+struct Coverage {
+    events: usize,
+    compacted_watches: usize,
 }
 
-fn random_range(rng: &mut Rng) -> KeyRange {
-    let key = random_key(rng);
-    let end = random_key(rng);
-    match rng.u8(..5) {
-        0 | 1 => KeyRange::single(key),
-        2 => KeyRange::prefix(&key),
-        3 => KeyRange::all(),
-        _ => KeyRange::new(key, end),
-    }
-}
-
-/// Returns puts and deletes of distinct keys.
-fn random_transaction(rng: &mut Rng) -> Vec<Change> {
-    let count = if rng.u8(..5) == 0 { rng.usize(2..6) } else { 1 };
-    let mut values = BTreeMap::new();
-    for _ in 0..count {
-        let is_delete = rng.u8(..4) == 0;
-        let value = if is_delete { None } else { Some(".".repeat(rng.usize(..20))) };
-        values.insert(random_key(rng), value);
-    }
-    values.into_iter().map(|(key, value)| Change { key, value }).collect()
-}
-
-/// Returns a watch that starts now, in the near future, or anywhere in the history.
-fn random_request(rng: &mut Rng, range: KeyRange, current: Revision) -> WatchRequest {
-    let start = match rng.u8(..4) {
-        0 => Revision(0),
-        1 => Revision(current.0 + rng.i64(0..6)),
-        _ => Revision(rng.i64(1..=current.0)),
-    };
-    WatchRequest {
-        range,
-        start,
-        prev_kv: rng.bool(),
-        no_put: rng.u8(..6) == 0,
-        no_delete: rng.u8(..6) == 0,
-        progress_notify: (rng.u8(..3) == 0).then_some(Duration::from_millis(300)),
+impl Coverage {
+    fn count(&mut self, message: &HubMessage<Event>) {
+        match &message.payload {
+            HubPayload::Events(events) | HubPayload::Fragment(events) => {
+                self.events += events.len()
+            }
+            HubPayload::Compacted(_) => self.compacted_watches += 1,
+            HubPayload::Progress => {}
+        }
     }
 }

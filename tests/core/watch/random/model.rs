@@ -15,7 +15,8 @@ use std::collections::BTreeMap;
 use solder_base::types::{Bytes, KeyRev, Revision};
 use solder_core::watch::{HubMessage, HubPayload, WatchId, WatchRequest};
 
-use crate::watch::fixture::{Event, FakeStore, revision_start};
+use crate::watch::event::{Event, revision_start};
+use crate::watch::fake_store::FakeStore;
 use crate::watch::format;
 
 #[derive(Default)]
@@ -85,7 +86,10 @@ impl StreamModel {
                 // The changes of the compacted revision itself stay readable. So a compaction may
                 // cancel only a watch whose cursor is before that revision.
                 assert!(watch.next.main < *revision, "{text}, but {watch:?} needs nothing older");
-                assert!(*revision <= store.compacted, "{text}, but the store has that history");
+                assert!(
+                    *revision <= store.retention.compacted(),
+                    "{text}, but the store has that history"
+                );
 
                 let is_pinned = watch.was_live || fragmented.is_some();
                 assert!(!is_pinned || has_dropped_pinned, "{text}, but {watch:?} pins its history");
@@ -151,7 +155,7 @@ impl WatchModel {
         for event in events {
             // The previous value of a change at revision R is in the state at R - 1. A compaction
             // at R or later may have deleted that state, so the event may lack the value.
-            let may_be_compacted = event.rev.main <= store.compacted;
+            let may_be_compacted = event.rev.main <= store.retention.compacted();
             if may_be_compacted && event.prev_value.is_none() {
                 continue;
             }
@@ -163,23 +167,4 @@ impl WatchModel {
 
 fn positions(events: &[Event]) -> Vec<(KeyRev, &Bytes)> {
     events.iter().map(|event| (event.rev, &event.change.key)).collect()
-}
-
-/// Counts what a run has exercised.
-#[derive(Debug, Default)]
-pub(super) struct Coverage {
-    pub(super) events: usize,
-    pub(super) compacted_watches: usize,
-}
-
-impl Coverage {
-    pub(super) fn count(&mut self, message: &HubMessage<Event>) {
-        match &message.payload {
-            HubPayload::Events(events) | HubPayload::Fragment(events) => {
-                self.events += events.len()
-            }
-            HubPayload::Compacted(_) => self.compacted_watches += 1,
-            HubPayload::Progress => {}
-        }
-    }
 }
