@@ -50,12 +50,9 @@ impl Simulation {
     fn back_up_random_node(&mut self) {
         // A leader acknowledges its own entries without sending a message that a peer could
         // remember. That makes its rollback the hardest to detect, so prefer it.
+        let voters = &self.faults.committed_membership.voters;
         let victim = match self.leader() {
-            Some(id)
-                if self.faults.committed_membership.voters.contains(&id) && self.rng.bool() =>
-            {
-                id
-            }
+            Some(leader) if voters.contains(&leader) && self.rng.bool() => leader,
             _ => {
                 let candidates = self.rollback_candidates();
                 self.rng.pick(&candidates)
