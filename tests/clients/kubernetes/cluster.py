@@ -31,30 +31,31 @@ import threading
 import time
 import urllib.parse
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 here = pathlib.Path(__file__).parent
-options = argparse.ArgumentParser(prog="run.sh", description="Run Kubernetes on the store at HOST PORT.")
-options.add_argument("programs", help=argparse.SUPPRESS)
-options.add_argument("host", metavar="HOST")
-options.add_argument("port", metavar="PORT", type=int)
-options.add_argument(
+parser = argparse.ArgumentParser(prog="run.sh", description="Run Kubernetes on the store at HOST PORT.")
+parser.add_argument("programs", help=argparse.SUPPRESS)
+parser.add_argument("host", metavar="HOST")
+parser.add_argument("port", metavar="PORT", type=int)
+parser.add_argument(
     "--base", metavar="PORT", type=int, default=27400, help="use four loopback ports from PORT (default: 27400)"
 )
-options.add_argument(
+parser.add_argument(
     "--restart", metavar="COMMAND", help="restart the store with this bash command, three times during writes"
 )
-options.add_argument(
+parser.add_argument(
     "--idle", metavar="MINUTES", type=float, help="measure the store while three nodes send only heartbeats"
 )
-options.add_argument("--move", metavar="COMMAND", help="first move the data to another store with this bash command")
-options.add_argument("--store-flags", metavar="FLAGS", help="connect the API server with these flags instead")
-options.add_argument("--no-steps", action="store_true", help="skip the steps in expected.txt")
-options.add_argument("--pid", metavar="FILE", help="read the store's PID from FILE (default: the listener on PORT)")
-# `given.programs` is the directory of the Kubernetes binaries, which run.sh passes.
-given = options.parse_args()
+parser.add_argument("--move", metavar="COMMAND", help="first move the data to another store with this bash command")
+parser.add_argument("--store-flags", metavar="FLAGS", help="connect the API server with these flags instead")
+parser.add_argument("--no-steps", action="store_true", help="skip the steps in expected.txt")
+parser.add_argument("--pid", metavar="FILE", help="read the store's PID from FILE (default: the listener on PORT)")
+# `options.programs` is the directory of the Kubernetes binaries, which run.sh passes.
+options = parser.parse_args()
 
-MAPS = "/api/v1/namespaces/{}/configmaps"
+CONFIG_MAPS = "/api/v1/namespaces/{}/configmaps"
 EVENTS = "/api/v1/namespaces/default/events"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -72,7 +73,7 @@ def start(name: str, *command: str) -> None:
     log = open(folder / f"{name}.log", "ab")
     prctl, pr_set_pdeathsig = ctypes.CDLL(None).prctl, 1
     running[name] = subprocess.Popen(
-        [f"{given.programs}/{command[0]}", *command[1:]],
+        [f"{options.programs}/{command[0]}", *command[1:]],
         stdin=subprocess.DEVNULL,
         stdout=log,
         stderr=log,
@@ -93,7 +94,7 @@ def stop(names: list[str]) -> None:
         del running[name]
 
 
-def certificates() -> None:
+def create_credentials() -> None:
     """Creates a CA, server and administrator certificates, a token signing key, and a kubeconfig."""
 
     def openssl(*args: str) -> None:
@@ -135,7 +136,7 @@ def certificates() -> None:
                 "clusters": [
                     {
                         "name": "c",
-                        "cluster": {"server": f"https://127.0.0.1:{given.base}", "certificate-authority": "ca.crt"},
+                        "cluster": {"server": f"https://127.0.0.1:{options.base}", "certificate-authority": "ca.crt"},
                     }
                 ],
                 "users": [{"name": "u", "user": {"client-certificate": "admin.crt", "client-key": "admin.key"}}],
@@ -150,11 +151,11 @@ def store_flags() -> list[str]:
     --store-flags may name files relative to the current directory, as in `--etcd-cafile=ca.crt`. The API server runs in
     another directory, so this makes those names absolute. It does not support names that are already absolute.
     """
-    flags = given.store_flags or f"--etcd-servers=http://{given.host}:{given.port}"
+    flags = options.store_flags or f"--etcd-servers=http://{options.host}:{options.port}"
     return [flag.replace("file=", f"file={os.getcwd()}/") for flag in flags.split()]
 
 
-def api_server(name: str, port: int, *more: str) -> None:
+def start_api_server(name: str, port: int, *more: str) -> None:
     """Starts an API server with the extra flags `more`, and waits until it is ready."""
     start(
         name,
@@ -197,23 +198,25 @@ class Api:
     """One connection to an API server."""
 
     def __init__(self, port: int | None = None, timeout: float = 60) -> None:
-        self.connection = http.client.HTTPSConnection("127.0.0.1", port or given.base, timeout=timeout, context=context)
+        self.connection = http.client.HTTPSConnection(
+            "127.0.0.1", port or options.base, timeout=timeout, context=context
+        )
 
     def open(
-        self, method: str, path: str, body: Any = None, kind: str = "application/json", **query: Any
+        self, method: str, path: str, body: Any = None, content_type: str = "application/json", **query: Any
     ) -> http.client.HTTPResponse:
         path += "?" + urllib.parse.urlencode(query) if query else ""
         try:
-            self.connection.request(method, path, json.dumps(body) if body else None, {"Content-Type": kind})
+            self.connection.request(method, path, json.dumps(body) if body else None, {"Content-Type": content_type})
             return self.connection.getresponse()
         except (OSError, http.client.HTTPException):
             self.connection.close()
             raise
 
     def call(
-        self, method: str, path: str, body: Any = None, kind: str = "application/json", **query: Any
+        self, method: str, path: str, body: Any = None, content_type: str = "application/json", **query: Any
     ) -> tuple[int, Any]:
-        answer = self.open(method, path, body, kind, **query)
+        answer = self.open(method, path, body, content_type, **query)
         text = answer.read()
         return answer.status, json.loads(text) if text[:1] == b"{" else text.decode()
 
@@ -223,7 +226,7 @@ class Watch(threading.Thread):
 
     def __init__(self, namespace: str) -> None:
         super().__init__(daemon=True)
-        self.path = MAPS.format(namespace)
+        self.path = CONFIG_MAPS.format(namespace)
         # The type of each event, and the name of its config map.
         self.seen: list[tuple[str, str]] = []
         self.problems: list[str] = []
@@ -319,13 +322,13 @@ class Nodes(threading.Thread):
             time.sleep(10)
 
 
-def kubectl(command: str, given_input: str | None = None) -> str:
+def kubectl(command: str, stdin: str | None = None) -> str:
     """Returns kubectl's output and exit status. In long output, lines that differ only in numbers are merged."""
     done = subprocess.run(
-        [f"{given.programs}/kubectl", "--kubeconfig=config", "--request-timeout=60s", *shlex.split(command)],
+        [f"{options.programs}/kubectl", "--kubeconfig=config", "--request-timeout=60s", *shlex.split(command)],
         cwd=folder,
         env={**os.environ, "HOME": str(folder)},
-        input=given_input,
+        input=stdin,
         text=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -337,7 +340,7 @@ def kubectl(command: str, given_input: str | None = None) -> str:
     return "\n".join([*lines, f"=> {done.returncode}"])
 
 
-def until(wanted: T, observe: Callable[[], T], seconds: float = 90) -> T:
+def poll_until(wanted: T, observe: Callable[[], T], seconds: float = 90) -> T:
     """Polls until the wanted value appears or the time is up, and returns the last value."""
     end = time.time() + seconds
     while (seen := observe()) != wanted and time.time() < end:
@@ -348,7 +351,7 @@ def until(wanted: T, observe: Callable[[], T], seconds: float = 90) -> T:
 # Steps that need more than one kubectl command. Each returns the text to compare with expected.txt.
 
 
-def five_hundred() -> str:
+def create_500_config_maps() -> str:
     """Creates the config maps m000 to m499. The label `grp` divides them into five groups."""
     maps = [
         {
@@ -362,7 +365,7 @@ def five_hundred() -> str:
     return kubectl("-n t1 create -f -", "\n".join(map(json.dumps, maps)))
 
 
-def lists() -> str:
+def list_with_limits() -> str:
     """Lists with a limit: plainly, from the API server's cache (version 0), and with a label selector."""
     results = []
     queries: list[dict[str, Any]] = [
@@ -371,36 +374,39 @@ def lists() -> str:
         {"limit": 3, "labelSelector": "grp=2"},
     ]
     for query in queries:
-        listed = Api().call("GET", MAPS.format("t1"), **query)[1]
+        listed = Api().call("GET", CONFIG_MAPS.format("t1"), **query)[1]
         remaining = listed["metadata"].get("remainingItemCount")
         more = bool(listed["metadata"].get("continue"))
         results.append(f"{query}: {len(listed['items'])} items, remaining {remaining}, more {more}")
     return "\n".join(results)
 
 
-def pages() -> str:
+def paginate_during_deletes() -> str:
     """Deletes two config maps after the second page. The pages must still show a single revision."""
     api, names, more, count = Api(), [], "", 0
     while True:
-        page = api.call("GET", MAPS.format("t1"), limit=90, **({"continue": more} if more else {}))[1]
+        page = api.call("GET", CONFIG_MAPS.format("t1"), limit=90, **({"continue": more} if more else {}))[1]
         names += [i["metadata"]["name"] for i in page["items"]]
         more, count = page["metadata"].get("continue"), count + 1
         if count == 2:
             kubectl("-n t1 delete configmap m498 m499")
         if not more:
-            now = len(Api().call("GET", MAPS.format("t1"))[1]["items"])
+            now = len(Api().call("GET", CONFIG_MAPS.format("t1"))[1]["items"])
             ordered = names == sorted(names)
             return f"{count} pages, {len(names)} names, sorted {ordered}, with m499 {'m499' in names}, now {now}"
 
 
-def side_by_side() -> str:
+def patch_concurrently() -> str:
     """Sends 20 concurrent patches. None may be lost."""
     codes = []
 
     def patch(i: int) -> None:
         codes.append(
             Api().call(
-                "PATCH", MAPS.format("t1") + "/a", {"data": {f"p{i}": "x"}}, "application/strategic-merge-patch+json"
+                "PATCH",
+                CONFIG_MAPS.format("t1") + "/a",
+                {"data": {f"p{i}": "x"}},
+                "application/strategic-merge-patch+json",
             )[0]
         )
 
@@ -409,35 +415,35 @@ def side_by_side() -> str:
         t.start()
     for t in threads:
         t.join()
-    data = Api().call("GET", MAPS.format("t1") + "/a")[1]["data"]
+    data = Api().call("GET", CONFIG_MAPS.format("t1") + "/a")[1]["data"]
     return f"{codes.count(200)} patched, {sum(k[0] == 'p' for k in data)} there"
 
 
-def deployment() -> str:
+def scale_deployment() -> str:
     """The controller manager creates pods, and the scheduler assigns them to nodes."""
 
-    def placed() -> int:
+    def scheduled_pods() -> int:
         return sum("nodeName" in p["spec"] for p in Api().call("GET", "/api/v1/namespaces/t1/pods")[1]["items"])
 
-    def sets() -> int:
+    def replica_sets() -> int:
         return len(Api().call("GET", "/apis/apps/v1/namespaces/t1/replicasets")[1]["items"])
 
     results = [
         kubectl("-n t1 create deployment web --image=none --replicas=3"),
-        f"{until(3, placed)} pods placed",
+        f"{poll_until(3, scheduled_pods)} pods placed",
         kubectl("-n t1 scale deployment web --replicas=5"),
-        f"{until(5, placed)} pods placed",
+        f"{poll_until(5, scheduled_pods)} pods placed",
         kubectl("-n t1 delete deployment web"),
-        f"{until(0, sets)} replica sets left",
+        f"{poll_until(0, replica_sets)} replica sets left",
     ]
     # No kubelet confirms that a pod has stopped, so only a forced deletion removes the pods.
     kubectl("-n t1 delete pods --all --force --grace-period=0")
-    return "\n".join([*results, f"{until(0, placed)} pods left"])
+    return "\n".join([*results, f"{poll_until(0, scheduled_pods)} pods left"])
 
 
-def watched() -> str:
+def replay_watch() -> str:
     """Replaying the events of a watch must give the current list."""
-    there = sorted(i["metadata"]["name"] for i in Api().call("GET", MAPS.format("t1"))[1]["items"])
+    there = sorted(i["metadata"]["name"] for i in Api().call("GET", CONFIG_MAPS.format("t1"))[1]["items"])
 
     def result() -> list[str]:
         state: set[str] = set()
@@ -445,7 +451,7 @@ def watched() -> str:
             (state.discard if kind == "DELETED" else state.add)(name)
         return sorted(state)
 
-    same = until(there, result, 15) == there
+    same = poll_until(there, result, 15) == there
     added = watch.names("ADDED")
     return (
         f"{len(added)} added, each once {len(added) == len(set(added))}, "
@@ -453,7 +459,7 @@ def watched() -> str:
     )
 
 
-def compaction() -> str:
+def read_after_compaction() -> str:
     """Checks that a compacted revision can no longer be listed or watched, while a new list still works.
 
     A second API server compacts the store every two seconds. The continue token of a paged list names the revision of
@@ -472,16 +478,16 @@ def compaction() -> str:
             },
         )
     page = Api().call("GET", EVENTS, limit=5)[1]
-    api_server("second API server", given.base + 3, "--etcd-compaction-interval=2s")
-    second = len(Api(given.base + 3).call("GET", EVENTS)[1]["items"]) >= 12
+    start_api_server("second API server", options.base + 3, "--etcd-compaction-interval=2s")
+    second = len(Api(options.base + 3).call("GET", EVENTS)[1]["items"]) >= 12
 
     # Advances the revision, then requests the second page. That page expires once its revision is compacted.
-    def turn() -> str:
+    def request_second_page() -> str:
         Api().call("PATCH", EVENTS + "/c00", {"message": str(time.time())}, "application/merge-patch+json")
         status, answer = Api().call("GET", EVENTS, limit=5, **{"continue": page["metadata"]["continue"]})
         return f"{status} {answer.get('reason')}"
 
-    old_page = until("410 Expired", turn)
+    old_page = poll_until("410 Expired", request_second_page)
     old_watch = json.loads(
         Api()
         .open("GET", EVENTS, watch=1, resourceVersion=page["metadata"]["resourceVersion"], timeoutSeconds=5)
@@ -526,13 +532,13 @@ STEPS: list[str | tuple[str, dict[str, Any]] | Callable[[], str]] = [
     "create namespace t1",
     "-n t1 create configmap a --from-literal=x=1",
     "-n t1 create configmap a --from-literal=x=1",
-    five_hundred,
+    create_500_config_maps,
     "-n t1 get configmaps --chunk-size=50 -o name",
-    lists,
-    pages,
+    list_with_limits,
+    paginate_during_deletes,
     """-n t1 patch configmap a -p '{"data":{"y":"2"}}'""",
     "-n t1 get configmap a -o jsonpath={.data}",
-    side_by_side,
+    patch_concurrently,
     "-n t1 annotate configmap a k=v",
     "-n t1 label configmap -l grp=1 z=1",
     "-n t1 get configmaps -l z=1 -o name",
@@ -547,10 +553,10 @@ STEPS: list[str | tuple[str, dict[str, Any]] | Callable[[], str]] = [
     ("-n t1 apply -f -", LEASE),
     """-n t1 patch lease x -p '{"spec":{"holderIdentity":"you"}}'""",
     "-n t1 get lease x -o jsonpath={.spec.holderIdentity}",
-    deployment,
+    scale_deployment,
     "-n t1 delete configmap -l grp=1",
-    watched,
-    compaction,
+    replay_watch,
+    read_after_compaction,
     "delete namespace t1 --timeout=120s",
     "get namespaces -o name",
     "-n t1 get configmaps -o name",
@@ -558,14 +564,14 @@ STEPS: list[str | tuple[str, dict[str, Any]] | Callable[[], str]] = [
 ]
 
 
-def restarts() -> list[str]:
+def check_store_restarts() -> list[str]:
     """Writes config maps while the store restarts three times, and 100 more afterwards. Returns the problems.
 
     Every acknowledged config map must still exist, and a watch must have seen it exactly once.
     """
-    # `kept` has the names of the acknowledged config maps. `after` counts those written after the last restart.
-    seen, kept, failed, slowest = Watch("default"), [], 0, 0.0
-    until(1, lambda: seen.lists, 30)
+    watcher = Watch("default")
+    acknowledged, failed, slowest = [], 0, 0.0
+    poll_until(1, lambda: watcher.lists, 30)
     problems = []
 
     def restart() -> None:
@@ -573,46 +579,46 @@ def restarts() -> list[str]:
             time.sleep(4)
             with open(folder / "restart.log", "ab") as log:
                 code = subprocess.run(
-                    ["bash", "-c", given.restart], stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                    ["bash", "-c", options.restart], stdin=subprocess.DEVNULL, stdout=log, stderr=log
                 ).returncode
             if code:
                 problems.append(f"the restart command returned {code}")
 
-    thread = threading.Thread(target=restart)
-    thread.start()
-    api, number, after = Api(timeout=30), 0, 0
+    restarter = threading.Thread(target=restart)
+    restarter.start()
+    api, number, writes_after_restarts = Api(timeout=30), 0, 0
     end = time.time() + 300
-    while (thread.is_alive() or after < 100) and time.time() < end:
+    while (restarter.is_alive() or writes_after_restarts < 100) and time.time() < end:
         begun, code = time.time(), 0
         try:
-            code = api.call("POST", MAPS.format("default"), {"metadata": {"name": f"r{number}"}})[0]
+            code = api.call("POST", CONFIG_MAPS.format("default"), {"metadata": {"name": f"r{number}"}})[0]
         except (OSError, http.client.HTTPException):
             pass
         slowest = max(slowest, time.time() - begun)
         if code == 201:
-            kept.append(f"r{number}")
-            after += not thread.is_alive()
+            acknowledged.append(f"r{number}")
+            writes_after_restarts += not restarter.is_alive()
         else:
             failed += 1
         number += 1
         time.sleep(0.03)
-    thread.join()
-    if after < 100:
+    restarter.join()
+    if writes_after_restarts < 100:
         problems.append("writes did not resume after the last restart")
-    lost = [name for name in kept if api.call("GET", f"{MAPS.format('default')}/{name}")[0] != 200]
-    missing = until(set[str](), lambda: set(kept) - set(seen.names("ADDED")), 20)
-    added = seen.names("ADDED")
+    lost = [name for name in acknowledged if api.call("GET", f"{CONFIG_MAPS.format('default')}/{name}")[0] != 200]
+    missing = poll_until(set[str](), lambda: set(acknowledged) - set(watcher.names("ADDED")), 20)
+    added = watcher.names("ADDED")
     twice = len(added) - len(set(added))
     print(
-        f"restarts: {len(kept)} config maps acknowledged, {failed} rejected, slowest {slowest:.1f} s, "
-        f"the watch listed again {seen.lists - 1} times"
+        f"restarts: {len(acknowledged)} config maps acknowledged, {failed} rejected, slowest {slowest:.1f} s, "
+        f"the watch listed again {watcher.lists - 1} times"
     )
     for what, names in (("acknowledged, but lost", lost), ("never seen by the watch", sorted(missing))):
         if names:
             problems.append(f"{len(names)} config maps {what}: {' '.join(names[:5])}")
     if twice:
         problems.append(f"the watch saw {twice} config maps twice")
-    return problems + seen.problems[:3]
+    return problems + watcher.problems[:3]
 
 
 def create_custom_resources(count: int) -> list[str]:
@@ -626,7 +632,7 @@ def create_custom_resources(count: int) -> list[str]:
 
     def create_lamp(group: str) -> str:
         path = f"/apis/{group}/v1/namespaces/default/lamps"
-        status = until(201, lambda: api.call("POST", path, {**LAMP, "apiVersion": f"{group}/v1"})[0])
+        status = poll_until(201, lambda: api.call("POST", path, {**LAMP, "apiVersion": f"{group}/v1"})[0])
         assert status == 201, f"{path}: {status}"
         return path
 
@@ -639,7 +645,7 @@ def resource_versions(paths: list[str]) -> dict[str, str]:
 
     def items(path: str) -> Any:
         # The API server rejects requests while it fills its cache.
-        until(200, lambda: api.call("GET", path)[0])
+        poll_until(200, lambda: api.call("GET", path)[0])
         return api.call("GET", path)[1]["items"]
 
     return {
@@ -649,7 +655,7 @@ def resource_versions(paths: list[str]) -> dict[str, str]:
     }
 
 
-def move() -> list[str]:
+def check_move() -> list[str]:
     """Replaces the store while the API server is stopped. No resource version may change."""
     # The API server lists and watches each kind of resource separately, so its restart puts the new store under load.
     lamps = create_custom_resources(200)
@@ -657,8 +663,8 @@ def move() -> list[str]:
     before = resource_versions(paths)
 
     stop(["API server"])
-    subprocess.run(["bash", "-ec", given.move], stdin=subprocess.DEVNULL, check=True)
-    api_server("API server", given.base)
+    subprocess.run(["bash", "-ec", options.move], stdin=subprocess.DEVNULL, check=True)
+    start_api_server("API server", options.base)
 
     after = resource_versions(paths)
     print(f"move: compared the resource versions of {len(before)} objects")
@@ -684,7 +690,7 @@ def store_pid() -> int | None:
         for line in pathlib.Path(f"/proc/net/{table}").read_text().splitlines()[1:]:
             fields = line.split()
             # The state 0A is LISTEN, and field 9 is the socket's inode.
-            if fields[3] == "0A" and int(fields[1].rsplit(":")[-1], 16) == given.port:
+            if fields[3] == "0A" and int(fields[1].rsplit(":")[-1], 16) == options.port:
                 wanted.add(f"socket:[{fields[9]}]")
     for process in pathlib.Path("/proc").glob("[0-9]*"):
         try:
@@ -695,51 +701,65 @@ def store_pid() -> int | None:
     return None
 
 
-def counters(pid: int | None) -> tuple[dict[str, float], dict[str, str], dict[str, float]]:
-    """Returns three maps. The last two are empty without a PID.
-
-    0. The number of requests that the API server has sent to the store, by operation.
-    1. The store's memory in KiB: "VmRSS" is all resident memory, and "RssAnon" the part that no file backs.
-    2. The store's totals: "written" in bytes, and "cpu" in seconds.
-    """
+def store_requests() -> dict[str, float]:
+    """Returns the number of requests that the API server has sent to the store, by operation."""
     requests: dict[str, float] = {}
     for line in Api().call("GET", "/metrics")[1].splitlines():
         if found := re.match(r'etcd_request_duration_seconds_count\{.*operation="(\w+)".*\} (\S+)', line):
             requests[found[1]] = requests.get(found[1], 0) + float(found[2])
-    if not pid:
-        return requests, {}, {}
+    return requests
+
+
+@dataclass
+class ProcessUsage:
+    resident_kib: int
+    # The part of the resident memory that no file backs.
+    anonymous_kib: int
+    written_bytes: int
+    cpu_seconds: float
+
+
+def process_usage(pid: int) -> ProcessUsage:
     process = pathlib.Path(f"/proc/{pid}")
     memory = dict(re.findall(r"(VmRSS|RssAnon):\s+(\d+)", (process / "status").read_text()))
     # After the command name, fields 11 and 12 are the user and system CPU time.
     ticks = (process / "stat").read_text().rsplit(")")[-1].split()
-    return (
-        requests,
-        memory,
-        {
-            "written": int(re.findall(r"^write_bytes: (\d+)", (process / "io").read_text(), re.M)[0]),
-            "cpu": (int(ticks[11]) + int(ticks[12])) / os.sysconf("SC_CLK_TCK"),
-        },
+    return ProcessUsage(
+        resident_kib=int(memory["VmRSS"]),
+        anonymous_kib=int(memory["RssAnon"]),
+        written_bytes=int(re.findall(r"^write_bytes: (\d+)", (process / "io").read_text(), re.M)[0]),
+        cpu_seconds=(int(ticks[11]) + int(ticks[12])) / os.sysconf("SC_CLK_TCK"),
     )
 
 
-def idle(nodes: Nodes) -> None:
+def measure_idle_store(nodes: Nodes) -> None:
     """Prints what the store consumes during --idle minutes of heartbeats. No value fails the test."""
-    pid = int(pathlib.Path(given.pid).read_text()) if given.pid else store_pid()
+    pid = int(pathlib.Path(options.pid).read_text()) if options.pid else store_pid()
     time.sleep(20)  # Let the work from earlier steps finish.
     nodes.slowest = 0
-    before, begun = counters(pid), time.time()
-    time.sleep(given.idle * 60)
-    after, minutes = counters(pid), (time.time() - begun) / 60
-    each = {k: (v - before[0].get(k, 0)) / minutes for k, v in sorted(after[0].items())}
+
+    requests_before = store_requests()
+    usage_before = process_usage(pid) if pid else None
+    begun = time.time()
+    time.sleep(options.idle * 60)
+    requests_after = store_requests()
+    usage_after = process_usage(pid) if pid else None
+    minutes = (time.time() - begun) / 60
+
+    rates = {
+        operation: (count - requests_before.get(operation, 0)) / minutes
+        for operation, count in sorted(requests_after.items())
+    }
     print(
-        f"idle: {minutes:.1f} minutes; the API server's requests per minute: {sum(each.values()):.0f}:",
-        ", ".join(f"{k} {v:.1f}" for k, v in each.items() if v),
+        f"idle: {minutes:.1f} minutes; the API server's requests per minute: {sum(rates.values()):.0f}:",
+        ", ".join(f"{operation} {rate:.1f}" for operation, rate in rates.items() if rate),
     )
     print(f"idle: slowest heartbeat {nodes.slowest:.2f} s")
-    if pid:
-        written_mb = (after[2]["written"] - before[2]["written"]) / 1e6
-        cpu_seconds = after[2]["cpu"] - before[2]["cpu"]
-        rss_mib, anonymous_mib = int(after[1]["VmRSS"]) / 1024, int(after[1]["RssAnon"]) / 1024
+    if usage_before and usage_after:
+        written_mb = (usage_after.written_bytes - usage_before.written_bytes) / 1e6
+        cpu_seconds = usage_after.cpu_seconds - usage_before.cpu_seconds
+        rss_mib = usage_after.resident_kib / 1024
+        anonymous_mib = usage_after.anonymous_kib / 1024
         print(
             f"idle: process {pid}: {written_mb:.2f} MB written, {cpu_seconds:.1f} s of CPU, "
             f"{rss_mib:.0f} MiB resident, {anonymous_mib:.0f} MiB anonymous"
@@ -748,22 +768,18 @@ def idle(nodes: Nodes) -> None:
         print("idle: the store's process is not on this machine, so it was not measured")
 
 
-def main() -> int:
-    global context, watch
-    for port in range(given.base, given.base + 4):
+def require_free_ports() -> None:
+    for port in range(options.base, options.base + 4):
         with socket.socket() as s:
             s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 s.bind(("127.0.0.1", port))
             except OSError:
                 raise SystemExit(f"RESULT: FAIL: port {port} is taken; choose others with --base") from None
-    certificates()
-    context = ssl.create_default_context(cafile=folder / "ca.crt")
-    context.load_cert_chain(folder / "admin.crt", folder / "admin.key")
-    api_server("API server", given.base)
-    if Api().call("GET", "/api/v1/namespaces/t1")[0] != 404:
-        raise SystemExit("RESULT: FAIL: a fresh store is needed; this one has the namespace t1")
-    problems = move() if given.move else []
+
+
+def start_controllers() -> None:
+    """Starts the controller manager and the scheduler."""
     shared = [
         "--kubeconfig=config",
         "--bind-address=127.0.0.1",
@@ -775,42 +791,75 @@ def main() -> int:
         "controller manager",
         "kube-controller-manager",
         *shared,
-        f"--secure-port={given.base + 1}",
+        f"--secure-port={options.base + 1}",
         "--service-account-private-key-file=tokens.key",
         "--root-ca-file=ca.crt",
     )
-    start("scheduler", "kube-scheduler", *shared, f"--secure-port={given.base + 2}")
-    nodes, watch = Nodes(), Watch("t1")
-    got = {}
-    for number, step in enumerate([] if given.no_steps else STEPS, 1):
+    start("scheduler", "kube-scheduler", *shared, f"--secure-port={options.base + 2}")
+
+
+def run_steps() -> dict[str, str]:
+    """Runs STEPS, and returns the text of each step by its number and name."""
+    texts = {}
+    for number, step in enumerate(STEPS, 1):
         if callable(step):
             name, text = step.__name__.replace("_", " "), step()
         elif isinstance(step, tuple):
-            name, text = f"kubectl {step[0]} <<< {step[1]['kind']}", kubectl(step[0], json.dumps(step[1]))
+            command, manifest = step
+            name, text = f"kubectl {command} <<< {manifest['kind']}", kubectl(command, json.dumps(manifest))
         else:
             name, text = f"kubectl {step}", kubectl(step)
-        got[f"{number} {name}"] = text + "\n"
-    expected = here / "expected.txt"
-    if os.environ.get("RECORD") and got:
-        expected.write_text("".join(f"### {name}\n{text}" for name, text in got.items()))
-    want = {} if given.no_steps else dict(part.split("\n", 1) for part in expected.read_text().split("### ")[1:])
+        texts[f"{number} {name}"] = text + "\n"
+    return texts
+
+
+def record_expected(texts: dict[str, str]) -> None:
+    (here / "expected.txt").write_text("".join(f"### {name}\n{text}" for name, text in texts.items()))
+
+
+def read_expected() -> dict[str, str]:
+    sections = (here / "expected.txt").read_text().split("### ")[1:]
+    return dict(section.split("\n", 1) for section in sections)
+
+
+def step_matches(name: str, expected: str, actual: str) -> bool:
+    """Compares the texts of a step, and prints the first differences."""
+    diff = difflib.unified_diff(expected.splitlines(), actual.splitlines(), n=0, lineterm="")
+    differences = [line for line in diff if not line.startswith(("---", "+++", "@@"))]
+    if differences:
+        print(f"BAD: {name}", *(f"  {line[:200]}" for line in differences[:6]), sep="\n")
+    return not differences
+
+
+def main() -> int:
+    global context, watch
+    require_free_ports()
+    create_credentials()
+    context = ssl.create_default_context(cafile=folder / "ca.crt")
+    context.load_cert_chain(folder / "admin.crt", folder / "admin.key")
+    start_api_server("API server", options.base)
+    if Api().call("GET", "/api/v1/namespaces/t1")[0] != 404:
+        raise SystemExit("RESULT: FAIL: a fresh store is needed; this one has the namespace t1")
+    problems = check_move() if options.move else []
+    start_controllers()
+    nodes, watch = Nodes(), Watch("t1")
+
+    expected: dict[str, str] = {}
     bad = 0
-    for name in want:
-        lines = [
-            line
-            for line in difflib.unified_diff(want[name].splitlines(), got.get(name, "").splitlines(), n=0, lineterm="")
-            if not re.match(r"---|\+\+\+|@@", line)
-        ]
-        if lines:
-            bad += 1
-            print(f"BAD: {name}", *(f"  {line[:200]}" for line in lines[:6]), sep="\n")
-    problems += restarts() if given.restart else []
-    if given.idle:
-        idle(nodes)
+    if not options.no_steps:
+        actual = run_steps()
+        if os.environ.get("RECORD"):
+            record_expected(actual)
+        expected = read_expected()
+        bad = sum(not step_matches(name, text, actual.get(name, "")) for name, text in expected.items())
+
+    problems += check_store_restarts() if options.restart else []
+    if options.idle:
+        measure_idle_store(nodes)
     problems += [f"the {name} exited unexpectedly" for name, process in running.items() if process.poll() is not None]
     for problem in problems:
         print(f"BAD: {problem}")
-    steps = f"{len(want) - bad} of {len(want)} steps match etcd" if want else "without the steps"
+    steps = f"{len(expected) - bad} of {len(expected)} steps match etcd" if expected else "without the steps"
     print(f"RESULT: {'FAIL' if bad or problems else 'PASS'}: {steps}, {len(problems)} other problems")
     return 1 if bad or problems else 0
 
