@@ -85,12 +85,10 @@ impl Fault {
         Fault::RemoveAndRejoin,
     ];
 
-    /// Returns whether the fault can be injected after another, which may have left no leader. The
-    /// other faults either look up the leader, wait for a healthy cluster, or (`LossyNetwork`) may
-    /// restore links that an earlier fault has cut. The random test skips them unless they come
-    /// first in a round.
-    pub(super) fn works_without_leader(self) -> bool {
-        matches!(
+    /// Returns whether earlier faults must be healed first. Such a fault looks up the leader, waits
+    /// for healthy members, or (`LossyNetwork`) may restore links that an earlier fault has cut.
+    pub(super) fn needs_healthy_cluster(self) -> bool {
+        !matches!(
             self,
             Fault::IsolateAny
                 | Fault::Partition

@@ -1,13 +1,9 @@
-//! Runs the workload against a randomly configured cluster, while injecting random faults.
+//! Runs clients against a randomly configured cluster, while injecting random partitions, crashes,
+//! pauses and membership changes.
 //!
-//! Each round injects up to four overlapping faults, and then heals them. The cluster must accept
-//! writes again after every round. At the end, everything that the clients saw must be consistent,
-//! and no member may use too much memory.
-//!
-//! `Workload` runs clients and watches against real servers. Its `verify` checks that the history
-//! is linearizable, that no watch missed an event, and that all members have the same data.
-//! `Nemesis` injects partitions, crashes, pauses and membership changes. `rounds(a, b)` is `a`, or
-//! `b` with `THOROUGH=1`.
+//! Each round injects up to four faults, and then heals them. The cluster must accept writes again
+//! after every round. At the end, everything that the clients saw must be consistent, and no member
+//! may use too much memory.
 
 use fastrand::Rng;
 use test_support::{Cluster, random};
@@ -76,15 +72,15 @@ fn inject_faults(cluster: &mut Cluster, rng: Rng, rounds: u64) {
         let faults = nemesis.choose_faults();
         println!("round {round}: {faults:?}");
 
-        for (index, fault) in faults.into_iter().enumerate() {
-            // Only the first fault of a round can count on there being a leader.
-            if index == 0 || fault.works_without_leader() {
+        // Faults overlap, except that a fault that needs a healthy cluster starts a new group.
+        for group in faults.chunk_by(|_, next| !next.needs_healthy_cluster()) {
+            for &fault in group {
                 nemesis.inject(fault);
                 nemesis.sleep();
             }
-        }
 
-        nemesis.heal();
-        wait_for_write(&addresses);
+            nemesis.heal();
+            wait_for_write(&addresses);
+        }
     }
 }
