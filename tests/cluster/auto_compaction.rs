@@ -1,12 +1,7 @@
 //! Automatic compaction with mixed settings, and across restarts.
 //!
 //! Compaction deletes the revisions that are older than `--auto-compaction-retention`, which each
-//! member sets for itself, here also through an environment variable. Member 0 is the only voter,
-//! and so the leader. `join_learner` adds and starts a learner, a member that replicates but does
-//! not vote.
-//!
-//! The suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
-//! behaviour.
+//! member sets for itself, with the flag or an environment variable.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -17,21 +12,24 @@ use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
 use test_support::wait::until;
 
-const RETENTION: &str = "SOLDER_AUTO_COMPACTION_RETENTION";
+/// The only voter.
+const LEADER: usize = 0;
+
+const RETENTION_VARIABLE: &str = "SOLDER_AUTO_COMPACTION_RETENTION";
 
 /// The gRPC code of a read at a compacted revision.
 const OUT_OF_RANGE: i64 = 11;
 
 /// Writes a key twice, and returns a revision before the second write.
 fn write_history(cluster: &Cluster) -> i64 {
-    cluster.put(0, "key", "old");
-    let revision = cluster.wait_for_status(0).revision;
-    cluster.put(0, "key", "new");
+    cluster.put(LEADER, "key", "old");
+    let revision = cluster.wait_for_status(LEADER).revision;
+    cluster.put(LEADER, "key", "new");
     revision
 }
 
 fn is_compacted(cluster: &Cluster, revision: i64) -> bool {
-    let response = cluster.client(0).range(&json!({"key": b64(b"key"), "revision": revision}));
+    let response = cluster.client(LEADER).range(&json!({"key": b64(b"key"), "revision": revision}));
     matches!(response, Err(CallError::Rejected { code: OUT_OF_RANGE, .. }))
 }
 
@@ -43,7 +41,7 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
     // A learner never leads, so an election cannot change whose setting applies.
     let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
-    cluster.set_env(learner, RETENTION, "1s");
+    cluster.set_env(learner, RETENTION_VARIABLE, "1s");
     cluster.stop(learner);
     cluster.spawn(learner);
 
@@ -53,9 +51,9 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
 
     // Any setting of the leader overrides the learner's, including "0", which disables compaction.
     for retention in ["0", "1h"] {
-        cluster.set_env(0, RETENTION, retention);
-        cluster.stop(0);
-        cluster.spawn(0);
+        cluster.set_env(LEADER, RETENTION_VARIABLE, retention);
+        cluster.stop(LEADER);
+        cluster.spawn(LEADER);
         let revision = write_history(&cluster);
         until("the learner has the history", || {
             cluster.wait_for_status(learner).revision > revision
@@ -83,9 +81,9 @@ fn compacts_even_if_restarted_more_often_than_the_retention_period() {
             assert!(started.elapsed() >= Duration::from_secs(6), "history was compacted early");
             return;
         }
-        cluster.kill(0);
-        cluster.spawn(0);
-        cluster.wait_until_serving(0);
+        cluster.kill(LEADER);
+        cluster.spawn(LEADER);
+        cluster.wait_until_serving(LEADER);
     }
     panic!("history was never compacted");
 }

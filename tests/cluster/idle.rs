@@ -1,14 +1,6 @@
-//! Idle members must do little work. These tests count how often a member's threads wake up, and
-//! how often it rebuilds the keys of its services.
-//!
-//! Solder runs on small boards, where each wake-up costs power. `usage().wakeups()` is the kernel's
-//! count of how often a process's threads have slept. A *tick* is Raft's periodic timer. A
-//! *service* is a port that a board health-checks and publishes as a key under `services/`.
-//!
-//! `join_learner` adds and starts a learner, a member that replicates but does not vote. The suite
-//! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! Idle members must do little work, because each wake-up costs power on a small board. These tests
+//! read the kernel's count of how often a member's threads have slept and woken up.
 
-use std::net::TcpListener;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,9 +10,6 @@ use test_support::{Cluster, Server, wait};
 
 /// Long enough to contain one round of the periodic tasks.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(6);
-
-/// Logged at debug level for each rebuild of the service keys.
-const REBUILD_LOG: &str = "rebuilding the keys";
 
 struct WakeupLimit {
     role: &'static str,
@@ -48,9 +37,9 @@ fn check_wakeup_rates(cluster: &Cluster, limits: &[WakeupLimit]) -> Result<(), S
     Ok(())
 }
 
-/// A tick occurs every 100 ms, or 600 times per minute. Voters wake for each tick, while an idle
-/// learner sleeps through the ticks that have no effect. A learner that woke for every tick would
-/// exceed its limit.
+/// Raft's timer ticks 600 times per minute. Voters wake for each tick, while an idle learner sleeps
+/// through the ticks that have no effect. A learner that woke for every tick would exceed its
+/// limit.
 ///
 /// The limits also check how the main thread sleeps (`src/node/engine/block_on.rs`). Under load, it
 /// sleeps in `async_io::block_on`, where each event wakes a background thread about ten times. When
@@ -137,44 +126,4 @@ fn http2_frames_to_an_idle_member_need_few_wake_ups() {
         connection.write(PING_FRAME);
         connection.read_until("any text");
     });
-}
-
-/// Accepts the pending connections of TCP health checks, and returns their number.
-fn accept_checks(listener: &TcpListener) -> usize {
-    listener.incoming().map_while(Result::ok).count()
-}
-
-#[test]
-fn health_checks_with_unchanged_results_rebuild_no_keys() {
-    const SERVICES: usize = 50;
-    if skip_on_etcd() {
-        return;
-    }
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.set_nonblocking(true).unwrap();
-    let port = listener.local_addr().unwrap().port();
-
-    let settings =
-        format!("port = {port}\ncheck = 'tcp:127.0.0.1:{port}'\ninterval = 1\nfailures = 10");
-    let mut config = String::new();
-    for number in 0..SERVICES {
-        config += &format!("[service.s{number}]\n{settings}\n");
-    }
-    let server =
-        Server::new().args("--no-mdns --dns=off --log-level=debug").config(&config).started();
-
-    wait::until("all services are published", || {
-        accept_checks(&listener);
-        server.client().get_prefix(b"services/").is_ok_and(|found| found.kvs.len() == SERVICES)
-    });
-    // Publishing has caused rebuilds. Later checks all succeed again, so they must cause no more.
-    let rebuilds = server.log().matches(REBUILD_LOG).count();
-    assert!(rebuilds > 0, "the log reports no rebuilds");
-
-    let mut checks = 0;
-    wait::until("every service is checked three more times", || {
-        checks += accept_checks(&listener);
-        checks >= 3 * SERVICES
-    });
-    assert_eq!(server.log().matches(REBUILD_LOG).count(), rebuilds);
 }

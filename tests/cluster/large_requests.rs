@@ -1,12 +1,8 @@
 //! Requests that exceed the defaults of `--max-request-bytes` and `--max-txn-ops`.
 //!
 //! Version 0.2 cannot replicate such requests. So a cluster accepts them only once all members are
-//! newer, and the first such request rules out a downgrade.
-//!
-//! A *feature level* numbers the Raft commands that a version supports, and each member publishes
-//! its level to the cluster. A board records in `member.toml` that it has stored a large request.
-//! `golden::assert_message` compares a message with this file's `.golden` file. The suite can also
-//! run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! newer, and the first such request rules out a downgrade. Each member tells the cluster which
+//! requests it supports by publishing a number, its *feature level*.
 
 use std::fs;
 use std::time::Duration;
@@ -30,7 +26,7 @@ const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
 const VERSION_0_2: &str = "1";
 const CURRENT_VERSION: &str = "2";
 
-fn puts(count: usize) -> Vec<Value> {
+fn put_ops(count: usize) -> Vec<Value> {
     let put = |number| json!({"request_put": {"key": b64(format!("k{number}").as_bytes())}});
     (0..count).map(put).collect()
 }
@@ -73,7 +69,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     cluster.start_all();
     wait::until("both members are listed", || cluster.member_ids("new").keys().eq(members));
 
-    let over_default_limit = puts(DEFAULT_MAX_TXN_OPS + 1);
+    let over_default_limit = put_ops(DEFAULT_MAX_TXN_OPS + 1);
     let error = rejected_txn(cluster.server("new"), &over_default_limit);
     golden::assert_message("old member", &error);
 
@@ -81,12 +77,12 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     cluster.stop_and_assert_success("old");
     cluster.set_env("old", VERSION_VARIABLE, CURRENT_VERSION);
     cluster.start_all();
-    wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(DEFAULT_MAX_TXN_OPS)));
+    wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &put_ops(DEFAULT_MAX_TXN_OPS)));
     assert!(!forbids_downgrade(cluster.server("new")));
 
     // A member with default limits replicates a large request, but does not accept one from a
     // client.
-    let response = wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &puts(1500)));
+    let response = wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &put_ops(1500)));
     cluster.assert_same_data_at(revision(&response).unwrap());
     wait::until("a downgrade is ruled out", || forbids_downgrade(cluster.server("old")));
     assert_eq!(rejected_txn(cluster.server("old"), &over_default_limit), TOO_MANY_OPS);
@@ -161,7 +157,7 @@ fn default_limits_never_rule_out_a_downgrade() {
     // The range includes Solder's hidden keys. The server splits the delete to skip them, which
     // adds two operations and exceeds the limit. Hidden keys hold Solder's own state, and clients
     // may not delete them.
-    let mut ops = puts(DEFAULT_MAX_TXN_OPS - 1);
+    let mut ops = put_ops(DEFAULT_MAX_TXN_OPS - 1);
     ops.push(json!({"request_delete_range": {"key": b64(b"!"), "range_end": b64(b"a")}}));
 
     assert_eq!(rejected_txn(&server, &ops), TOO_MANY_OPS);

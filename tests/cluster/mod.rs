@@ -11,6 +11,7 @@ mod large_requests;
 mod members;
 mod real_time;
 mod service_catalog;
+mod service_checks;
 mod service_lease;
 mod service_load;
 mod service_views;

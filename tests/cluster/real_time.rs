@@ -1,12 +1,10 @@
-//! Solder's long waits at their real length. Most other tests shorten them.
+//! Solder's long waits at their real length. Other tests run them three times faster.
 //!
 //! Each test checks that the wait ends, and that it does not end early. A busy machine can only
 //! make it end later.
 //!
-//! Test servers normally divide these waits by three, and `use_real_time` turns that off. A board
-//! publishes each of its *services* (a port, such as a web server's) and *devices* (a GPIO line) as
-//! keys with a lease, so the keys disappear when the board dies. The suite can also run against a
-//! real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! A board publishes its services and GPIO devices as keys with a lease, so the keys disappear when
+//! the board dies.
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,12 +1,9 @@
 //! The service catalog is a cache of the keys `services/SERVICE/BOARD`, each of which describes one
-//! instance. These tests check that it follows the store and the member list.
+//! instance of a service. These tests check that it follows the store and the member list.
 //!
-//! A drain takes an instance or a whole board out of service. Drains are stored in hidden keys.
-//!
-//! A *service* is a named program, such as `web`, and an *instance* is one address at which it
-//! runs. Solder serves the catalog at `/services`, and through Consul's API under `/v1`. In that
-//! API, a *blocking query* with `?index=N` responds once the service's index exceeds N. The suite
-//! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! Solder serves the catalog at `/services`, and through Consul's API under `/v1`. There, a
+//! *blocking query* with `?index=N` responds once the service's index exceeds N. A *drain* takes a
+//! board's instances out of service.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -79,7 +76,7 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
     }
     let server = Server::new().args(["--name=hall"]).started();
     let all_keys = json!({"key": b64(b"\0"), "range_end": b64(b"\0")});
-    let mut watch = open_watch(server.address(), &[], &all_keys);
+    let mut watch = open_watch(server.address(), &all_keys);
 
     send(&server, "PUT", "/drains/hall");
     assert_eq!(get(&server, "/drains")[0]["board"], "hall");
@@ -99,21 +96,23 @@ fn the_instances_and_drains_of_a_removed_board_disappear() {
     cluster.flags.push("--no-mdns".to_owned());
     let cluster = cluster.bootstrap();
 
-    send(cluster.server(1), "PUT", "/services/web?port=9000&check=off");
-    until("web is listed", || get(cluster.server(0), "/services") != json!({}));
+    send(cluster.server("attic"), "PUT", "/services/web?port=9000&check=off");
+    until("web is listed", || get(cluster.server("hall"), "/services") != json!({}));
     until("attic is drained", || {
-        connect(cluster.server(0)).send("PUT", "/drains/attic", &[], b"").status < 300
+        connect(cluster.server("hall")).send("PUT", "/drains/attic", &[], b"").status < 300
     });
 
-    let id = cluster.id(1);
+    let id = cluster.id("attic");
     until("attic is removed", || {
         // A request that fails may still take effect.
-        let _ = cluster.client(0).call("/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
-        !cluster.member_ids(0).contains_key("attic")
+        let _ = cluster
+            .client("hall")
+            .call("/v3/cluster/member/remove", &json!({"ID": id.to_string()}));
+        !cluster.member_ids("hall").contains_key("attic")
     });
 
-    until("web is gone", || get(cluster.server(0), "/services") == json!({}));
-    assert_eq!(get(cluster.server(0), "/drains"), json!([]));
+    until("web is gone", || get(cluster.server("hall"), "/services") == json!({}));
+    assert_eq!(get(cluster.server("hall"), "/drains"), json!([]));
 }
 
 #[test]

@@ -1,10 +1,8 @@
 //! A board attaches its service instances to a lease, so that they disappear when it dies.
 //! `benches/discovery.py` measures how long that takes.
 //!
-//! `solder service add web` registers an *instance* of the service `web`, which the board `hall`
-//! publishes as the key `services/web/hall`. The lease must outlast an election, during which it
-//! cannot be renewed. `use_real_time` turns off the shortened waits of test servers. The suite can
-//! also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! `solder service add web` makes the board `hall` publish the key `services/web/hall`. That key's
+//! lease must outlast an election, during which it cannot be renewed.
 
 use serde_json::json;
 use test_support::client::b64;

@@ -1,10 +1,7 @@
 //! A board under load from many instances, many waiting clients, or one client that never pauses.
 //!
-//! An *instance* is one address of a named service, which a board registers and publishes as a key
-//! with a lease. Solder also serves the instances through Consul's API under `/v1`. *Draining* a
-//! board takes all of its instances out of service, which Consul's API reports as maintenance.
-//! Anonymous memory is memory that no file backs. The suite can also run against a real etcd.
-//! `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! An *instance* is one address of a named service, which a board publishes as a key with a lease.
+//! Clients wait for changes of the instances through Consul's API under `/v1`.
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;

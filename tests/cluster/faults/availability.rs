@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use test_support::wait::TIMEOUT;
 use test_support::{Client, Cluster, StopFlag};
 
-use super::rotated;
+use super::starting_at;
 use crate::storage::history::failover::FailoverClient;
 
 const WRITERS: usize = 4;
@@ -82,9 +82,8 @@ fn write_continuously(
     stop: &StopFlag,
 ) {
     let key = format!("downtime/{writer}");
-    // `rotated` moves the first `writer` addresses to the end, and the client uses the first
-    // address until `fail_over` is called.
-    let mut client = FailoverClient::new(&rotated(addresses, writer), Duration::from_secs(5));
+    let timeout = Duration::from_secs(5);
+    let mut client = FailoverClient::new(&starting_at(addresses, writer), timeout);
     // The pause avoids a busy loop, after a success as well as after a failure.
     let pause = Duration::from_millis(1);
 

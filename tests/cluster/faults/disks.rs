@@ -1,11 +1,6 @@
 //! Tests that a cluster stays available and consistent while one member's disk is full or slow.
 //!
-//! `Workload` runs clients and watches during a scenario. Its `verify` checks that the history is
-//! linearizable, that no watch missed an event, and that all members have the same data.
-//!
-//! `SmallDisk` is a small file system: `fill(0)` leaves no free space, and `free` undoes that.
-//! `SlowDisk` freezes its file system repeatedly. `measure_downtime` returns the longest time
-//! without an acknowledged write.
+//! A `Workload` runs clients and watches during each scenario, and afterwards checks what they saw.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,6 +13,7 @@ use super::availability::{measure_downtime, wait_for_write};
 use super::slow_disk::SlowDisk;
 use super::workload::Workload;
 use super::{FAST_ELECTIONS, stopped_cluster};
+use crate::cluster::helpers::disks::MIB;
 
 /// The member with the faulty disk.
 const FAULTY: usize = 0;
@@ -31,20 +27,20 @@ const FREQUENT_FLUSHES: [&str; 3] =
 fn cluster_survives_a_full_disk_on_a_follower_or_the_leader() {
     let flags = [FAST_ELECTIONS.as_slice(), &FREQUENT_FLUSHES].concat();
     let Some(mut cluster) = stopped_cluster(3, &flags) else { return };
-    let Some(disk) = SmallDisk::mount(64 << 20) else { return };
+    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
     cluster.keep_data_on(FAULTY, disk.path());
     cluster.start_all();
     let seed = 2;
     let workload = Workload::new(&cluster, seed);
 
     workload.run_during(&mut cluster, |cluster| {
-        // The last argument is the leader. So the full disk is first a follower's, then the
-        // leader's.
-        fill_and_free_disk(cluster, &disk, HEALTHY);
-        fill_and_free_disk(cluster, &disk, FAULTY);
+        // The full disk is first a follower's, and then the leader's.
+        for leader in [HEALTHY, FAULTY] {
+            fill_and_free_disk(cluster, &disk, leader);
+        }
     });
 
-    workload.verify(&cluster);
+    workload.assert_consistent(&cluster);
     // Stop the members before the disk is unmounted.
     drop(cluster);
 }
@@ -54,7 +50,8 @@ fn cluster_survives_a_full_disk_on_a_follower_or_the_leader() {
 fn fill_and_free_disk(cluster: &mut Cluster, disk: &SmallDisk, leader: usize) {
     cluster.move_leader_to(leader);
     let downtime = measure_downtime(cluster, |cluster| {
-        disk.fill(0);
+        let free_bytes = 0;
+        disk.fill(free_bytes);
         grow_database(cluster, &format!("grow/{leader}"));
         // Keep the disk full for several more flushes.
         thread::sleep(Duration::from_secs(1));
@@ -102,7 +99,7 @@ fn cluster_survives_a_slow_disk_on_the_leader() {
         }
     });
 
-    workload.verify(&cluster);
+    workload.assert_consistent(&cluster);
     // Stop the members before the disk is unmounted.
     drop(cluster);
 }

@@ -3,11 +3,7 @@
 //! A busy machine can delay any single failover, but a bug delays all of them. So each test makes
 //! several attempts, and checks the fastest.
 //!
-//! Each member is a process in its own network namespace, so the test can drop packets between
-//! members. The default election timeout is 1 s. `wait_for_write` returns the time until one of the
-//! given members accepts a put. `measure_downtime` returns the longest gap between the writes of
-//! background clients. Each result is reduced by `NOISE_FACTOR` times the usual write latency, to
-//! allow for a busy machine.
+//! Each member is a process in its own network namespace. The default election timeout is 1 s.
 
 use std::thread;
 use std::time::Duration;
@@ -17,6 +13,8 @@ use test_support::{Cluster, random};
 
 use super::availability::{NOISE_FACTOR, measure_downtime, median, wait_for_write};
 use super::{operations, start_cluster};
+
+const ATTEMPTS: u64 = 3;
 
 /// The kernel closes the leader's connections, so the followers need not wait for a timeout.
 #[test]
@@ -46,7 +44,7 @@ fn rolling_restart_does_not_wait_for_an_election_timeout() {
     let Some(mut cluster) = start_cluster(3, &slow_elections) else { return };
 
     let mut downtimes = Vec::new();
-    for _ in 0..3 {
+    for _ in 0..ATTEMPTS {
         let downtime = measure_downtime(&mut cluster, |cluster| {
             // The writers need time before and after the restart to measure their usual latency.
             thread::sleep(Duration::from_millis(500));
@@ -70,14 +68,15 @@ fn fastest_failover(
     fail: impl Fn(&mut Cluster, usize),
 ) -> Duration {
     let mut times = Vec::new();
-    // There are three rounds, with or without `THOROUGH=1`, unless `ROUNDS` sets the number.
-    for _ in 0..random::rounds(3, 3) {
+    for _ in 0..random::rounds(ATTEMPTS, ATTEMPTS) {
         let leader = cluster.newest_leader();
         let followers = cluster.addresses_but(leader);
         let usual_latency = median((0..5).map(|_| wait_for_write(&followers)).collect());
 
         fail(cluster, leader);
-        times.push(wait_for_write(&followers).saturating_sub(NOISE_FACTOR * usual_latency));
+        let outage = wait_for_write(&followers);
+        let allowance_for_busy_machine = NOISE_FACTOR * usual_latency;
+        times.push(outage.saturating_sub(allowance_for_busy_machine));
 
         // Start the next round from a steady state: give the old leader more than an election
         // timeout to reconnect to both peers.

@@ -48,9 +48,11 @@ fn stopped_cluster(size: usize, flags: &[&str]) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Rotates the addresses by a client's number, so that clients start at different members.
-fn rotated(addresses: &[SocketAddr], client: usize) -> Vec<SocketAddr> {
-    let mut rotated = addresses.to_vec();
-    rotated.rotate_left(client % addresses.len());
-    rotated
+/// Rotates the addresses so that the one at `first` comes first. `first` wraps around, so clients
+/// can pass their own number to start at different members.
+fn starting_at(addresses: &[SocketAddr], first: usize) -> Vec<SocketAddr> {
+    let mut addresses = addresses.to_vec();
+    let first = first % addresses.len();
+    addresses.rotate_left(first);
+    addresses
 }

@@ -1,15 +1,8 @@
-//! The nemesis, as in Jepsen, injects faults into a running cluster.
+//! The nemesis, as in Jepsen, injects faults into a running cluster. Each member is a process in
+//! its own network namespace, so the nemesis can drop the packets between any two members.
 //!
 //! Network faults, crashes and pauses last until [`Nemesis::heal`], so several can be active at
 //! once. Maintenance operations, such as a rolling restart, are complete when `inject` returns.
-//!
-//! Each member is a process in its own network namespace, so the test can drop packets between
-//! members. `cut(a, b)` drops the packets from `a` to `b` only. The caller runs clients in the
-//! meantime, and checks their results afterwards.
-//!
-//! `newest_leader` waits until some member claims to lead, and returns the claimant with the
-//! highest term, because an isolated old leader may still claim it too. It panics if there is none,
-//! so a fault that calls it needs a cluster that can elect a leader.
 
 use std::thread;
 use std::time::Duration;
@@ -107,23 +100,23 @@ pub(super) struct Nemesis<'a> {
     cluster: &'a mut Cluster,
     rng: Rng,
     /// The faults that have not been chosen yet, in random order.
-    deck: Vec<Fault>,
+    unused_faults: Vec<Fault>,
 }
 
 impl<'a> Nemesis<'a> {
     pub(super) fn new(cluster: &'a mut Cluster, rng: Rng) -> Nemesis<'a> {
-        Nemesis { cluster, rng, deck: Vec::new() }
+        Nemesis { cluster, rng, unused_faults: Vec::new() }
     }
 
     /// Chooses one to four faults. Every fault is chosen once before any is repeated.
     pub(super) fn choose_faults(&mut self) -> Vec<Fault> {
         let mut faults = Vec::new();
         for _ in 0..self.rng.usize(1..=4) {
-            if self.deck.is_empty() {
-                self.deck.extend(Fault::ALL);
-                self.rng.shuffle(&mut self.deck);
+            if self.unused_faults.is_empty() {
+                self.unused_faults.extend(Fault::ALL);
+                self.rng.shuffle(&mut self.unused_faults);
             }
-            faults.push(self.deck.pop().unwrap());
+            faults.push(self.unused_faults.pop().unwrap());
         }
         faults
     }
@@ -131,36 +124,40 @@ impl<'a> Nemesis<'a> {
     pub(super) fn inject(&mut self, fault: Fault) {
         let cluster = &mut *self.cluster;
         let rng = &mut self.rng;
-        // This member is the target of every fault that affects an arbitrary member.
-        let any = rng.usize(..cluster.size());
+        // The faults that affect the leader or a follower ignore this choice.
+        let victim = rng.usize(..cluster.size());
 
         match fault {
             Fault::IsolateLeader => cluster.isolate(cluster.newest_leader()),
-            Fault::IsolateAny => cluster.isolate(any),
+            Fault::IsolateAny => cluster.isolate(victim),
             Fault::Partition => partition(cluster, rng),
             Fault::DropFromLeader => drop_from(cluster, cluster.newest_leader()),
             Fault::DropToLeader => drop_to(cluster, cluster.newest_leader()),
             Fault::AsymmetricPartition => asymmetric_partition(cluster, rng),
             Fault::PartialPartition => partial_partition(cluster, rng),
             Fault::UnplugLeader => cluster.net().unplug(cluster.newest_leader()),
-            Fault::UnplugAny => cluster.net().unplug(any),
+            Fault::UnplugAny => cluster.net().unplug(victim),
             Fault::ThrottleLeader => throttle(cluster, cluster.newest_leader()),
             Fault::LossyNetwork => make_lossy(cluster, rng),
-            Fault::KillAny => cluster.kill(any),
+            Fault::KillAny => cluster.kill(victim),
             Fault::KillLeader => cluster.kill(cluster.newest_leader()),
             Fault::KillAll => kill_all(cluster),
             Fault::PauseLeader => cluster.pause(cluster.newest_leader()),
             // An earlier fault may have killed the member, which leaves no process to pause.
-            Fault::PauseAny if cluster.server(any).is_running() => cluster.pause(any),
+            Fault::PauseAny if cluster.server(victim).is_running() => cluster.pause(victim),
             Fault::PauseAny => {}
             Fault::ResumeAll => cluster.spawn_or_resume_all(),
             Fault::RollingRestart => operations::rolling_restart(cluster),
-            Fault::TransferLeadership => operations::try_transfer_leadership(cluster, any),
-            Fault::LagFollower => operations::kill_and_outpace(cluster, first_follower(cluster)),
-            Fault::ReplaceFollower => {
-                operations::replace_dead(cluster, first_follower(cluster), random_role(rng));
+            Fault::TransferLeadership => operations::try_transfer_leadership(cluster, victim),
+            Fault::LagFollower => {
+                operations::kill_and_overflow_log(cluster, first_follower(cluster))
             }
-            Fault::RemoveAndRejoin => operations::remove_and_rejoin(cluster, any, random_role(rng)),
+            Fault::ReplaceFollower => {
+                operations::kill_and_replace(cluster, first_follower(cluster), random_role(rng));
+            }
+            Fault::RemoveAndRejoin => {
+                operations::remove_and_rejoin(cluster, victim, random_role(rng))
+            }
         }
     }
 
@@ -171,7 +168,7 @@ impl<'a> Nemesis<'a> {
 
     /// Sleeps for a random time, which may be shorter or longer than the election timeout of 500 ms
     /// that the callers configure. So only some faults last long enough to cause an election.
-    pub(super) fn sleep(&mut self) {
+    pub(super) fn sleep_randomly(&mut self) {
         thread::sleep(Duration::from_millis(self.rng.u64(200..2500)));
     }
 }

@@ -1,9 +1,8 @@
-//! Multi-step operations on a running cluster, such as an operator would perform. The nemesis
-//! chooses among them at random, and some tests call them directly.
+//! Multi-step operations on a running cluster, such as an operator would perform. The random fault
+//! test chooses among them, and some tests call them directly.
 //!
-//! Each member is a real server process, identified by its index in the `Cluster`. `start_all`
-//! starts the stopped members, resumes the paused ones, and waits until all are healthy. `is_etcd`
-//! is true when the suite runs against a real etcd.
+//! Each member is a real server process, identified by its index in the `Cluster`. The operations
+//! also work on real etcd members.
 
 use std::time::Duration;
 
@@ -14,12 +13,16 @@ use test_support::wait::{self, TIMEOUT};
 use test_support::{Client, Cluster};
 
 use super::availability::wait_for_write;
+use crate::cluster::helpers::JOIN_EXISTING;
 
 /// The leader sends entries only from the part of its Raft log that is in memory. A member that
 /// needs an older entry gets a snapshot instead. Solder keeps 1 MiB of applied entries
 /// (`tail_bytes_max`), and this is three times as much. The leader keeps more for a slow voter, but
 /// normally only while that voter has responded within the last election timeout.
 const LOG_OVERFLOW_BYTES: usize = 3 << 20;
+
+/// Only the size of the log matters, so a few keys are overwritten in turn.
+const FILLER_KEYS: usize = 50;
 
 // The endings of etcd's error messages for a membership change that has already been made.
 const ALREADY_REMOVED: &str = "not found";
@@ -60,20 +63,19 @@ pub(super) fn try_transfer_leadership(cluster: &Cluster, target: usize) {
 }
 
 /// Kills a member, and writes so much that it will need a snapshot to catch up.
-pub(super) fn kill_and_outpace(cluster: &mut Cluster, member: usize) {
+pub(super) fn kill_and_overflow_log(cluster: &mut Cluster, member: usize) {
     cluster.kill(member);
 
     let value = [b'.'; 32 << 10];
     let mut leader = cluster.client(cluster.newest_leader());
     for write in 0..LOG_OVERFLOW_BYTES / value.len() {
-        // Only the size of the log matters, so 50 keys are overwritten in turn.
-        let key = format!("filler/{}", write % 50);
+        let key = format!("filler/{}", write % FILLER_KEYS);
         leader.retry(TIMEOUT, |client| client.put(key.as_bytes(), &value));
     }
 }
 
 /// Kills a member, and replaces it with a new member that has an empty disk.
-pub(super) fn replace_dead(cluster: &mut Cluster, member: usize, role: JoinAs) {
+pub(super) fn kill_and_replace(cluster: &mut Cluster, member: usize, role: JoinAs) {
     let old_id = cluster.id(member);
     cluster.kill(member);
     // The removal is itself a Raft write. If the killed member was the leader, the others must
@@ -104,9 +106,8 @@ fn rejoin(cluster: &mut Cluster, member: usize, old_id: u64, role: JoinAs) {
     let request = json!({"peerURLs": [cluster.peer_url(member)], "isLearner": is_learner});
     change_membership(cluster, member, "add", &request, ALREADY_ADDED);
 
-    // The second argument lists the members for `--initial-cluster`. The flag makes the empty
-    // member join the running cluster instead of founding a new cluster.
-    cluster.configure(member, &cluster.all(), &["--initial-cluster-state=existing"]);
+    let initial_cluster = cluster.all();
+    cluster.configure(member, &initial_cluster, &[JOIN_EXISTING]);
     cluster.spawn(member);
     let new_id = cluster.id(member);
     assert_ne!(new_id, old_id, "member {member} rejoined with its old id");

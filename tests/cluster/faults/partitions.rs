@@ -1,9 +1,7 @@
 //! Tests how a cluster behaves while links between its members are cut.
 //!
 //! Each member is a process in its own network namespace, so the test can drop packets between
-//! members. Clients can still reach every member. `FAST_ELECTIONS` sets the election timeout to 500
-//! ms. `measure_downtime` returns the longest gap between the writes of background clients. A
-//! serializable read uses the member's own data, and needs no quorum.
+//! members. Clients can still reach every member. The election timeout is 500 ms.
 
 use std::thread;
 use std::time::Duration;
@@ -83,6 +81,7 @@ fn isolated_leader_serves_only_serializable_reads() {
     cluster.assert_same_data_at(revision);
 }
 
+/// Reads the member's own data, which needs no quorum.
 fn serializable_read(client: Client, key: &[u8]) -> Vec<u8> {
     let request = json!({"key": b64(key), "serializable": true});
     client.with_timeout(TIMEOUT).range(&request).unwrap().kvs.remove(0).value

@@ -13,6 +13,9 @@ use super::nemesis::Nemesis;
 use super::workload::Workload;
 use super::{FAST_ELECTIONS, stopped_cluster};
 
+const ROUNDS: u64 = 4;
+const THOROUGH_ROUNDS: u64 = 8;
+
 /// The limit for a debug build. It allows for two Raft log tails, unflushed changes, and the
 /// requests and responses in flight. A log tail is the recent entries that a member keeps in
 /// memory.
@@ -28,12 +31,14 @@ const STORAGE_FLAGS: [(&str, &[&str]); 4] = [
 
 #[test]
 fn three_members_stay_consistent() {
-    run_with_random_faults(3, random::rounds(4, 8));
+    let members = 3;
+    run_with_random_faults(members, random::rounds(ROUNDS, THOROUGH_ROUNDS));
 }
 
 #[test]
 fn five_members_stay_consistent() {
-    run_with_random_faults(5, random::rounds(2, 4));
+    let members = 5;
+    run_with_random_faults(members, random::rounds(ROUNDS / 2, THOROUGH_ROUNDS / 2));
 }
 
 fn run_with_random_faults(size: usize, rounds: u64) {
@@ -48,7 +53,7 @@ fn run_with_random_faults(size: usize, rounds: u64) {
         let bytes = cluster.server(member).usage().anonymous_bytes().unwrap();
         assert!(bytes < MEMORY_BYTES_MAX, "member {member} uses {bytes} bytes of memory");
     }
-    workload.verify(&cluster);
+    workload.assert_consistent(&cluster);
 }
 
 fn start_random_cluster(size: usize, rng: &mut Rng) -> Option<Cluster> {
@@ -76,7 +81,7 @@ fn inject_faults(cluster: &mut Cluster, rng: Rng, rounds: u64) {
         for group in faults.chunk_by(|_, next| !next.needs_healthy_cluster()) {
             for &fault in group {
                 nemesis.inject(fault);
-                nemesis.sleep();
+                nemesis.sleep_randomly();
             }
 
             nemesis.heal();

@@ -1,12 +1,6 @@
 //! Tests how a member returns to the cluster after it has fallen far behind or lost its data.
 //!
-//! `Workload` runs clients and watches during a scenario. Its `verify` checks that the history is
-//! linearizable, that no watch missed an event, and that all members have the same data.
-//!
-//! `kill_and_outpace` kills a member, and writes more than the leader keeps of its log.
-//! `replace_dead` kills, removes and wipes a member, and adds it again, either as a voter or as a
-//! learner that is then promoted. `start_all` restarts stopped members, and waits until all are
-//! healthy.
+//! A `Workload` runs clients and watches during a scenario, and afterwards checks what they saw.
 
 use test_support::assert_contains;
 
@@ -28,7 +22,7 @@ fn lagging_member_catches_up_from_a_snapshot_under_load() {
     workload.run_during(&mut cluster, |cluster| {
         for round in 1..=3 {
             let follower = cluster.all_but(cluster.newest_leader())[0];
-            operations::kill_and_outpace(cluster, follower);
+            operations::kill_and_overflow_log(cluster, follower);
             cluster.start_all();
 
             // In the last round, the follower also crashes right after it has returned.
@@ -39,7 +33,7 @@ fn lagging_member_catches_up_from_a_snapshot_under_load() {
         }
     });
 
-    workload.verify(&cluster);
+    workload.assert_consistent(&cluster);
 }
 
 /// The member has forgotten its votes, so it could vote twice in a term if it kept its id.
@@ -65,10 +59,10 @@ fn every_member_can_be_replaced_under_load() {
     let workload = Workload::new(&cluster, seed);
 
     workload.run_during(&mut cluster, |cluster| {
-        operations::replace_dead(cluster, 0, JoinAs::Voter);
-        operations::replace_dead(cluster, 1, JoinAs::Learner);
-        operations::replace_dead(cluster, 2, JoinAs::Voter);
+        operations::kill_and_replace(cluster, 0, JoinAs::Voter);
+        operations::kill_and_replace(cluster, 1, JoinAs::Learner);
+        operations::kill_and_replace(cluster, 2, JoinAs::Voter);
     });
 
-    workload.verify(&cluster);
+    workload.assert_consistent(&cluster);
 }

@@ -10,7 +10,7 @@ const ID_DIGITS_MIN: usize = 11;
 
 /// Like [`golden::assert_message`], but first replaces IDs and durations with placeholders.
 #[track_caller]
-pub(crate) fn assert_redacted(label: &str, message: &str) {
+pub(crate) fn assert_golden(label: &str, message: &str) {
     golden::assert_message(label, &redact(message));
 }
 
@@ -31,16 +31,19 @@ pub(crate) fn redact_numbers(message: &str) -> String {
 pub(crate) fn redact(message: &str) -> String {
     let words = split_words(message);
     let mut redacted = String::new();
-    let mut rest = words.as_slice();
+    let mut remaining = words.as_slice();
     loop {
-        let (text, word_count) = match rest {
+        match remaining {
             [] => return redacted,
-            [number, " ", "ms" | "s" | "min", ..] if is_number(number) => ("<duration>", 3),
-            [word, ..] if is_id(word) => ("<id>", 1),
-            [word, ..] => (*word, 1),
-        };
-        redacted += text;
-        rest = &rest[word_count..];
+            [number, " ", "ms" | "s" | "min", rest @ ..] if is_number(number) => {
+                redacted += "<duration>";
+                remaining = rest;
+            }
+            [word, rest @ ..] => {
+                redacted += if is_id(word) { "<id>" } else { word };
+                remaining = rest;
+            }
+        }
     }
 }
 

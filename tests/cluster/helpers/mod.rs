@@ -71,7 +71,7 @@ pub(crate) fn wait_for_local_value(cluster: &Cluster, member: impl Member, key: 
 }
 
 /// Returns the two members of a three-member cluster that are not `member`.
-pub(crate) fn other_two(member: usize) -> [usize; 2] {
+pub(crate) fn other_two_members(member: usize) -> [usize; 2] {
     [(member + 1) % 3, (member + 2) % 3]
 }
 

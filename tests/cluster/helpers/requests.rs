@@ -64,7 +64,18 @@ pub(crate) fn send(address: SocketAddr, request: &Request<'_>) -> ApiResponse {
 
 /// Starts a watch, and returns its stream once the member has confirmed it.
 #[track_caller]
-pub(crate) fn open_watch(
+pub(crate) fn open_watch(address: SocketAddr, create: &Value) -> Stream {
+    open_watch_with_headers(address, &[], create)
+}
+
+/// Like [`open_watch`], for a watch that ends when its member has no leader.
+#[track_caller]
+pub(crate) fn open_watch_requiring_leader(address: SocketAddr, create: &Value) -> Stream {
+    open_watch_with_headers(address, &require_leader(), create)
+}
+
+#[track_caller]
+fn open_watch_with_headers(
     address: SocketAddr,
     headers: &[(String, String)],
     create: &Value,

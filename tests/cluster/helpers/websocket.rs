@@ -16,7 +16,9 @@ const CLOSE_FRAME: u8 = 0x88;
 const MASKED: u8 = 0x80;
 const LONG_LENGTH: u8 = 126;
 
-pub(crate) struct WebSocket(Connection);
+pub(crate) struct WebSocket {
+    connection: Connection,
+}
 
 impl WebSocket {
     /// Starts a call that fails while its member has no leader.
@@ -33,27 +35,28 @@ impl WebSocket {
 
         let (status, _) = connection.head();
         assert_eq!(status, 101);
-        WebSocket(connection)
+        WebSocket { connection }
     }
 
     /// Sends a short message. Its mask is zero, which leaves the text unchanged.
     pub(crate) fn send(&mut self, text: &str) {
-        let header = [TEXT_FRAME, MASKED | u8::try_from(text.len()).unwrap(), 0, 0, 0, 0];
-        self.0.write(&[&header, text.as_bytes()].concat());
+        let header = [TEXT_FRAME, MASKED | u8::try_from(text.len()).unwrap()];
+        let mask = [0; 4];
+        self.connection.write(&[&header[..], &mask, text.as_bytes()].concat());
     }
 
     /// Returns the text of the next frame. A server's frames are not masked.
     pub(crate) fn receive(&mut self) -> String {
         // The first byte is the frame's type, which this ignores. The second byte is its length.
-        let length = match self.0.read(2)[1] {
-            LONG_LENGTH => u16::from_be_bytes(self.0.read(2).try_into().unwrap()),
+        let length = match self.connection.read(2)[1] {
+            LONG_LENGTH => u16::from_be_bytes(self.connection.read(2).try_into().unwrap()),
             length => length.into(),
         };
-        String::from_utf8(self.0.read(length.into())).unwrap()
+        String::from_utf8(self.connection.read(length.into())).unwrap()
     }
 
     /// Checks that the next frame closes the socket, with only a two-byte status.
     pub(crate) fn assert_closed(mut self) {
-        assert_eq!(self.0.read(2), [CLOSE_FRAME, 2]);
+        assert_eq!(self.connection.read(2), [CLOSE_FRAME, 2]);
     }
 }

@@ -1,9 +1,4 @@
-//! Users, roles and login tokens are valid at every member.
-//!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. The requests use
-//! etcd's JSON API. `ok` asserts that a response has the status 200, and returns its body. The
-//! suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
-//! behaviour.
+//! Users, roles and login tokens are valid at every member. The requests use etcd's JSON API.
 
 use std::net::SocketAddr;
 

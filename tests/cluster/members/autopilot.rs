@@ -1,20 +1,15 @@
-//! With `--voters=N`, a cluster promotes and demotes its members automatically. `/v3/cluster/roles`
-//! gives the reason for each member's role.
+//! With `--voters=N`, a cluster promotes and demotes its members automatically.
 //!
-//! The API reports a reason only as text, so these tests match the constants below.
-//!
-//! This feature is called autopilot. A new member starts as a learner, which replicates but does
-//! not vote. The leader keeps the number of voters odd and at most N, and replaces a voter that has
-//! been offline for `--replace-after`. `join_learner` adds and starts a member, and returns its
-//! index and ID. The *founder* is member 0, which created the cluster. The suite can also run
-//! against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! A new member starts as a learner. The leader keeps the number of voters odd and at most N, and
+//! replaces a voter that has been offline for `--replace-after`. `/v3/cluster/roles` gives the
+//! reason for each member's role only as text, so these tests match the constants below.
 
 use serde_json::{Value, json};
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, assert_contains, wait};
 
 use crate::cluster::helpers::requests::{elements, post};
-use crate::cluster::helpers::{cli_for_all, other_two};
+use crate::cluster::helpers::{cli_for_all, other_two_members};
 
 const ONE_OF_THREE: &str = "voter: one of 3";
 /// The start of the reason why the second member stays a learner: two voters tolerate no failure.
@@ -91,42 +86,55 @@ fn reports_roles_replaces_a_dead_voter_and_follows_the_setting() {
     );
     assert_member_list_shows_reasons(&cluster);
 
-    // A follower also knows since when each member has had its role.
     let follower = if cluster.leader() == 1 { 2 } else { 1 };
-    let response = cluster.call(follower, "/v3/cluster/roles", &json!({}));
-    let roles = elements(&response["roles"]);
-    assert_eq!(roles.len(), 4);
-    assert!(roles.iter().all(|role| role["since"].is_string()), "{response}");
-
-    // The learner replaces a dead voter, and writes keep succeeding.
-    cluster.kill(follower);
-    wait::until("the learner is promoted", || {
-        cluster.client(0).put(b"key", b"1").unwrap();
-        !cluster.wait_for_status(LEARNER).is_learner
-    });
-    wait::until("there are three voters again", || voter_count(&cluster) == 3);
-
-    cluster.spawn(follower);
-    cluster.wait_for_log(follower, DEMOTED_LOG);
-    wait::until("the old voter is a learner", || cluster.wait_for_status(follower).is_learner);
+    assert_knows_when_roles_began(&cluster, follower);
+    check_learner_replaces_dead_voter(&mut cluster, follower);
 
     cli.ok("cluster set --voters 1");
     wait::until("there is one voter", || voter_count(&cluster) == 1);
 
-    // Zero turns the feature off. The member list then has only etcd's six columns.
+    check_zero_voters_turns_roles_off(&cluster);
+}
+
+fn assert_knows_when_roles_began(cluster: &Cluster, member: usize) {
+    let response = cluster.call(member, "/v3/cluster/roles", &json!({}));
+    let roles = elements(&response["roles"]);
+    assert_eq!(roles.len(), 4);
+    assert!(roles.iter().all(|role| role["since"].is_string()), "{response}");
+}
+
+/// Writes must keep succeeding during the replacement. The old voter then returns as a learner.
+fn check_learner_replaces_dead_voter(cluster: &mut Cluster, voter: usize) {
+    cluster.kill(voter);
+    wait::until("the learner is promoted", || {
+        cluster.client(0).put(b"key", b"1").unwrap();
+        !cluster.wait_for_status(LEARNER).is_learner
+    });
+    wait::until("there are three voters again", || voter_count(cluster) == 3);
+
+    cluster.spawn(voter);
+    cluster.wait_for_log(voter, DEMOTED_LOG);
+    wait::until("the old voter is a learner", || cluster.wait_for_status(voter).is_learner);
+}
+
+fn check_zero_voters_turns_roles_off(cluster: &Cluster) {
+    const ETCD_COLUMNS: usize = 6;
+    let cli = cli_for_all(cluster);
+
     cli.ok("cluster set --voters 0");
+
     wait::until("no roles are reported", || {
         cluster.call(0, "/v3/cluster/roles", &json!({})).get("roles").is_none()
     });
     let list = cli.ok("member list");
-    assert!(list.lines().all(|line| line.split(", ").count() == 6), "{list}");
+    assert!(list.lines().all(|line| line.split(", ").count() == ETCD_COLUMNS), "{list}");
 }
 
 /// Checks each output format of `member list`, for three voters and a learner.
 fn assert_member_list_shows_reasons(cluster: &Cluster) {
     let cli = cli_for_all(cluster);
 
-    // Each reason follows a UTC time, also for the founder, which was never promoted.
+    // Each reason follows a UTC time, also for the first member, which was never promoted.
     let list = cli.ok("member list");
     assert_eq!(list.matches(&format!("Z, {ONE_OF_THREE}\n")).count(), 3, "{list}");
     assert_eq!(list.matches(&format!("Z, {ENOUGH_VOTERS}\n")).count(), 1, "{list}");
@@ -152,7 +160,7 @@ fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
     let mut cluster = three_voters_and_a_learner(&[]);
     let learner_id = cluster.id(LEARNER);
     let leader = cluster.leader();
-    let [survivor, follower] = other_two(leader);
+    let [survivor, follower] = other_two_members(leader);
 
     cluster.kill(follower);
     cluster.kill(leader);
@@ -180,7 +188,7 @@ fn new_leader_gives_a_learner_time_to_respond() {
 
     wait::until("both remaining voters report the learner as unreachable", || {
         let mut is_reported_by_both = true;
-        for voter in other_two(leader) {
+        for voter in other_two_members(leader) {
             let report = role_report(&cluster, voter, learner_id);
             let is_unknown = report.reason.starts_with(REACHABILITY_UNKNOWN);
             assert!(!(report.is_unreachable && is_unknown), "reported too early: {report:?}");

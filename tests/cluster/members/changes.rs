@@ -1,11 +1,8 @@
 //! Adding, updating, promoting and removing members through etcd's API.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. A learner is a
-//! member that does not vote, and by default a cluster may have only one. As in etcd, a change is
-//! rejected as unhealthy unless enough members have been connected for 5 s, and
-//! `wait_for_stable_connections` sleeps that long. Test servers run their long waits three times
-//! faster, and `scaled` converts a duration to match. The suite can also run against a real etcd,
-//! which `is_etcd` and `skip_on_etcd` detect.
+//! By default, a cluster may have only one learner. As in etcd, a change is rejected as unhealthy
+//! unless enough members have been connected for 5 s. Test servers shorten that wait, and `scaled`
+//! converts a duration to match.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,7 +14,9 @@ use test_support::server::scaled;
 use test_support::{Cluster, wait};
 
 use crate::cluster::helpers::requests::{ApiResponse, elements, post};
-use crate::cluster::helpers::{errors, other_two, unreachable_url, wait_for_stable_connections};
+use crate::cluster::helpers::{
+    errors, other_two_members, unreachable_url, wait_for_stable_connections,
+};
 
 /// Sends a membership request, such as `add`, to the member `via`.
 fn change(cluster: &Cluster, via: usize, action: &str, request: &Value) -> ApiResponse {
@@ -131,7 +130,7 @@ fn rejects_a_removal_that_would_lose_the_quorum() {
     let mut cluster = Cluster::with_voters(3);
     wait_for_stable_connections();
     let leader = cluster.leader();
-    let [dead, alive] = other_two(leader);
+    let [dead, alive] = other_two_members(leader);
     let remove_dead = request_for(&cluster, dead);
     let remove_alive = request_for(&cluster, alive);
 

@@ -3,11 +3,7 @@
 //! Scripts parse the default output of the commands that etcdctl also has, so it is checked
 //! exactly.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `cli_for_all`
-//! runs commands with all members as endpoints. `ok` returns the output of a command that must
-//! succeed, and `fails` returns the error of one that must fail. `assert_redacted` compares a
-//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations. The
-//! suite can also run against a real etcd, which `is_etcd` and `skip_on_etcd` detect.
+//! The members are called `m0` to `m2`. The tests can also run against a real etcd.
 
 use std::time::Duration;
 
@@ -16,7 +12,7 @@ use solder_base::types::notes::MISSING_VOTERS;
 use test_support::program::{is_etcd, skip_on_etcd};
 use test_support::{Cli, Cluster, assert_contains, assert_fields, wait};
 
-use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::messages::assert_golden;
 use crate::cluster::helpers::requests::post;
 use crate::cluster::helpers::{cli_for_all, errors, unreachable_url};
 
@@ -27,6 +23,8 @@ const CLIENT_URL_COLUMN: usize = 4;
 // Columns of `endpoint status` and `endpoint hashkv`.
 const IS_LEADER_COLUMN: usize = 4;
 const HASH_COLUMN: usize = 1;
+
+const EXIT_BAD_ARGUMENTS: i32 = 128;
 
 /// Returns one column of comma-separated output, sorted.
 fn column(output: &str, index: usize) -> Vec<&str> {
@@ -105,8 +103,7 @@ fn move_leader_finds_the_leader_and_accepts_an_id_or_a_name() {
 
     // The error lists the valid names.
     let unknown = cli.run("move-leader m9");
-    // 128 is the exit code for bad arguments.
-    assert_eq!(unknown.code, Some(128));
+    assert_eq!(unknown.code, Some(EXIT_BAD_ARGUMENTS));
     for name in ["\"m9\"", "m0", "m1", "m2"] {
         assert_contains(&unknown.stderr, name);
     }
@@ -160,16 +157,16 @@ fn adds_updates_and_removes_a_member() {
     // A new cluster rejects this for a few seconds.
     let added = cli.retry(format!("member add m3 --peer-urls={url} --learner"));
     let id = added.split_whitespace().nth(1).unwrap();
-    assert_redacted("add", &sort_initial_cluster(&added));
+    assert_golden("add", &sort_initial_cluster(&added));
     assert_contains(&added, &format!("SOLDER_INITIAL_ADVERTISE_PEER_URLS=\"{url}\"\n"));
     // The columns are ID, state, name, peer URLs, client URLs and whether the member is a learner.
     assert_contains(&cli.ok("member list"), &format!("{id}, unstarted, , {url}, , true\n"));
 
     let updated = cli.ok(format!("member update {id} --peer-urls={}", unreachable_url()));
-    assert_redacted("update", &collapse_spaces(&updated));
+    assert_golden("update", &collapse_spaces(&updated));
 
     let remove = format!("member remove {id}");
-    assert_redacted("remove", &collapse_spaces(&cli.ok(&remove)));
+    assert_golden("remove", &collapse_spaces(&cli.ok(&remove)));
     assert_eq!(cli.fails(&remove), format!("Error: {}\n", errors::MEMBER_NOT_FOUND.message));
 }
 
@@ -231,7 +228,7 @@ fn cluster_set_rejects_invalid_settings() {
 
     // The election timeout must be at least five heartbeat intervals.
     let error = cluster.cli(0).fails("cluster set --heartbeat-interval 101");
-    assert_redacted("heartbeat interval is too long", &error);
+    assert_golden("heartbeat interval is too long", &error);
 
     let empty = post(cluster.address(0), "/v3/cluster/settings/set", &json!({}));
     assert_eq!(empty.status, 400);

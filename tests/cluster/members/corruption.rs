@@ -1,10 +1,7 @@
 //! Members compare a hash of their data after each compaction. A member whose data differs raises
 //! the CORRUPT alarm and stops serving.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. The tests damage
-//! a stopped member by deleting a row of its LMDB database directly. A serializable read uses only
-//! the member's own data. `/kv/KEY?watch` is Solder's REST form of a watch, which sends server-sent
-//! events.
+//! The tests damage a stopped member by deleting a row of its LMDB database directly.
 
 use std::time::Duration;
 
@@ -22,6 +19,8 @@ use crate::cluster::helpers::{wait_for_local_value, wait_until_listening};
 
 const HEALTHY: usize = 0;
 const DAMAGED: usize = 1;
+/// A compaction makes the members compare their hashes. This revision is after the damaged one.
+const COMPACTION_REVISION: i64 = 10;
 const LEASE_ID: &str = "7";
 
 /// Starts three members with 20 keys. `DAMAGED` lacks the first revision, which no checksum
@@ -68,8 +67,7 @@ fn corrupt_member_raises_an_alarm_and_rejects_requests() {
     let lease = json!({"ID": LEASE_ID});
     cluster.call(DAMAGED, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
 
-    // The compaction makes the members compare their hashes. Revision 10 is after the damaged one.
-    compact(&cluster, HEALTHY, 10);
+    compact(&cluster, HEALTHY, COMPACTION_REVISION);
 
     wait::until("the corruption is detected", || local_read(&cluster, DAMAGED).status != 200);
     assert_eq!(local_read(&cluster, DAMAGED).error(), CORRUPT);
@@ -97,15 +95,16 @@ fn corrupt_member_raises_an_alarm_and_rejects_requests() {
 fn corrupt_member_ends_its_watches() {
     let cluster = cluster_with_undetected_damage();
     let create = json!({"key": b64(b"watched")});
-    let mut watch = open_watch(cluster.address(DAMAGED), &[], &create);
-    let mut healthy_watch = open_watch(cluster.address(HEALTHY), &[], &create);
+    let mut watch = open_watch(cluster.address(DAMAGED), &create);
+    let mut healthy_watch = open_watch(cluster.address(HEALTHY), &create);
+    // This is Solder's REST form of a watch, which sends server-sent events.
     let connection = Connection::open(cluster.address(DAMAGED)).unwrap();
     let mut event_stream = Stream::open(connection, &Request::get("/kv/watched?watch")).unwrap();
     assert_eq!(event_stream.status(), 200);
     // Consume the stream's initial message, so that the next message is the error.
     assert!(event_stream.message().unwrap().is_some());
 
-    compact(&cluster, HEALTHY, 10);
+    compact(&cluster, HEALTHY, COMPACTION_REVISION);
 
     let error = json!({"code": CORRUPT.grpc_code, "message": CORRUPT.message});
     assert_fields(&next_message(&mut watch)["error"], &error);

@@ -1,19 +1,16 @@
 //! A frozen member keeps its connections open but does not respond. `solder status` must still show
 //! it as offline.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `pause` freezes
-//! a member with SIGSTOP. `join_learner` adds and starts a learner, a member that replicates but
-//! does not vote. In the JSON status, `boards` lists the members, the state `away` means offline,
-//! and `conditions` lists the current problems. `assert_redacted` compares a message with the
-//! labelled section of this file's `.golden` file, ignoring IDs and durations. The suite can also
-//! run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! The members are called `m0`, `m1` and so on. `pause` freezes a member with SIGSTOP.
 
 use serde_json::Value;
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, wait};
 
-use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::messages::assert_golden;
 use crate::cluster::helpers::requests::elements;
+
+const OFFLINE_STATE: &str = "away";
 
 /// Returns the indexes of the members that a status shows as offline. `None` if it lacks a member.
 fn offline_members(cluster: &Cluster, status: &Value) -> Option<Vec<usize>> {
@@ -22,7 +19,7 @@ fn offline_members(cluster: &Cluster, status: &Value) -> Option<Vec<usize>> {
         // A member that has not published its name yet is listed by its ID, so this search fails.
         let name = format!("m{member}");
         let board = elements(&status["boards"]).iter().find(|board| board["name"] == name)?;
-        if board["state"] == "away" {
+        if board["state"] == OFFLINE_STATE {
             offline.push(member);
         }
     }
@@ -56,16 +53,16 @@ fn leader_and_follower_report_frozen_voters() {
     let mut cluster = Cluster::with_voters(3);
     wait_for_all_online(&cluster);
 
-    // Member 0 is the observer, first as the leader and then as a follower.
-    for (role, leader) in [("leader", 0), ("follower", 1)] {
+    let observer = 0;
+    for (observer_role, leader) in [("leader", observer), ("follower", 1)] {
         cluster.move_leader_to(leader);
         cluster.pause(1);
         cluster.pause(2);
 
-        let status = wait_for_offline(&cluster, 0, &[1, 2]);
+        let status = wait_for_offline(&cluster, observer, &[1, 2]);
         let conditions = elements(&status["conditions"]);
         let no_quorum = conditions.iter().find(|condition| condition["code"] == "no-quorum");
-        assert_redacted(role, no_quorum.unwrap()["details"].as_str().unwrap());
+        assert_golden(observer_role, no_quorum.unwrap()["details"].as_str().unwrap());
 
         cluster.spawn_or_resume_all();
         wait_for_all_online(&cluster);

@@ -4,12 +4,7 @@
 //! without it. If the member is needed for the quorum, the cluster raises the NOSPACE alarm
 //! instead. It then rejects puts, but accepts deletes.
 //!
-//! `SmallDisk` is a small file system: `fill(n)` leaves `n` bytes free, and `free` undoes that.
-//! `restart_with_full_disk` restarts a member with too little space for its database to grow. The
-//! members are named `m0` to `m2`. A *condition* is a problem that a board reports in
-//! `solder status`, identified by a code. A learner is a member that replicates but does not vote.
-//! `assert_redacted` compares a message with the labelled section of this file's `.golden` file,
-//! ignoring IDs and durations.
+//! The disk is a small file system. `fill(n)` leaves `n` bytes free, and `free` undoes that.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -21,9 +16,9 @@ use test_support::program::skip_on_etcd;
 use test_support::{Cluster, assert_contains, wait};
 
 use crate::cluster::helpers::disks::{MIB, restart_with_full_disk, stop_and_move_data};
-use crate::cluster::helpers::messages::{assert_redacted, log_message};
+use crate::cluster::helpers::messages::{assert_golden, log_message};
 use crate::cluster::helpers::requests::{
-    ApiResponse, elements, get, next_message, open_watch, post, require_leader,
+    ApiResponse, elements, get, next_message, open_watch_requiring_leader, post,
 };
 use crate::cluster::helpers::{closed_address, errors, wait_for_local_value, wait_until_listening};
 
@@ -32,9 +27,12 @@ const LEADER: usize = 0;
 const FOLLOWER: usize = 1;
 const FULL: usize = 2;
 
+/// The member of a cluster that has a single voter.
+const ONLY_VOTER: usize = 0;
+
 /// Returns `None` if the test must be skipped.
-fn mount_disk(size_mib: u64) -> Option<SmallDisk> {
-    if skip_on_etcd() { None } else { SmallDisk::mount(size_mib * MIB) }
+fn mount_disk(size_bytes: u64) -> Option<SmallDisk> {
+    if skip_on_etcd() { None } else { SmallDisk::mount(size_bytes) }
 }
 
 /// Starts three members. `FULL` gets the flags, and has its data on the disk, which is not full
@@ -90,7 +88,7 @@ fn rejected_put(cluster: &Cluster, member: usize) -> String {
 
 #[test]
 fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
-    let Some(disk) = mount_disk(64) else { return };
+    let Some(disk) = mount_disk(64 * MIB) else { return };
     let mut cluster = three_members_with_small_disk(&disk, &[]);
     put(&cluster, LEADER).ok();
 
@@ -100,13 +98,13 @@ fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
         put(&cluster, LEADER).ok();
     }
     assert!(alarms(&cluster).is_empty());
-    assert_redacted("put at the excluded member", &rejected_put(&cluster, FULL));
+    assert_golden("put at the excluded member", &rejected_put(&cluster, FULL));
 
     // Without the other follower, the full member is needed for the quorum.
     cluster.stop(FOLLOWER);
     wait_for_alarm(&cluster, FULL);
     let explanation = rejected_put(&cluster, LEADER);
-    assert_redacted("put during the alarm", &explanation);
+    assert_golden("put during the alarm", &explanation);
     assert_contains(&explanation, &format!("{:x}", cluster.id(FULL)));
     let status = cluster.call(LEADER, "/v3/maintenance/status", &json!({}));
     // This is etcd's format, including the trailing space.
@@ -126,26 +124,26 @@ fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
 
 #[test]
 fn alarm_clears_when_space_is_freed() {
-    let Some(disk) = mount_disk(64) else { return };
+    let Some(disk) = mount_disk(64 * MIB) else { return };
     let mut cluster = Cluster::with_voters(1);
-    put(&cluster, 0).ok();
-    stop_and_move_data(&mut cluster, 0, &disk);
+    put(&cluster, ONLY_VOTER).ok();
+    stop_and_move_data(&mut cluster, ONLY_VOTER, &disk);
 
-    restart_with_full_disk(&mut cluster, 0, &disk);
-    wait_for_alarm(&cluster, 0);
-    assert_redacted("put", &rejected_put(&cluster, 0));
+    restart_with_full_disk(&mut cluster, ONLY_VOTER, &disk);
+    wait_for_alarm(&cluster, ONLY_VOTER);
+    assert_golden("put", &rejected_put(&cluster, ONLY_VOTER));
 
     disk.free();
     wait_for_no_alarm(&cluster);
-    put(&cluster, 0).ok();
+    put(&cluster, ONLY_VOTER).ok();
 
     // The member also clears an alarm that it raised before a restart.
-    restart_with_full_disk(&mut cluster, 0, &disk);
-    wait_for_alarm(&cluster, 0);
-    cluster.kill(0);
+    restart_with_full_disk(&mut cluster, ONLY_VOTER, &disk);
+    wait_for_alarm(&cluster, ONLY_VOTER);
+    cluster.kill(ONLY_VOTER);
     disk.free();
-    cluster.spawn(0);
-    wait_until_listening(&cluster, 0);
+    cluster.spawn(ONLY_VOTER);
+    wait_until_listening(&cluster, ONLY_VOTER);
     wait_for_no_alarm(&cluster);
 }
 
@@ -153,11 +151,11 @@ fn alarm_clears_when_space_is_freed() {
 fn deletes_and_compactions_work_on_a_full_disk() {
     // Each delete takes a block of the WAL, so this many need more than the WAL has reserved.
     const SMALL_KEYS: usize = 2500;
-    let Some(disk) = mount_disk(48) else { return };
+    let Some(disk) = mount_disk(48 * MIB) else { return };
     let mut cluster = Cluster::with_voters(1);
-    stop_and_move_data(&mut cluster, 0, &disk);
+    stop_and_move_data(&mut cluster, ONLY_VOTER, &disk);
     cluster.start_all();
-    let mut client = cluster.client(0);
+    let mut client = cluster.client(ONLY_VOTER);
 
     for number in 0..SMALL_KEYS {
         client.put(format!("small{number}").as_bytes(), b"value").unwrap();
@@ -169,28 +167,28 @@ fn deletes_and_compactions_work_on_a_full_disk() {
     assert!(large_keys > 5, "the disk was full after {large_keys} large keys");
 
     for number in 0..SMALL_KEYS {
-        delete(&cluster, 0, &format!("small{number}")).ok();
+        delete(&cluster, ONLY_VOTER, &format!("small{number}")).ok();
     }
     let all_large = json!({"key": b64(b"large"), "range_end": b64(&prefix_end(b"large"))});
-    let deleted = post(cluster.address(0), "/v3/kv/deleterange", &all_large).ok();
+    let deleted = post(cluster.address(ONLY_VOTER), "/v3/kv/deleterange", &all_large).ok();
 
     // A low-priority thread removes the history, so this is slow on a busy machine.
     let compaction = json!({"revision": deleted["header"]["revision"], "physical": true});
-    let mut client = cluster.client(0).with_timeout(2 * wait::TIMEOUT);
+    let mut client = cluster.client(ONLY_VOTER).with_timeout(2 * wait::TIMEOUT);
     client.call("/v3/kv/compaction", &compaction).unwrap();
 
-    wait::until("puts reuse the freed space", || put(&cluster, 0).status == 200);
+    wait::until("puts reuse the freed space", || put(&cluster, ONLY_VOTER).status == 200);
 }
 
 #[test]
 fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
     // Only the condition of a blocked transfer suggests this flag.
     const SUGGESTED_FLAG: &str = "--db-map-bytes";
-    let Some(disk) = mount_disk(96) else { return };
+    let Some(disk) = mount_disk(96 * MIB) else { return };
     let mut cluster = Cluster::with_voters(1);
     let value = "v".repeat(200_000);
     for number in 0..200 {
-        cluster.put(0, &format!("k{number}"), &value);
+        cluster.put(ONLY_VOTER, &format!("k{number}"), &value);
     }
 
     // The store has 40 MB, so the learner's copy does not fit into the space that this leaves.
@@ -203,13 +201,13 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
     wait::until("the transfer is blocked", is_blocked);
     let log = cluster.log(learner);
     assert_contains(&log, "is full");
-    assert_redacted("warning", log_message(&log, "Fix: free"));
+    assert_golden("warning", log_message(&log, "Fix: free"));
 
     // The learner keeps retrying, but warns only once and does not affect the voter.
     thread::sleep(Duration::from_millis(2500));
     assert_eq!(cluster.log(learner).matches(SUGGESTED_FLAG).count(), 1);
     assert!(is_blocked());
-    put(&cluster, 0).ok();
+    put(&cluster, ONLY_VOTER).ok();
 
     disk.free();
     wait_for_local_value(&cluster, learner, "k199", &value);
@@ -229,7 +227,7 @@ const HEATER_CONFIG: &str = r#"
 /// An excluded member receives no writes, so it must not act on its stale data.
 #[test]
 fn excluded_member_behaves_as_if_it_had_no_leader() {
-    let Some(disk) = mount_disk(64) else { return };
+    let Some(disk) = mount_disk(64 * MIB) else { return };
     let config = tempfile::NamedTempFile::new().unwrap();
     fs::write(config.path(), HEATER_CONFIG).unwrap();
     let config_flag = format!("--config-file={}", config.path().display());
@@ -244,7 +242,7 @@ fn excluded_member_behaves_as_if_it_had_no_leader() {
         get(full, "/devices/m2/heater").json["state"] == "on"
     });
     cluster.put(LEADER, "services/web/dead", &closed_address().to_string());
-    let mut watch = open_watch(full, &require_leader(), &json!({"key": b64(b"key")}));
+    let mut watch = open_watch_requiring_leader(full, &json!({"key": b64(b"key")}));
 
     // The member notices the full disk once it has used up its preallocated space.
     disk.fill(0);
@@ -258,7 +256,7 @@ fn excluded_member_behaves_as_if_it_had_no_leader() {
     assert_eq!(get(full, "/services/web").json["dead"]["healthy"], false);
     let readiness = get(full, "/readyz");
     assert_eq!(readiness.status, 503);
-    assert_redacted("readiness", log_message(&readiness.text, "the disk"));
+    assert_golden("readiness", log_message(&readiness.text, "the disk"));
 
     disk.free();
     wait::until("the member is ready again", || get(full, "/readyz").status == 200);
@@ -282,7 +280,7 @@ fn cluster_that_needs_the_full_member(disk: &SmallDisk, missed_mb: usize) -> Clu
 
 #[test]
 fn deletes_succeed_if_the_needed_member_can_catch_up() {
-    let Some(disk) = mount_disk(64) else { return };
+    let Some(disk) = mount_disk(64 * MIB) else { return };
     // The full member can still store this little, so it catches up and acknowledges the delete.
     let missed_mb = 2;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
@@ -295,7 +293,7 @@ fn deletes_succeed_if_the_needed_member_can_catch_up() {
 
 #[test]
 fn deletes_fail_if_the_needed_member_has_no_space_to_catch_up() {
-    let Some(disk) = mount_disk(64) else { return };
+    let Some(disk) = mount_disk(64 * MIB) else { return };
     // The full member cannot store this much, so no quorum can commit even a delete.
     let missed_mb = 30;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);

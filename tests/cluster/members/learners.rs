@@ -1,11 +1,7 @@
 //! A learner receives all data but does not vote. As in etcd, it serves only requests that accept
 //! stale data.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
-//! adds and starts a learner, a member that replicates but does not vote. It returns the learner's
-//! index and ID. `spawn_learner()` does the same without waiting for the learner. These
-//! clusters have a static member list, so only an explicit request promotes a learner. The suite
-//! can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! These clusters have a static member list, so only an explicit request promotes a learner.
 
 use std::thread;
 use std::time::Duration;

@@ -1,12 +1,8 @@
 //! Two of three members are dead. The remaining member still serves its local data. All other
 //! requests fail, and Solder explains why.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. A *condition* is
-//! a problem that a board reports in `solder status`, identified by a code. It has `details` and a
-//! `fix`. `require_leader` is etcd's header that makes a request fail instead of waiting for a
-//! leader. `assert_redacted` compares a message with the labelled section of this file's `.golden`
-//! file, ignoring IDs and durations. The suite can also run against a real etcd, which `is_etcd`
-//! and `skip_on_etcd` detect.
+//! The members are called `m0` to `m2`. The explanation comes from the *condition* `no-quorum`: the
+//! entry in `solder status` with the `details` of the problem and its `fix`.
 
 use serde_json::{Value, json};
 use test_support::client::b64;
@@ -15,27 +11,29 @@ use test_support::program::{is_etcd, skip_on_etcd};
 use test_support::{Cluster, assert_contains, assert_fields, wait};
 
 use crate::cluster::helpers::errors::{self, NO_LEADER};
-use crate::cluster::helpers::messages::{assert_redacted, redact};
+use crate::cluster::helpers::messages::{assert_golden, redact};
 use crate::cluster::helpers::requests::{
-    elements, get, next_message, open_watch, post, require_leader, send,
+    elements, get, next_message, open_watch, open_watch_requiring_leader, post, require_leader,
+    send,
 };
 use crate::cluster::helpers::websocket::WebSocket;
 use crate::cluster::helpers::{local_value, unreachable_url};
 
+const SURVIVOR: usize = 0;
 const LEASE_ID: &str = "77";
 
-/// Kills members 1 and 2, and waits until member 0 notices.
+/// Kills members 1 and 2, and waits until the survivor notices.
 fn lose_quorum(cluster: &mut Cluster) {
     cluster.kill(1);
     cluster.kill(2);
-    wait::until("member 0 has no leader", || cluster.wait_for_status(0).leader == 0);
+    wait::until("the survivor has no leader", || cluster.wait_for_status(SURVIVOR).leader == 0);
 }
 
-/// Returns a cluster with one key and one lease, of which only member 0 is running.
+/// Returns a cluster with one key and one lease, of which only the survivor is running.
 fn cluster_without_quorum() -> Cluster {
     let mut cluster = Cluster::with_voters(3);
-    cluster.put(0, "key", "value");
-    cluster.call(0, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
+    cluster.put(SURVIVOR, "key", "value");
+    cluster.call(SURVIVOR, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
     lose_quorum(&mut cluster);
     cluster
 }
@@ -43,8 +41,8 @@ fn cluster_without_quorum() -> Cluster {
 /// Asserts that `text` includes the details and the fix of the condition `no-quorum`. The details
 /// name the reachable and the missing members.
 #[track_caller]
-fn assert_explains(cluster: &Cluster, text: &str) {
-    let condition = cluster.server(0).wait_for_condition("no-quorum");
+fn assert_explains_lost_quorum(cluster: &Cluster, text: &str) {
+    let condition = cluster.server(SURVIVOR).wait_for_condition("no-quorum");
     for field in ["details", "fix"] {
         assert_contains(&redact(text), &redact(condition[field].as_str().unwrap()));
     }
@@ -53,7 +51,7 @@ fn assert_explains(cluster: &Cluster, text: &str) {
 #[test]
 fn reports_that_it_is_alive_but_not_ready() {
     let cluster = cluster_without_quorum();
-    let address = cluster.address(0);
+    let address = cluster.address(SURVIVOR);
 
     let status = post(address, "/v3/maintenance/status", &json!({})).ok();
     assert_eq!(status["leader"], Value::Null);
@@ -75,27 +73,31 @@ fn reports_that_it_is_alive_but_not_ready() {
     assert!(readiness.text.ends_with("\n\n"), "{readiness:?}");
 
     if !is_etcd() {
-        assert_explains(&cluster, &readiness.text);
+        assert_explains_lost_quorum(&cluster, &readiness.text);
+        assert_condition_names_missing_members(&cluster);
+    }
+}
 
-        let conditions = cluster.server(0).conditions("no-quorum");
-        let [condition] = conditions.as_slice() else { panic!("{conditions:?}") };
-        let details = condition["details"].as_str().unwrap();
-        assert_redacted("details", details);
-        assert_redacted("fix", condition["fix"].as_str().unwrap());
-        for missing in [1, 2] {
-            let peer_address = cluster.peer_url(missing).trim_start_matches("http://");
-            assert_contains(details, &format!("m{missing} ({peer_address}"));
-        }
+fn assert_condition_names_missing_members(cluster: &Cluster) {
+    let conditions = cluster.server(SURVIVOR).conditions("no-quorum");
+    let [condition] = conditions.as_slice() else { panic!("{conditions:?}") };
+    let details = condition["details"].as_str().unwrap();
+    assert_golden("details", details);
+    assert_golden("fix", condition["fix"].as_str().unwrap());
+
+    for missing in ["m1", "m2"] {
+        let peer_address = cluster.peer_url(missing).trim_start_matches("http://");
+        assert_contains(details, &format!("{missing} ({peer_address}"));
     }
 }
 
 #[test]
 fn serves_local_data_and_rejects_other_requests() {
     let cluster = cluster_without_quorum();
-    let address = cluster.address(0);
+    let address = cluster.address(SURVIVOR);
     let key = json!({"key": b64(b"key")});
 
-    assert_eq!(local_value(&cluster, 0, "key").as_deref(), Some("value"));
+    assert_eq!(local_value(&cluster, SURVIVOR, "key").as_deref(), Some("value"));
     assert_eq!(post(address, "/v3/lease/leases", &json!({})).ok()["leases"][0]["ID"], LEASE_ID);
     let list = post(address, "/v3/cluster/member/list", &json!({})).ok();
     assert_eq!(elements(&list["members"]).len(), 3);
@@ -111,7 +113,7 @@ fn serves_local_data_and_rejects_other_requests() {
     let put = post(address, "/v3/kv/put", &key);
     assert_eq!(put.error(), errors::DEADLINE_EXCEEDED);
     if !is_etcd() {
-        assert_explains(&cluster, put.explanation());
+        assert_explains_lost_quorum(&cluster, put.explanation());
     }
 
     for (path, body, error) in [
@@ -127,11 +129,11 @@ fn serves_local_data_and_rejects_other_requests() {
 #[test]
 fn requests_that_require_a_leader_fail_while_other_watches_wait() {
     let mut cluster = Cluster::with_voters(3);
-    let address = cluster.address(0);
+    let address = cluster.address(SURVIVOR);
     let headers = &require_leader();
     let key = json!({"key": b64(b"key")});
-    let mut plain_watch = open_watch(address, &[], &key);
-    let mut leader_watch = open_watch(address, headers, &key);
+    let mut plain_watch = open_watch(address, &key);
+    let mut leader_watch = open_watch_requiring_leader(address, &key);
 
     lose_quorum(&mut cluster);
 
@@ -154,7 +156,7 @@ fn requests_that_require_a_leader_fail_while_other_watches_wait() {
 
     // The plain watch continues when the quorum returns.
     cluster.spawn(1);
-    cluster.put(0, "key", "new");
+    cluster.put(SURVIVOR, "key", "new");
     assert_eq!(next_message(&mut plain_watch)["result"]["events"][0]["kv"]["value"], b64(b"new"));
 }
 
@@ -165,7 +167,7 @@ fn commands_that_need_a_quorum_explain_their_failure() {
     }
     let cluster = cluster_without_quorum();
     // The timeout also limits the request for the explanation, so it must not be too short.
-    let cli = cluster.cli(0).env("SOLDER_COMMAND_TIMEOUT", "2s");
+    let cli = cluster.cli(SURVIVOR).env("SOLDER_COMMAND_TIMEOUT", "2s");
 
     let timed_out = errors::DEADLINE_EXCEEDED.message;
     for (command, cause) in [
@@ -179,12 +181,12 @@ fn commands_that_need_a_quorum_explain_their_failure() {
         let error = cli.fails(command);
         assert_eq!(error.lines().count(), 1, "{command}: {error}");
         assert!(error.starts_with(&format!("Error: {cause}: no leader: ")), "{command}: {error}");
-        assert_explains(&cluster, &error);
+        assert_explains_lost_quorum(&cluster, &error);
     }
 
-    let health = cluster.cli(0).fails("endpoint health");
+    let health = cluster.cli(SURVIVOR).fails("endpoint health");
     assert_contains(&health, "is unhealthy: ");
-    assert_explains(&cluster, &health);
+    assert_explains_lost_quorum(&cluster, &health);
 }
 
 #[test]
@@ -193,7 +195,7 @@ fn commands_that_show_local_data_succeed_with_a_warning() {
         return;
     }
     let cluster = cluster_without_quorum();
-    let cli = cluster.cli(0);
+    let cli = cluster.cli(SURVIVOR);
 
     assert_eq!(cli.ok("get key --consistency=s --print-value-only"), "value\n");
     cli.ok("lease list");
@@ -202,7 +204,7 @@ fn commands_that_show_local_data_succeed_with_a_warning() {
         let output = cli.run(command);
         assert!(output.is_success(), "{output:?}");
         assert_eq!(output.stdout.lines().count(), line_count, "{output:?}");
-        assert_explains(&cluster, &output.stderr);
-        assert_redacted(command, &output.stderr);
+        assert_explains_lost_quorum(&cluster, &output.stderr);
+        assert_golden(command, &output.stderr);
     }
 }

@@ -1,10 +1,7 @@
 //! After a power cut, a member may start without a quorum. It must still serve the writes that it
 //! knows to be committed, so it records the commit index in its WAL.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on.
-//! `stop_and_assert_success` stops a member cleanly, and `kill` stands for a power cut. The WAL is
-//! the write-ahead log, which a member replays when it starts. The suite can also run against a
-//! real etcd. `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! The WAL is the write-ahead log, which a member replays when it starts.
 
 use serde_json::json;
 use test_support::client::{RangeResult, b64, prefix_end};

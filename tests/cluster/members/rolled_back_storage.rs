@@ -3,14 +3,6 @@
 //! The member has then lost writes that it acknowledged. It must not vote until a leader has sent
 //! it those writes again.
 //!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on. `join_learner`
-//! adds and starts a learner, a member that replicates but does not vote. `spawn_or_resume_all` and
-//! `start_all` restart the killed members. `local_value` reads a member's own data, without a
-//! quorum. `solder recover` turns one member into a new cluster. `assert_redacted` compares a
-//! message with the labelled section of this file's `.golden` file, ignoring IDs and durations. The
-//! suite can also run against a real etcd. `skip_on_etcd` then skips the tests of Solder's own
-//! behaviour.
-//!
 //! A member cannot see the loss on its own disk. But each running peer remembers, in RAM only, the
 //! member's latest start and acknowledgement, and reports them when the two connect. A member whose
 //! disk lacks either knows that it was rolled back. A peer forgets both when it restarts.
@@ -21,7 +13,7 @@ use std::path::PathBuf;
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, assert_contains, wait};
 
-use crate::cluster::helpers::messages::{assert_redacted, redact_numbers};
+use crate::cluster::helpers::messages::{assert_golden, redact_numbers};
 use crate::cluster::helpers::requests::get;
 use crate::cluster::helpers::{copy_dir, local_value, wait_for_local_value};
 
@@ -107,13 +99,12 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
         // The explanation is complete once the members have found each other.
         let error = wait::until_ok(wait::TIMEOUT, || {
             let error = cluster.cli(member).fails("put other 1 --command-timeout=1s");
-            // All three voters are online, two of them were rolled back, and `m0` has the newest
-            // data.
-            let facts =
-                ["3 of 3 voters", "2 of 3 voters", "(m1, m2)", "`sudo solder recover` on m0"];
+            let all_online = "3 of 3 voters";
+            let two_rolled_back = "2 of 3 voters";
+            let facts = [all_online, two_rolled_back, "(m1, m2)", "`sudo solder recover` on m0"];
             if facts.iter().all(|fact| error.contains(fact)) { Ok(error) } else { Err(error) }
         });
-        assert_redacted(&format!("put at m{member}"), &redact_numbers(&error));
+        assert_golden(&format!("put at m{member}"), &redact_numbers(&error));
     }
     assert_eq!(local_value(&cluster, 0, "key").as_deref(), Some("1"));
 }

@@ -1,11 +1,6 @@
-//! Each board profile (`--board`) has its own Raft timeouts. A cluster uses those of its slowest
-//! voter, unless an operator has set the timeouts.
-//!
-//! A profile holds the default settings for one Raspberry Pi model. `join_learner` adds a member
-//! that does not vote, and with `--voters=3` the leader promotes such learners in pairs. The
-//! *founder* is member 0, which created the cluster. A *condition* is a problem that a board
-//! reports in `solder status`, identified by a code. The suite can also run against a real etcd.
-//! `skip_on_etcd` then skips the tests of Solder's own behaviour.
+//! Each board profile (`--board`) has the Raft timeouts for one Raspberry Pi model. A cluster uses
+//! the timeouts of its slowest voter, unless an operator has set them. A voter for which they are
+//! too short reports that in `solder status`.
 
 use serde_json::json;
 use test_support::program::skip_on_etcd;

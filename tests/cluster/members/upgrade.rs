@@ -3,11 +3,6 @@
 //! The test binary can act like a future version with one new kind of Raft command, `probe`. The
 //! cluster must use that command only once all members support it. From then on, the current
 //! version must no longer start.
-//!
-//! `Cluster::with_voters` starts real server processes named `m0`, `m1` and so on.
-//! `stop_and_assert_success` stops a member cleanly. `golden::assert_message` compares a message
-//! with this file's `.golden` file. The suite can also run against a real etcd. `skip_on_etcd` then
-//! skips the tests of Solder's own behaviour.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

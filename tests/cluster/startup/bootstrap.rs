@@ -1,18 +1,14 @@
 //! Creating a cluster from `--initial-cluster`, and restarting a member with other flags.
 //!
-//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
-//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
-//! `--initial-cluster-state=existing`. `wait_for_exit_error` waits for a server to fail, and
-//! returns its error. `assert_redacted` compares a message with the labelled section of this file's
-//! `.golden` file, ignoring IDs and durations.
+//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
+//! `members` as its `--initial-cluster`.
 
 use std::time::{Duration, Instant};
 
 use test_support::Cluster;
 
-use super::{spawn_together, wait_for_members};
-use crate::cluster::helpers::messages::{assert_redacted, log_message};
+use super::{Via, spawn_together, wait_for_members};
+use crate::cluster::helpers::messages::{assert_golden, log_message};
 use crate::cluster::helpers::{JOIN_EXISTING, unreachable_url};
 
 #[test]
@@ -46,11 +42,11 @@ fn rejects_an_initial_cluster_that_differs_from_the_running_cluster() {
 
     // `b` wants to create a cluster with `a`, but `a` has already created a cluster alone.
     cluster.spawn_with_members("b", &["a", "b"], &[]);
-    assert_redacted("different members", &cluster.wait_for_exit_error("b"));
+    assert_golden("different members", &cluster.wait_for_exit_error("b"));
 
     // `b` wants to join a cluster, but its list names no other member to contact.
     cluster.spawn_with_members("b", &["b"], &[JOIN_EXISTING]);
-    assert_redacted("no member to join", &cluster.wait_for_exit_error("b"));
+    assert_golden("no member to join", &cluster.wait_for_exit_error("b"));
 }
 
 #[test]
@@ -64,8 +60,8 @@ fn restart_accepts_a_new_name_and_ignores_new_peer_urls() {
     cluster.spawn_with_flags("a", &["--name=b", &new_url_flag, JOIN_EXISTING]);
 
     assert_eq!(cluster.value("a", "key").as_deref(), Some("value"));
-    wait_for_members(&cluster, "a", &["b"]);
+    wait_for_members(&cluster, &["b"], Via("a"));
     let log = cluster.log("a");
-    assert_redacted("new name", log_message(&log, "renamed"));
-    assert_redacted("new peer URL", log_message(&log, &new_url_flag));
+    assert_golden("new name", log_message(&log, "renamed"));
+    assert_golden("new peer URL", log_message(&log, &new_url_flag));
 }

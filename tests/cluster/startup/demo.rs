@@ -3,7 +3,6 @@
 //!
 //! A device is a GPIO input or output. The key `devices/BOARD/NAME` holds its state, and the key
 //! `info` below it holds details as JSON. `services/SERVICE/BOARD` holds the address of a service.
-//! `golden::assert_message` compares a message with this file's `.golden` file.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -11,6 +10,11 @@ use std::net::{SocketAddr, TcpStream};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use test_support::{Cli, Client, Process, assert_contains, golden, wait};
+
+// The indexes of the members' endpoints.
+const N1: usize = 0;
+const N2: usize = 1;
+const N3: usize = 2;
 
 /// The web UI writes a board's name to this key to cut its power, and clears it to restore power.
 const POWER_CUT_KEY: &str = "demo/cut-off";
@@ -50,7 +54,7 @@ impl Demo {
     }
 
     /// Waits until the key exists, and returns its value.
-    fn get(&self, member: usize, key: &str) -> String {
+    fn wait_for_value(&self, member: usize, key: &str) -> String {
         let mut client = Client::new(self.endpoints[member]);
         let found = wait::until_ok(wait::TIMEOUT, || match client.get(key.as_bytes()) {
             Ok(mut range) => range.kvs.pop().ok_or(format!("{key} does not exist")),
@@ -88,10 +92,10 @@ fn is_listening(endpoint: SocketAddr) -> bool {
 fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
     let demo = Demo::start("--size 3");
     assert_eq!(demo.endpoints.len(), 3);
-    demo.put(0, "greeting", "hello");
+    demo.put(N1, "greeting", "hello");
 
     // The examples include a lamp, a schedule, a thermostat and a service.
-    assert_eq!(demo.get(0, "devices/n2/lamp"), "off");
+    assert_eq!(demo.wait_for_value(N1, "devices/n2/lamp"), "off");
     // `wants` is the state that a schedule or an input requests for an output. 6600 is the port of
     // the music service.
     for (key, part) in [
@@ -99,7 +103,9 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
         ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
         ("services/music/n3", "6600"),
     ] {
-        wait::until(&format!("{key} includes {part}"), || demo.get(0, key).contains(part));
+        wait::until(&format!("{key} includes {part}"), || {
+            demo.wait_for_value(N1, key).contains(part)
+        });
     }
 
     // The demo reports the death of a member, with the command that restarts it.
@@ -109,9 +115,9 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
     let report = wait_for_line(&demo.process, N1_EXITED_MARKER);
     assert_contains(&report, "SIGKILL");
     assert_contains(&report, "serve --name=n1 ");
-    assert_eq!(demo.get(1, "greeting"), "hello");
+    assert_eq!(demo.wait_for_value(N2, "greeting"), "hello");
 
-    let survivor = demo.endpoints[1];
+    let survivor = demo.endpoints[N2];
     demo.stop(Signal::INT);
     assert!(!is_listening(survivor));
 }
@@ -120,17 +126,17 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
 fn cuts_and_restores_the_power_of_a_board() {
     let demo = Demo::start("");
     // The demo creates this key once its examples are ready.
-    demo.get(0, POWER_CUT_KEY);
-    assert_eq!(demo.get(0, "thermostat/target"), "21.5");
+    demo.wait_for_value(N1, POWER_CUT_KEY);
+    assert_eq!(demo.wait_for_value(N1, "thermostat/target"), "21.5");
 
-    demo.put(0, POWER_CUT_KEY, "n3");
+    demo.put(N1, POWER_CUT_KEY, "n3");
     wait_for_line(&demo.process, N3_OFF_MARKER);
-    assert!(!is_listening(demo.endpoints[2]));
-    demo.put(0, "greeting", "hello");
+    assert!(!is_listening(demo.endpoints[N3]));
+    demo.put(N1, "greeting", "hello");
 
-    demo.put(0, POWER_CUT_KEY, "");
+    demo.put(N1, POWER_CUT_KEY, "");
     wait_for_line(&demo.process, N3_ON_MARKER);
-    assert_eq!(demo.get(2, "greeting"), "hello");
+    assert_eq!(demo.wait_for_value(N3, "greeting"), "hello");
     demo.stop(Signal::INT);
 }
 
@@ -142,12 +148,12 @@ fn reuses_a_directory_only_for_a_demo_of_the_same_size() {
 
     let first = Demo::start(&flags);
     let endpoints = first.endpoints.clone();
-    first.put(0, "key", "value");
+    first.put(N1, "key", "value");
     first.stop(Signal::TERM);
 
     let second = Demo::start(&flags);
     assert_eq!(second.endpoints, endpoints);
-    assert_eq!(second.get(0, "key"), "value");
+    assert_eq!(second.wait_for_value(N1, "key"), "value");
     second.stop(Signal::TERM);
 
     for (label, flags) in [

@@ -1,18 +1,13 @@
-//! A single board whose flags may not match its data. An unused store can be replaced, but a store
-//! with data is kept, and the board reports a condition. The last two tests cover other mistakes in
-//! the flags, which also lead to a condition.
+//! A single board that already has a store is restarted with an invitation to join another cluster.
 //!
-//! A board that starts without flags creates a single-member cluster. `--discovery` with an invite
-//! URL makes it join another cluster instead, which discards its own store. A store is *unused* if
-//! no client has written to it. A *condition* is a problem that `solder status` reports, with a
-//! code, details and a fix. `member.toml` holds the member's identity.
-
-use std::fs;
+//! Joining discards the board's own store. So the board joins only if no client has written to it.
+//! Otherwise it ignores the invitation, and reports that in `solder status`.
 
 use serde_json::json;
 use test_support::client::b64;
-use test_support::{Server, assert_contains, golden, wait};
+use test_support::{Server, wait};
 
+use super::assert_reports_and_logs;
 use crate::cluster::helpers::closed_address;
 
 /// Logged when a board deletes its unused store to join a cluster.
@@ -23,20 +18,6 @@ fn discovery_flag() -> String {
     // The parts are the invitation's ID, its secret, and the fingerprint of the cluster's CA.
     let path = format!("join/{}#{}.{}", "8".repeat(16), "9".repeat(32), "a".repeat(64));
     format!("--discovery=https://{}/{path}", closed_address())
-}
-
-/// Waits for a condition, compares its wording with this file's `.golden` file, and checks that the
-/// board has logged it too.
-#[track_caller]
-fn assert_reports(server: &Server, code: &str) {
-    let condition = server.wait_for_condition(code);
-    let details = condition["details"].as_str().unwrap();
-    let fix = condition["fix"].as_str().unwrap_or_default();
-
-    golden::assert_message(code, &format!("{details}\n{fix}"));
-    let log = server.log().to_lowercase();
-    assert_contains(&log, &details.to_lowercase());
-    assert_contains(&log, &fix.to_lowercase());
 }
 
 #[test]
@@ -70,7 +51,7 @@ fn store_with_history_ignores_an_invitation() {
     server.set_args(&[&discovery_flag()]);
     server.start();
 
-    assert_reports(&server, "discovery-ignored");
+    assert_reports_and_logs(&server, "discovery-ignored");
     let old_read = json!({"key": b64(b"key"), "revision": put_revision.to_string()});
     assert_eq!(server.client().range(&old_read).unwrap().kvs[0].value, b"value");
 }
@@ -85,33 +66,5 @@ fn store_with_users_ignores_an_invitation() {
     server.set_args(&[&discovery_flag()]);
     server.start();
 
-    assert_reports(&server, "discovery-ignored");
-}
-
-#[test]
-fn new_store_reports_a_neighbouring_data_dir_until_it_is_used() {
-    let mut server = Server::new().args("--name=kitchen").started();
-    server.client().put(b"old", b"value").unwrap();
-    server.kill();
-    // Move the data to a sibling directory. The board then starts with an empty store, as it would
-    // after a mistaken change of `--data-dir`. The board looks for directories named `NAME.solder`,
-    // which is the default for that flag.
-    fs::rename(server.data_dir(), server.path("default.solder")).unwrap();
-
-    server.set_args(&["--name=hall"]);
-    server.start();
-    assert_reports(&server, "other-data-dir");
-
-    server.client().put(b"new", b"value").unwrap();
-    server.kill();
-    server.start();
-    assert!(server.conditions("other-data-dir").is_empty());
-}
-
-#[test]
-fn starts_although_a_listen_address_is_missing() {
-    // No interface has this address, which is reserved for documentation.
-    let server = Server::new().args("--listen-metrics-urls=http://192.0.2.20:2381").started();
-
-    assert_reports(&server, "address-missing");
+    assert_reports_and_logs(&server, "discovery-ignored");
 }

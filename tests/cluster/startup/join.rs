@@ -1,20 +1,15 @@
 //! Joining a running cluster as in etcd: `member add`, and then a start with
 //! `--initial-cluster-state=existing`.
 //!
-//! `Cluster::named` creates stopped servers, and `spawn_together` starts some as one cluster.
-//! `spawn_with_members(member, list, flags)` restarts a server with `list` as
-//! `--initial-cluster`. `JOIN_EXISTING` is `--initial-cluster-state=existing`.
-//! `add_learner(cluster, via, name)` runs `member add` at `via` for a member that does not vote.
-//! `wait_for_exit_error` waits for a server to fail, and returns its error. `assert_redacted`
-//! compares a message with the labelled section of this file's `.golden` file, ignoring IDs and
-//! durations.
+//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
+//! `members` as its `--initial-cluster`.
 
 use serde_json::json;
 use test_support::client::b64;
 use test_support::{Cluster, assert_contains, wait};
 
-use super::{add_learner, add_voter, remove_member, spawn_together, wait_for_members};
-use crate::cluster::helpers::messages::assert_redacted;
+use super::{Via, add_learner, add_voter, remove_member, spawn_together, wait_for_members};
+use crate::cluster::helpers::messages::assert_golden;
 use crate::cluster::helpers::requests::post;
 use crate::cluster::helpers::{JOIN_EXISTING, errors, wait_for_local_value};
 
@@ -37,17 +32,17 @@ fn rejects_a_join_that_does_not_match_the_member_list() {
     cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     let message = cluster.wait_for_exit_error("d");
     // `member add` has not been run for `d` yet.
-    assert_redacted("not added", &message);
+    assert_golden("not added", &message);
     assert_contains(&message, cluster.peer_url("d"));
 
-    add_learner(&cluster, "a", "d");
+    add_learner(&cluster, "d", Via("a"));
 
     // `--initial-cluster` must name the new member and all existing members.
     cluster.spawn_with_members("d", &["b", "c"], &[JOIN_EXISTING]);
-    assert_redacted("own name is missing", &cluster.wait_for_exit_error("d"));
+    assert_golden("own name is missing", &cluster.wait_for_exit_error("d"));
 
     cluster.spawn_with_members("d", &["a", "d"], &[JOIN_EXISTING]);
-    assert_redacted("other members are missing", &cluster.wait_for_exit_error("d"));
+    assert_golden("other members are missing", &cluster.wait_for_exit_error("d"));
 }
 
 #[test]
@@ -56,13 +51,9 @@ fn learner_joins_is_promoted_and_is_removed() {
     spawn_together(&mut cluster, &FOUNDERS, &[]);
     cluster.put("a", "before", "1");
 
-    // As a learner, `d` has the data and serves snapshots, but rejects writes.
-    let id = add_learner(&cluster, "a", "d");
+    let id = add_learner(&cluster, "d", Via("a"));
     cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
-    wait_for_local_value(&cluster, "d", "before", "1");
-    let put = post(cluster.address("d"), "/v3/kv/put", &json!({"key": b64(b"key")}));
-    assert_eq!(put.error(), errors::UNSUPPORTED_FOR_LEARNER);
-    cluster.cli("d").current_dir(cluster.dir("d")).ok("snapshot save snapshot.db");
+    assert_serves_data_but_rejects_writes(&cluster, "d");
 
     cluster.call("b", "/v3/cluster/member/promote", &json!({"ID": id.to_string()}));
     cluster.put("d", "after", "2");
@@ -75,7 +66,7 @@ fn learner_joins_is_promoted_and_is_removed() {
     wait::until("d keeps its name", || cluster.member_ids("a").get("d") == Some(&id));
 
     // A removed member exits, and cannot start again.
-    remove_member(&cluster, "a", id);
+    remove_member(&cluster, id, Via("a"));
     let message = cluster.wait_for_exit_error("d");
     assert_contains(&message, REMOVED);
     assert_contains(&message, "--initial-cluster-state existing");
@@ -85,6 +76,15 @@ fn learner_joins_is_promoted_and_is_removed() {
     cluster.put("a", "without d", "3");
 }
 
+fn assert_serves_data_but_rejects_writes(cluster: &Cluster, learner: &str) {
+    wait_for_local_value(cluster, learner, "before", "1");
+
+    let put = post(cluster.address(learner), "/v3/kv/put", &json!({"key": b64(b"key")}));
+    assert_eq!(put.error(), errors::UNSUPPORTED_FOR_LEARNER);
+
+    cluster.cli(learner).current_dir(cluster.dir(learner)).ok("snapshot save snapshot.db");
+}
+
 #[test]
 fn joins_over_tls_only_with_a_trusted_certificate() {
     let mut cluster = Cluster::named(&ALL);
@@ -92,7 +92,7 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     let trusted_flags = cluster.flags.clone();
     spawn_together(&mut cluster, &FOUNDERS, &[]);
     cluster.put("a", "key", "value");
-    add_voter(&cluster, "b", "d");
+    add_voter(&cluster, "d", Via("b"));
 
     // Each call of `use_tls` creates a new CA, which the running members do not trust. So `d`
     // cannot fetch its ID, which it needs to create its data.
@@ -104,7 +104,7 @@ fn joins_over_tls_only_with_a_trusted_certificate() {
     cluster.flags = trusted_flags;
     cluster.spawn_with_members("d", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("d", "key").as_deref(), Some("value"));
-    wait_for_members(&cluster, "d", &ALL);
+    wait_for_members(&cluster, &ALL, Via("d"));
 
     // A member that creates a cluster also checks its peers over TLS first. So the wiped `d` finds
     // the running cluster, and exits.

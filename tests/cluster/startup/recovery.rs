@@ -1,16 +1,12 @@
 //! Disaster recovery with `--force-new-cluster`, and from a snapshot.
 //!
-//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
-//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
-//! `--initial-cluster-state=existing`. `kill` is a crash, and `stop` is a clean shutdown. `put`,
-//! `value` and `call` retry until they succeed. A *condition* is a problem that a board reports in
-//! `solder status`, identified by a code.
+//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
+//! `members` as its `--initial-cluster`.
 
 use serde_json::json;
 use test_support::{Cli, Cluster, golden};
 
-use super::{add_learner, spawn_together, wait_for_members};
+use super::{Via, add_learner, spawn_together, wait_for_members};
 use crate::cluster::helpers::JOIN_EXISTING;
 use crate::cluster::helpers::messages::{log_message, redact_numbers};
 
@@ -58,9 +54,9 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
     // The old member can join the new cluster with an empty disk.
     cluster.kill("a");
     cluster.wipe("a");
-    add_learner(&cluster, "b", "a");
+    add_learner(&cluster, "a", Via("b"));
     cluster.spawn_with_members("a", &["a", "b"], &[JOIN_EXISTING]);
-    wait_for_members(&cluster, "b", &["a", "b"]);
+    wait_for_members(&cluster, &["a", "b"], Via("b"));
 }
 
 #[test]
@@ -85,5 +81,5 @@ fn restores_three_members_from_one_snapshot() {
     assert_eq!(cluster.value("c", "key").as_deref(), Some("value"));
     cluster.put("a", "new", "1");
     assert_eq!(cluster.value("b", "new").as_deref(), Some("1"));
-    wait_for_members(&cluster, "c", &ALL);
+    wait_for_members(&cluster, &ALL, Via("c"));
 }

@@ -1,21 +1,15 @@
 //! A member that has lost its data must not return under its old ID. It has forgotten its votes, so
 //! it could vote twice in one term.
 //!
-//! `Cluster::named` creates stopped servers, and `bootstrap` starts them as one cluster.
-//! `spawn_with_members(member, list, flags)` kills a server if it runs, and starts it with its
-//! data kept and `list` as `--initial-cluster`. `JOIN_EXISTING` is
-//! `--initial-cluster-state=existing`. `wipe` deletes a server's data. `wait_for_exit_error` waits
-//! for a server to fail, and returns its error. `assert_redacted` compares a message with the
-//! labelled section of this file's `.golden` file, ignoring IDs and durations.
-//!
-//! The *founder* is a member that created the cluster alone and then added the others. `add_voter`
-//! and `add_learner` run `member add` at the first named member, for the second.
+//! The *founder* is a member that created the cluster alone and then added the others.
+//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
+//! `members` as its `--initial-cluster`.
 
 use test_support::{Cluster, assert_contains, wait};
 
-use super::{add_learner, add_voter, remove_member, wait_for_members};
+use super::{Via, add_learner, add_voter, remove_member, wait_for_members};
 use crate::cluster::helpers::JOIN_EXISTING;
-use crate::cluster::helpers::messages::assert_redacted;
+use crate::cluster::helpers::messages::assert_golden;
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 
@@ -30,22 +24,22 @@ fn grow_to_two(cluster: &mut Cluster) {
     cluster.spawn_with_members("a", &["a"], &[]);
     cluster.put("a", "key", "original");
 
-    add_voter(cluster, "a", "b");
+    add_voter(cluster, "b", Via("a"));
     cluster.spawn_with_members("b", &["a", "b"], &[JOIN_EXISTING]);
     cluster.put("b", "two of two", "1");
-    wait_for_members(cluster, "b", &["a", "b"]);
+    wait_for_members(cluster, &["a", "b"], Via("b"));
 }
 
 /// Grows a cluster from one member to three, as in etcd's guide.
 fn grow_to_three(cluster: &mut Cluster) {
     grow_to_two(cluster);
 
-    add_voter(cluster, "a", "c");
+    add_voter(cluster, "c", Via("a"));
     // `c` is a voter but has not started. The other two voters still form a quorum.
     cluster.put("a", "two of three", "1");
     cluster.spawn_with_members("c", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("c", "key").as_deref(), Some("original"));
-    wait_for_members(cluster, "c", &ALL);
+    wait_for_members(cluster, &ALL, Via("c"));
 }
 
 /// Replaces the disk of the founder `a`. Its flags still describe a single-member cluster, so it
@@ -76,19 +70,19 @@ fn running_members_reject_a_wiped_member_until_it_is_added_again() {
     for state in ["--initial-cluster-state=new", JOIN_EXISTING] {
         cluster.spawn_with_members("c", &ALL, &[state]);
         let message = cluster.wait_for_exit_error("c");
-        assert_redacted(state, &message);
+        assert_golden(state, &message);
         assert_contains(&message, &format!("{id:x}"));
         // The member checks with its peers before it creates any data.
         assert!(!cluster.data_dir("c").exists());
     }
 
-    remove_member(&cluster, "a", id);
+    remove_member(&cluster, id, Via("a"));
     cluster.spawn_with_members("c", &ALL, &[]);
-    assert_redacted("removed", &cluster.wait_for_exit_error("c"));
+    assert_golden("removed", &cluster.wait_for_exit_error("c"));
 
-    add_learner(&cluster, "a", "c");
+    add_learner(&cluster, "c", Via("a"));
     cluster.spawn_with_members("c", &ALL, &[JOIN_EXISTING]);
-    wait_for_members(&cluster, "a", &ALL);
+    wait_for_members(&cluster, &ALL, Via("a"));
 }
 
 #[test]
@@ -133,9 +127,9 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     cluster.put("c", "without the founder", "2");
 
     // The steps in the message bring the founder back.
-    remove_member(&cluster, "b", cluster.member_ids("b")["a"]);
+    remove_member(&cluster, cluster.member_ids("b")["a"], Via("b"));
     cluster.wipe("a");
-    add_voter(&cluster, "b", "a");
+    add_voter(&cluster, "a", Via("b"));
     cluster.spawn_with_members("a", &ALL, &[JOIN_EXISTING]);
     assert_eq!(cluster.value("a", "key").as_deref(), Some("original"));
 }

@@ -1,20 +1,16 @@
-//! A client that repeatedly acquires a lock through etcd's lock API, and writes while it holds it.
+//! A client for the lock test. It repeatedly acquires a lock through etcd's lock API, and writes
+//! while it holds the lock.
 //!
-//! The lock is a queue of keys. A lock request creates the key `door/LEASE`, attached to the
-//! client's lease, and returns once that key is the oldest. Unlocking deletes the key, and so does
-//! the end of the lease. A client can therefore lose the lock without noticing.
+//! A lock request creates the key `door/LEASE`, attached to the client's lease, and returns once
+//! that key is the oldest. The end of the lease deletes the key, so a client can lose the lock
+//! without noticing. Each write therefore succeeds only if the key still has its create revision,
+//! the *fencing token*.
 //!
-//! Each write is a transaction that succeeds only if the client's lock key still has its original
-//! create revision, which is the *fencing token*. The client misbehaves at random, so that leases
-//! expire at every stage: it may not renew its lease while it waits, stall while it holds the lock,
-//! or never unlock.
-//!
-//! The lock test runs several contenders while it kills and pauses the cluster's leader, and then
-//! checks that no two holders overlapped. A `FailoverClient` talks to one member at a time, and
-//! `fail_over` switches to the next member after a pause. `CallError::Unknown` means that a request
-//! may or may not have taken effect.
+//! The client misbehaves at random, so that leases expire at every stage: it may not renew its
+//! lease while it waits, stall while it holds the lock, or never unlock.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
@@ -30,6 +26,13 @@ pub(super) const LOCK_NAME: &str = "door";
 
 /// A holder writes the keys `written/TOKEN/SEQUENCE`.
 pub(super) const WRITE_PREFIX: &str = "written/";
+
+const LEASE_TTL_SECS: Range<i64> = 1..4;
+const WRITES_PER_HOLDER: Range<u32> = 1..20;
+
+const PAUSE_MS_MAX: u64 = 50;
+/// A stall often outlasts the lease.
+const STALL_MS_MAX: u64 = 4000;
 
 /// The endings of etcd's error messages for a lock request whose lease has expired.
 const LEASE_EXPIRED_ERRORS: [&str; 2] = ["session is expired", "lease not found"];
@@ -81,14 +84,15 @@ impl<'a> Contender<'a> {
             }
             // An abandoned lease blocks the others until it expires, and each new leader restarts
             // its TTL. So revoke most leases.
-            if self.rng.u8(..8) > 0 {
+            let abandons_lease = self.one_in(8);
+            if !abandons_lease {
                 self.revoke_lease(lease);
             }
         }
     }
 
     fn grant_lease(&mut self) -> Option<i64> {
-        let request = json!({"TTL": self.rng.i64(1..4)});
+        let request = json!({"TTL": self.rng.i64(LEASE_TTL_SECS)});
         let response = self.call("/v3/lease/grant", &request).ok()?;
         number(&response["ID"]).ok()
     }
@@ -101,16 +105,15 @@ impl<'a> Contender<'a> {
         }
     }
 
-    /// Waits for the lock, and returns the lock key. Three times out of four, another thread renews
-    /// the lease during the wait.
+    /// Waits for the lock, and returns the lock key. Usually, another thread renews the lease.
     fn acquire(&mut self, lease: i64) -> Option<String> {
-        let renews_lease = self.rng.u8(..4) > 0;
+        let neglects_lease = self.one_in(4);
         let addresses = self.members.addresses();
 
         let done_waiting = StopFlag::default();
         thread::scope(|scope| {
             let _stop_renewing = done_waiting.set_on_drop();
-            if renews_lease {
+            if !neglects_lease {
                 scope.spawn(|| keep_alive(&addresses, lease, &done_waiting));
             }
             self.request_lock(lease)
@@ -149,12 +152,10 @@ impl<'a> Contender<'a> {
         let Ok(range) = self.send(|client| client.get(key.as_bytes())) else { return };
         let Some(token) = range.kvs.first().map(|kv| kv.create_revision) else { return };
 
-        // A holder makes 1 to 19 writes, 10 on average, and `stall_before` is one of 40 positions.
-        // So one holder in four reaches it, and stalls for up to 4 s, which is often longer than
-        // its lease lasts (the client asks for 1 to 3 s).
-        let stall_before = self.rng.u32(..40);
-        for sequence in 0..self.rng.u32(1..20) {
-            let pause_ms_max = if sequence == stall_before { 4000 } else { 50 };
+        // A holder makes 10 writes on average, so one holder in four reaches its stall.
+        let stalled_write = self.rng.u32(..40);
+        for sequence in 0..self.rng.u32(WRITES_PER_HOLDER) {
+            let pause_ms_max = if sequence == stalled_write { STALL_MS_MAX } else { PAUSE_MS_MAX };
             thread::sleep(Duration::from_millis(self.rng.u64(..pause_ms_max)));
 
             let result = self.call("/v3/kv/txn", &fenced_write(key, token, sequence));
@@ -170,6 +171,10 @@ impl<'a> Contender<'a> {
         if self.rng.bool() {
             let _ = self.call("/v3/lock/unlock", &json!({"key": b64(key.as_bytes())}));
         }
+    }
+
+    fn one_in(&mut self, chances: u8) -> bool {
+        self.rng.u8(..chances) == 0
     }
 
     fn call(&mut self, path: &str, request: &Value) -> Result<Value, CallError> {

@@ -5,14 +5,8 @@
 //! one holder to the next. Holders tag their work with their token. If the tokens ever decrease,
 //! two holders overlapped.
 //!
-//! A contender's write succeeds only while its key exists. If the server granted the lock to token
-//! 15 while the key of token 12 still existed, both clients could write, and the commits could show
-//! 12, 15, 12. That needs unlucky timing, so the first test also checks every grant directly.
-//!
-//! A `Contender` is a client that takes the lock in a loop, and writes only while its token is
-//! valid. `Nemesis` injects the faults into three real servers, and its `sleep` lasts 0.2 to 2.5 s.
-//! `solder lock` runs a command while it holds a lock, and passes the token in
-//! `SOLDER_LOCK_REVISION`.
+//! The first test uses `Contender` clients, which take the lock in a loop and write while they hold
+//! it. The second uses `solder lock`, which runs a command while it holds a lock.
 
 mod contender;
 
@@ -31,6 +25,8 @@ use super::nemesis::{Fault, Nemesis};
 use super::{FAST_ELECTIONS, start_cluster};
 
 const CLIENTS: u64 = 5;
+const ROUNDS: u64 = 6;
+const THOROUGH_ROUNDS: u64 = 12;
 
 #[test]
 fn lock_has_one_holder_at_a_time() {
@@ -44,6 +40,7 @@ fn lock_has_one_holder_at_a_time() {
 
     let mut client = cluster.client(cluster.newest_leader());
     let grants = observations.grants.into_inner().unwrap();
+    // Overlapping holders show in the writes only with unlucky timing, so also check each grant.
     for grant in &grants {
         assert_was_oldest_key(&mut client, grant);
     }
@@ -105,11 +102,12 @@ fn run_clients_while_leaders_fail(cluster: &mut Cluster, client: impl Fn(u64, &S
         }
 
         let mut nemesis = Nemesis::new(cluster, fastrand::Rng::with_seed(seed));
-        for round in 0..random::rounds(6, 12) {
-            nemesis.inject(if round % 2 == 0 { Fault::KillLeader } else { Fault::PauseLeader });
-            nemesis.sleep();
+        for round in 0..random::rounds(ROUNDS, THOROUGH_ROUNDS) {
+            let fault = if round % 2 == 0 { Fault::KillLeader } else { Fault::PauseLeader };
+            nemesis.inject(fault);
+            nemesis.sleep_randomly();
             nemesis.heal();
-            nemesis.sleep();
+            nemesis.sleep_randomly();
         }
     });
 }

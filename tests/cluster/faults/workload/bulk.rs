@@ -1,11 +1,8 @@
-//! A client that creates large revisions: transactions with many big values, and range deletes.
+//! A client that creates large revisions during a fault test: transactions with many big values,
+//! and range deletes.
 //!
 //! Its responses are not checked. It exists so that the comparisons between members, and between
 //! watches, also cover revisions with many events.
-//!
-//! It is one of the clients that run while a fault test crashes and partitions a cluster. A
-//! `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
-//! after a pause.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -23,24 +20,30 @@ const KEY_COUNT: usize = 100;
 const PUTS_PER_TXN_MAX: usize = 30;
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
-/// Sends requests until `stop` is set. One in ten deletes all of this client's keys.
+/// Sends requests until `stop` is set.
 pub(super) fn run(addresses: &[SocketAddr], seed: u64, stop: &StopFlag) {
     let mut client = FailoverClient::new(addresses, Duration::from_secs(5));
     // The nemesis uses the seed as it is, and the two must make independent choices.
     let mut rng = Rng::with_seed(!seed);
 
     while !stop.is_set() {
-        let result = match rng.u8(..10) {
-            0 => client.current().call("/v3/kv/deleterange", &all_keys()),
-            _ => client.current().call("/v3/kv/txn", &random_txn(&mut rng)),
+        let deletes_all_keys = one_in(10, &mut rng);
+        let result = if deletes_all_keys {
+            client.current().call("/v3/kv/deleterange", &all_keys())
+        } else {
+            client.current().call("/v3/kv/txn", &random_txn(&mut rng))
         };
 
         // Sometimes switch members after a success too, so that all receive large requests.
-        if result.is_err() || rng.u8(..5) == 0 {
+        if result.is_err() || one_in(5, &mut rng) {
             client.fail_over(Duration::ZERO);
         }
         thread::sleep(Duration::from_millis(rng.u64(..100)));
     }
+}
+
+fn one_in(chances: u8, rng: &mut Rng) -> bool {
+    rng.u8(..chances) == 0
 }
 
 fn random_txn(rng: &mut Rng) -> Value {

@@ -1,17 +1,9 @@
-//! Clients that check that leases expire eventually, but never early.
+//! Clients that check, during a fault test, that leases expire eventually but never early.
 //!
 //! A client grants a lease, attaches keys to it, renews it a few times, and then waits for the keys
 //! to disappear. The lease must last for its full TTL from the moment that the client *sent* the
-//! last successful renewal. It may last longer, because each new leader restarts the TTL.
-//!
-//! The leader restarts the TTL at some moment after the renewal was sent, and the client notices an
-//! expiry at some moment after it happened. So the time that the client measures is never shorter
-//! than the real lifetime, and no delay can fail a correct server. A renewal that seemed to fail
-//! but took effect also only lengthens the lifetime.
-//!
-//! These clients run while a fault test crashes and partitions a cluster, so any request may fail.
-//! A `FailoverClient` talks to one member at a time, and `fail_over` switches to the next member
-//! after a pause.
+//! last successful renewal. A slow or failed request, or a new leader, only makes the lease seem to
+//! last longer, so no fault can fail a correct server.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -25,6 +17,10 @@ use test_support::wait::{self, TIMEOUT};
 use crate::storage::history::failover::FailoverClient;
 
 const KEY_PREFIX: &str = "l/";
+
+/// Each client of a workload mixes a different offset into the seed. The clients that send puts and
+/// gets use the lower offsets.
+const FIRST_SEED_OFFSET: u64 = 101;
 
 /// All TTLs are shorter than this.
 const TTL_LIMIT_SECS: i64 = 5;
@@ -51,13 +47,11 @@ struct Lease {
 
 impl LeaseClient {
     pub(super) fn new(id: u64, addresses: &[SocketAddr], seed: u64) -> LeaseClient {
+        let own_seed = seed ^ ((FIRST_SEED_OFFSET + id) << 32);
         LeaseClient {
             id,
             members: FailoverClient::new(addresses, Duration::from_secs(1)),
-            // The workload's history clients, which send puts and gets, use `seed ^ ((id + 1) <<
-            // 32)`. There are fewer than 100 of them, so adding 101 gives each lease client a
-            // different seed.
-            rng: fastrand::Rng::with_seed(seed ^ ((id + 101) << 32)),
+            rng: fastrand::Rng::with_seed(own_seed),
             grant_attempts: 0,
         }
     }
@@ -67,7 +61,8 @@ impl LeaseClient {
         let mut expired = 0;
         while !stop.is_set() {
             let Some(mut lease) = self.grant() else { continue };
-            for _ in 0..self.rng.u8(..8) {
+            let renewals = self.rng.u8(..8);
+            for _ in 0..renewals {
                 thread::sleep(lease.ttl / 3);
                 self.renew(&mut lease);
             }

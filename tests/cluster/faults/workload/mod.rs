@@ -7,14 +7,9 @@
 //! | Lease clients | Grant and renew leases | Leases expire, but never early |
 //! | One bulk writer | Large transactions | All members end with the same hash |
 //!
-//! A history is *linearizable* if each call appears to take effect at one instant between its start
-//! and its end. The watches see every committed write, in order. Their events form the event log,
-//! which tells the checker what the cluster really committed, including the writes whose responses
-//! were lost.
-//!
-//! A test calls `new`, then `run_during` with a closure that injects faults, and then `verify`. The
-//! history clients record the start, end and result of each call in the `Recorder`. A call is
-//! *indeterminate* if it failed in a way that leaves open whether it took effect.
+//! The watches see every committed write, in order. Their events form the *event log*, which tells
+//! the linearizability checker what the cluster really committed. That settles the *indeterminate*
+//! calls, whose responses were lost.
 
 mod bulk;
 mod leases;
@@ -33,7 +28,7 @@ use test_support::watch::{Change, ResumingWatch};
 use test_support::{Cluster, StopFlag};
 
 use self::leases::LeaseClient;
-use super::rotated;
+use super::starting_at;
 use crate::storage::history::client::{HistoryClient, KEYS, Recorder};
 
 /// Parts of the etcd error messages that a lagging, leaderless, overloaded or full member may send.
@@ -54,7 +49,7 @@ pub(super) struct Workload {
     recorder: Recorder,
     /// One for each member. A watch moves to the next member if its connection fails.
     watches: Vec<ResumingWatch>,
-    /// Only for the summary that `verify` prints.
+    /// Only for the summary that `assert_consistent` prints.
     expired_leases: AtomicU64,
 }
 
@@ -66,7 +61,7 @@ impl Workload {
         // complete from there on. The empty prefix below matches all keys.
         let first_revision = INITIAL_REVISION.next().0;
         let watch_all_keys =
-            |member| ResumingWatch::across(&rotated(&addresses, member), b"", first_revision);
+            |member| ResumingWatch::across(&starting_at(&addresses, member), b"", first_revision);
         let watches = (0..cluster.size()).map(watch_all_keys).collect();
 
         let recorder = Recorder::default();
@@ -91,16 +86,12 @@ impl Workload {
     }
 
     /// Checks all results. Call it after all faults have been healed.
-    pub(super) fn verify(mut self, cluster: &Cluster) {
+    pub(super) fn assert_consistent(mut self, cluster: &Cluster) {
         // The clients have stopped, but each lease that expires still deletes its keys in a new
         // revision. Once no lease is left, the revision no longer changes.
         leases::wait_until_all_expire(&mut cluster.client(cluster.newest_leader()));
 
-        // A final read at each member adds its end state to the history.
-        let first_unused_id = self.history_client_count() as u64;
-        for (id, &address) in (first_unused_id..).zip(&self.addresses) {
-            HistoryClient::new(id, &[address], self.seed, &self.recorder).read_all_keys();
-        }
+        self.record_final_reads();
 
         // Any linearizable read returns the current revision, so the key does not matter.
         let last_revision = cluster.client(0).retry(TIMEOUT, |client| client.get(KEYS[0])).revision;
@@ -108,17 +99,23 @@ impl Workload {
         let log = self.merge_watches(last_revision);
 
         let history = self.recorder.into_history();
-        // A watch's first connection is not a resumption.
-        let resumes = self.watches.iter().map(|watch| watch.connection_count().saturating_sub(1));
         print_uncaptured(&format!(
             "{} calls, {} indeterminate, {last_revision} revisions, {} leases expired, \
              watches resumed {} times",
             history.calls().len(),
             history.indeterminate_count(),
             self.expired_leases.into_inner(),
-            resumes.sum::<u64>(),
+            resumption_count(&self.watches),
         ));
         linearizability::check(&history, Some(&log)).unwrap();
+    }
+
+    /// Adds the end state of each member to the history.
+    fn record_final_reads(&self) {
+        let first_unused_id = self.history_client_count() as u64;
+        for (id, &address) in (first_unused_id..).zip(&self.addresses) {
+            HistoryClient::new(id, &[address], self.seed, &self.recorder).read_all_keys();
+        }
     }
 
     fn history_client_count(&self) -> usize {
@@ -134,21 +131,21 @@ impl Workload {
         // member keeps receiving requests while it is cut off. Higher IDs fail over.
         let mut client = match self.addresses.get(id) {
             Some(&own_member) => new_client(&[own_member]),
-            None => new_client(&rotated(&self.addresses, id)).with_timeout(FAILOVER_TIMEOUT),
+            None => new_client(&starting_at(&self.addresses, id)).with_timeout(FAILOVER_TIMEOUT),
         };
 
         while !stop.is_set() {
-            let slowest_watch = self.watches.iter().map(ResumingWatch::last_revision).min();
-            // A compaction discards old revisions, and cancels a watch that still needs them. That
-            // would leave a gap in the event log, so the client compacts only up to this revision.
-            client.make_random_call(slowest_watch.unwrap());
+            // A compaction cancels a watch that still needs the discarded revisions. That would
+            // leave a gap in the event log, so the client never compacts past the slowest watch.
+            let compaction_limit = self.watches.iter().map(ResumingWatch::last_revision).min();
+            client.make_random_call(compaction_limit.unwrap());
             // Limit the rate, because several clusters share this machine.
             thread::sleep(Duration::from_millis(2));
         }
     }
 
     fn run_lease_client(&self, id: usize, stop: &StopFlag) {
-        let mut client = LeaseClient::new(id as u64, &rotated(&self.addresses, id), self.seed);
+        let mut client = LeaseClient::new(id as u64, &starting_at(&self.addresses, id), self.seed);
         self.expired_leases.fetch_add(client.run(stop), Ordering::Relaxed);
     }
 
@@ -164,6 +161,11 @@ impl Workload {
         }
         log
     }
+}
+
+/// Counts the connections of the watches, except for each watch's first.
+fn resumption_count(watches: &[ResumingWatch]) -> u64 {
+    watches.iter().map(|watch| watch.connection_count().saturating_sub(1)).sum()
 }
 
 /// Converts watch changes to events. One revision can change several keys, as a transaction does.

@@ -21,35 +21,40 @@ use test_support::{Cluster, wait};
 use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 use crate::cluster::helpers::requests::elements;
 
-/// Three members, and the condition that a test is about.
-struct ConditionFixture {
-    cluster: Cluster,
+/// The condition that a test is about.
+struct Expected {
     code: &'static str,
     subject: &'static str,
+}
+
+/// Three members, and the condition that their status should report.
+struct ConditionFixture {
+    cluster: Cluster,
+    expected: Expected,
 }
 
 /// Checking the condition.
 impl ConditionFixture {
     /// Starts a cluster that member 1 leads. Returns `None` if the test must be skipped.
-    fn start(code: &'static str, subject: &'static str) -> Option<ConditionFixture> {
+    fn start(expected: Expected) -> Option<ConditionFixture> {
         if skip_on_etcd() {
             return None;
         }
-        let fixture = ConditionFixture { cluster: Cluster::with_voters(3), code, subject };
+        let fixture = ConditionFixture { cluster: Cluster::with_voters(3), expected };
         fixture.cluster.move_leader_to(1);
         // The condition must be absent before the test injects its fault.
-        fixture.expect_cleared();
+        fixture.wait_until_cleared();
         Some(fixture)
     }
 
     /// Waits until the condition is in the JSON status, the text status and the metrics.
     #[track_caller]
-    fn expect_reported(&self) -> Value {
+    fn wait_until_reported(&self) -> Value {
         let condition = self.wait_for_condition();
 
         // Each status collects the conditions again, and omits those of a member that responds
         // late.
-        let heading = format!("[{}] {}: ", self.code, self.subject);
+        let heading = format!("[{}] {}: ", self.expected.code, self.expected.subject);
         wait::until_ok(wait::TIMEOUT, || {
             let output = self.cluster.cli(0).run("status");
             // `solder status` exits with 1 when it reports a problem.
@@ -64,7 +69,7 @@ impl ConditionFixture {
 
     /// Waits until the condition is in neither the status nor the metrics.
     #[track_caller]
-    fn expect_cleared(&self) {
+    fn wait_until_cleared(&self) {
         wait::until("the condition clears", || self.find_condition().is_none());
         for severity in ["error", "warning", "info"] {
             wait::until("the metric disappears", || {
@@ -79,7 +84,7 @@ impl ConditionFixture {
         let condition = wait::until_ok(wait::TIMEOUT, || {
             self.find_condition().ok_or_else(|| self.cluster.cli(0).run("status"))
         });
-        assert_eq!(condition["subject"], self.subject, "{condition}");
+        assert_eq!(condition["subject"], self.expected.subject, "{condition}");
         condition
     }
 
@@ -90,8 +95,9 @@ impl ConditionFixture {
 
         for condition in elements(&status["conditions"]) {
             // On a busy machine, the disks of the other members may really be slow.
-            let is_unrelated = self.code == "disk-slow" && condition["subject"] != self.subject;
-            if condition["code"] == self.code && !is_unrelated {
+            let is_unrelated =
+                self.expected.code == "disk-slow" && condition["subject"] != self.expected.subject;
+            if condition["code"] == self.expected.code && !is_unrelated {
                 return Some(condition.clone());
             }
         }
@@ -100,7 +106,7 @@ impl ConditionFixture {
 
     /// Returns the name and labels of the condition's Prometheus metric.
     fn series(&self, severity: &str) -> String {
-        let ConditionFixture { code, subject, .. } = self;
+        let Expected { code, subject } = self.expected;
         format!(
             r#"solder_cluster_condition{{code="{code}",severity="{severity}",subject="{subject}"}}"#
         )
@@ -120,18 +126,18 @@ impl ConditionFixture {
         self.cluster.cli(0).retry(command.trim_start_matches("solder "));
     }
 
-    fn restart(&mut self, member: usize, flags: &[&str]) {
-        self.cluster.spawn_with_members(member, &[0, 1, 2], flags);
+    fn restart_with_flags(&mut self, member: &str, flags: &[&str]) {
+        self.cluster.spawn_with_members(member, &self.cluster.all(), flags);
         self.cluster.wait_until_serving(member);
     }
 
-    fn restart_with_config(&mut self, member: usize, config: &str) {
+    fn restart_with_config(&mut self, member: &str, config: &str) {
         let path = self.cluster.dir(member).join("solder.toml");
         fs::write(&path, config).unwrap();
-        self.restart(member, &[&format!("--config-file={}", path.display())]);
+        self.restart_with_flags(member, &[&format!("--config-file={}", path.display())]);
     }
 
-    fn raise_nospace_alarm(&self, member: usize) {
+    fn raise_nospace_alarm(&self, member: &str) {
         let id = self.cluster.id(member).to_string();
         let request = json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": id});
         self.cluster.call(0, "/v3/maintenance/alarm", &request);
