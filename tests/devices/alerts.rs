@@ -61,9 +61,11 @@ fn alerts(cluster: &Cluster, filter: &str) -> Vec<String> {
     alerts
 }
 
-/// Waits until at least `count` alerts contain `filter`, and returns them.
+struct AtLeast(usize);
+
+/// Waits until enough alerts contain `filter`, and returns them.
 #[track_caller]
-fn wait_for_alerts(cluster: &Cluster, filter: &str, count: usize) -> Vec<String> {
+fn wait_for_alerts(cluster: &Cluster, filter: &str, AtLeast(count): AtLeast) -> Vec<String> {
     wait::until_ok(ALERT_TIMEOUT, || {
         let found = alerts(cluster, filter);
         if found.len() >= count { Ok(found) } else { Err(alerts(cluster, "")) }
@@ -78,7 +80,7 @@ fn sends_each_alert_once_when_senders_fail() {
 
     // Another board takes over, and reports that the first sender is offline.
     cluster.kill(first_sender);
-    let sent = wait_for_alerts(&cluster, &offline, 1);
+    let sent = wait_for_alerts(&cluster, &offline, AtLeast(1));
     let second_sender = wait_for_sender(&cluster);
     assert_eq!(sent, [format!("firing {offline}from m{second_sender}")]);
 
@@ -86,7 +88,7 @@ fn sends_each_alert_once_when_senders_fail() {
     fs::write(cluster.dir(second_sender).join("broken"), "").unwrap();
     cluster.spawn(first_sender);
 
-    let sent = wait_for_alerts(&cluster, &offline, 2);
+    let sent = wait_for_alerts(&cluster, &offline, AtLeast(2));
     assert_eq!(sent.len(), 2, "{sent:?}");
     assert!(sent[1].starts_with("resolved"), "{sent:?}");
     assert!(!sent[1].ends_with(&format!("m{second_sender}")), "{sent:?}");
@@ -105,11 +107,11 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
     }
     // The survivor was not the sender, and cannot be elected without a quorum. So it sends this
     // alert without being elected.
-    assert_eq!(wait_for_alerts(&cluster, "no-quorum", 1), [firing.as_str()]);
+    assert_eq!(wait_for_alerts(&cluster, "no-quorum", AtLeast(1)), [firing.as_str()]);
 
     // This starts the killed boards again.
     cluster.spawn_or_resume_all();
-    assert_eq!(wait_for_alerts(&cluster, "no-quorum", 2), [firing, resolved]);
+    assert_eq!(wait_for_alerts(&cluster, "no-quorum", AtLeast(2)), [firing, resolved]);
 }
 
 #[test]
@@ -120,7 +122,7 @@ fn a_device_alert_stays_open_while_its_board_is_offline() {
     // The sensor fails because its file does not exist.
     let config = "[devices.temp]\nsensor = '$DIR/temperature'\ninterval = '1s'\n";
     restart_with_config(&mut cluster, board, config);
-    let device_alerts = wait_for_alerts(&cluster, "device-failed", 1);
+    let device_alerts = wait_for_alerts(&cluster, "device-failed", AtLeast(1));
 
     // Kill the sensor's board, which must not resolve the sensor's alert. Solder sends a new alert
     // after a minute, but a resolution after 20 seconds. So a false resolution would arrive before
@@ -128,10 +130,10 @@ fn a_device_alert_stays_open_while_its_board_is_offline() {
     let offline = format!("firing board-offline m{board}");
     let offline_count = alerts(&cluster, &offline).len();
     cluster.kill(board);
-    wait_for_alerts(&cluster, &offline, offline_count + 1);
+    wait_for_alerts(&cluster, &offline, AtLeast(offline_count + 1));
     assert_eq!(alerts(&cluster, "device-failed"), device_alerts);
 
     fs::write(cluster.dir(board).join("temperature"), "20").unwrap();
     cluster.spawn(board);
-    wait_for_alerts(&cluster, "resolved device-failed", 1);
+    wait_for_alerts(&cluster, "resolved device-failed", AtLeast(1));
 }

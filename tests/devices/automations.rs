@@ -1,19 +1,15 @@
 //! Tests the commands that create automations (`gpio wire` and `gpio schedule`), and the metrics
-//! and counters of devices, on a single server.
+//! and counters of devices, on the single board `hall` with simulated GPIO lines.
 //!
 //! A *wire* makes an input or a sensor switch an output. A *schedule* switches an output on during
 //! daily time *windows*. With `--while`, either applies only while a condition holds.
-//!
-//! `DeviceServer::start` starts one board with simulated GPIO lines, at a chosen time of day. It
-//! replaces each thermometer ID in the config with a file that reads 22 degrees. Here the board is
-//! `hall`, and it is noon. The expected messages are in `automations.golden`.
 
 use serde_json::json;
 use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
 use test_support::{Server, golden, wait};
 
-use super::fixture::pigpio::{Command, PigpioClient};
+use super::fixture::pigpio::{Command, HIGH, LOW, PigpioClient};
 use super::fixture::server::{DeviceServer, NOON};
 use super::fixture::{cut_power, read_live_state};
 
@@ -150,6 +146,7 @@ fn a_count_survives_a_crash_and_renaming_the_board() {
     const PULSES: u32 = 1000;
     /// A simulated cable connects GPIO22 to the meter's input.
     const GPIO_FLAG: &str = "--gpio=simulated:GPIO22=GPIO27";
+    const CABLE_OUT: u32 = 22;
     if skip_on_etcd() {
         return;
     }
@@ -162,8 +159,8 @@ fn a_count_survives_a_crash_and_renaming_the_board() {
     // Send pulses through the cable, with the network protocol of the GPIO library pigpio.
     let mut client = PigpioClient::connect(address);
     for _ in 0..PULSES {
-        client.ok(Command::Write, 22, 1);
-        client.ok(Command::Write, 22, 0);
+        client.ok(Command::Write, CABLE_OUT, HIGH);
+        client.ok(Command::Write, CABLE_OUT, LOW);
     }
     let count_field = format!(r#""count":{PULSES}"#);
     wait::until("the count is recorded locally", || {

@@ -4,10 +4,7 @@
 //! A client commands a device by writing the key `devices/BOARD/NAME/set`. The device's board
 //! applies the command, and reports the state in `devices/BOARD/NAME`.
 //!
-//! The boards are `m0` to `m2`. `start_simulated_cluster` configures no devices: an unused line
-//! becomes a device with its first command. `read_report` returns the JSON in which a board reports
-//! a device's details, and `cli_for` uses the first reachable board of a list. A *wire* makes an
-//! input switch an output.
+//! The boards are `m0` to `m2`. An unused line becomes a device with its first command.
 
 use std::fs;
 
@@ -16,7 +13,7 @@ use test_support::program::{skip_on_etcd, write_script};
 use test_support::{Cli, Cluster, Process, assert_contains, golden, wait};
 
 use super::fixture::{
-    cli_for, read_key, read_lines, read_report, restart_with_config, start_simulated_cluster,
+    cli_for, read_device_info, read_key, read_lines, restart_with_config, start_simulated_cluster,
     wait_for_key, wait_for_state,
 };
 
@@ -88,25 +85,28 @@ fn a_button_on_one_board_toggles_a_lamp_on_another() {
     wait_for_key(&cluster, LAMP_COMMAND_KEY, "on");
     assert_eq!(read_key(&cluster, "devices/m0/GPIO6/reason"), "wire from m1/GPIO5");
 
-    // The restarted board must find the lamp's level in its own write-ahead log (WAL). The WAL
-    // records that an entry is committed only together with a later entry, so write one.
-    cli.ok("put later entry");
-
-    // Press the button while the lamp's board is down. The press must be reported before the
-    // restart, or the board would rightly treat it as new.
-    cluster.kill(0);
-    cli.ok("gpio press m1/GPIO5");
-    wait::until("the press is reported", || read_report(&cluster, "m1/GPIO5")["presses"] == 2);
-
-    // The board restores the lamp's level, and ignores the press that it missed. It counts
-    // `changes` from its start, so 0 identifies a report from after the restart.
-    cluster.spawn(0);
-    wait::until("the lamp is reported again", || read_report(&cluster, LAMP)["changes"] == 0);
-    assert_eq!(read_key(&cluster, "devices/m0/GPIO6"), "on");
+    check_restarted_board_ignores_missed_press(&mut cluster, &cli);
 
     cli.ok("gpio press m1/GPIO5");
     wait_for_state(&cluster, LAMP, "off");
     golden::assert_message("remove", &cli.ok("gpio wire m1/GPIO5 m0/GPIO6 --remove"));
+}
+
+/// The lamp is on, and its button has been pressed once.
+fn check_restarted_board_ignores_missed_press(cluster: &mut Cluster, cli: &Cli) {
+    // The restarted board must find the lamp's level in its own write-ahead log (WAL). The WAL
+    // records that an entry is committed only together with a later entry, so write one.
+    cli.ok("put later entry");
+
+    // The press must be reported before the restart, or the board would rightly treat it as new.
+    cluster.kill(0);
+    cli.ok("gpio press m1/GPIO5");
+    wait::until("the press is reported", || read_device_info(cluster, "m1/GPIO5")["presses"] == 2);
+
+    // The board counts `changes` from its start, so 0 identifies a report from after the restart.
+    cluster.spawn(0);
+    wait::until("the lamp is reported again", || read_device_info(cluster, LAMP)["changes"] == 0);
+    assert_eq!(read_key(cluster, "devices/m0/GPIO6"), "on");
 }
 
 #[test]
@@ -200,7 +200,9 @@ fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
 
     cluster.spawn(0);
     // A report has a lease that expires while its board is offline. A missing report reads as null.
-    wait::until("the lamp is reported again", || !read_report(&cluster, LAMP)["changes"].is_null());
+    wait::until("the lamp is reported again", || {
+        !read_device_info(&cluster, LAMP)["changes"].is_null()
+    });
     wait_for_state(&cluster, LAMP, "on");
     assert_eq!(read_key(&cluster, LAMP_COMMAND_KEY), "on");
 }

@@ -1,14 +1,9 @@
-//! Tests the conditions (problems and notices) that `solder status` reports about outputs.
+//! Tests the conditions (problems and notices) that `solder status` reports about the outputs of a
+//! single board.
 //!
-//! *Rules* are the wires and schedules that switch an output. A *limit* keeps an output off unless
-//! its requirement holds. An *override* is a manual command that takes precedence over the rules.
-//!
-//! A *wire* makes an input or a sensor switch an output: `--below 25 --until 26` is on from below
-//! 25 degrees until 26 is reached. A limit *trips* when its requirement is false, which is normal.
-//! It is *unknown* if its sensor has failed, and *broken* if it cannot be parsed.
-//!
-//! `DeviceServer::start` starts one board with simulated GPIO lines, at a chosen time of day. It
-//! replaces each thermometer ID in the config with a file that reads 22 degrees.
+//! *Rules* switch an output: they are schedules, and wires from inputs or sensors. An *override* is
+//! a manual command that takes precedence over the rules. A *limit* keeps an output off unless its
+//! requirement holds.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -68,8 +63,8 @@ fn wait_until_cleared(board: &DeviceServer, code: &str) {
 fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
     let Some(board) = start_board() else { return };
 
-    // The rule asks for "on" for longer than the pump's `longest-on` of one second. The pump then
-    // stays off (is blocked) until the rule changes to off, or until the command `auto`.
+    // This rule is on from below 25 degrees until 26, and so for longer than `longest-on`. The pump
+    // then stays off (is blocked) until the rule changes to off, or until the command `auto`.
     board.cli.ok("gpio wire hall/floor hall/pump --below 25 --until 26");
     let blocked = wait_for_condition(&board, "warning", "output-blocked", "hall/pump");
     assert_contains(&blocked.to_string(), "`solder gpio set hall/pump auto`");
@@ -88,7 +83,7 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
     board.set_temperature("unreadable");
     wait_for_condition(&board, "warning", "limit-unknown", "hall/heater");
 
-    // This trips the limit, which is normal operation.
+    // The requirement is now false. That "trips" the limit, which is normal operation.
     board.set_temperature("40");
     for code in ["limit-unknown", "limit-broken", "limit-ignored"] {
         wait_until_cleared(&board, code);

@@ -20,7 +20,7 @@ use test_support::http::{Connection, Request};
 use test_support::server::free_address;
 
 use super::fixture::pigpio::PigpioClient;
-use super::fixture::{output, restart_with_config, wait_for_state};
+use super::fixture::{output_config, restart_with_config, wait_for_state};
 
 const BOARDS: usize = 3;
 const OUTPUTS_PER_BOARD: u32 = 10;
@@ -57,7 +57,7 @@ impl TotalUsage {
 fn outputs_config() -> String {
     let mut config = "gpio = 'simulated'\n".to_owned();
     for line in 0..OUTPUTS_PER_BOARD {
-        config += &output(&format!("lamp{line}"), line);
+        config += &output_config(&format!("lamp{line}"), line);
     }
     config
 }

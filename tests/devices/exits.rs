@@ -12,10 +12,12 @@ use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
 
 use rustix::process::Signal;
-use test_support::program::{skip_on_etcd, write_script};
+use test_support::program::skip_on_etcd;
 use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
-use super::fixture::{cut_power, read_lines, set_config, wait_until_timer_is_recorded};
+use super::fixture::{
+    cut_power, install_recording_relay, recorded_levels, set_config, wait_until_timer_is_recorded,
+};
 
 const CONFIG: &str = "
 [devices.lamp]
@@ -43,7 +45,7 @@ fn new_server() -> Option<Server> {
 }
 
 fn configure_outputs(server: &mut Server) {
-    write_script(&server.path("relay"), "#!/bin/sh\necho $2 >>$0.$1\n");
+    install_recording_relay(server);
     set_config(server, CONFIG);
 }
 
@@ -56,21 +58,17 @@ fn start_with_outputs_on(server: &mut Server) {
     cli.retry("gpio set m0/lamp on");
     cli.retry("gpio set m0/pump on --for 1h");
     wait_until_timer_is_recorded(server, "pump");
-    assert_eq!(levels(server), ALL_ON);
+    assert_eq!(current_levels(server), ALL_ON);
 }
 
-/// Returns every level that this output was set to.
-fn calls(server: &Server, output: &str) -> Vec<String> {
-    read_lines(&server.path(&format!("relay.{output}")))
-}
-
-fn call_count(server: &Server) -> usize {
-    OUTPUTS.iter().map(|output| calls(server, output).len()).sum()
+fn relay_call_count(server: &Server) -> usize {
+    OUTPUTS.iter().map(|output| recorded_levels(server, output).len()).sum()
 }
 
 /// Returns the current levels, in the format of [`ALL_ON`].
-fn levels(server: &Server) -> String {
-    let level = |output| format!("{output}={}", calls(server, output).pop().unwrap_or_default());
+fn current_levels(server: &Server) -> String {
+    let level =
+        |output| format!("{output}={}", recorded_levels(server, output).pop().unwrap_or_default());
     OUTPUTS.map(level).join(" ")
 }
 
@@ -88,7 +86,7 @@ fn every_terminating_signal_causes_a_clean_stop() {
         Cli::new().program("bash").ok(["-c", &format!("kill -{signal} {}", server.pid())]);
 
         let status = server.wait_for_exit();
-        assert_eq!(levels(&server), SAFE_LEVELS, "{signal}");
+        assert_eq!(current_levels(&server), SAFE_LEVELS, "{signal}");
         assert!(status.success(), "{signal}: {status}");
     }
 }
@@ -113,7 +111,7 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
         server.signal(signal);
 
         assert_eq!(server.wait_for_exit().signal(), Some(signal.as_raw()));
-        assert_eq!(levels(&server), SAFE_LEVELS, "{signal:?}");
+        assert_eq!(current_levels(&server), SAFE_LEVELS, "{signal:?}");
     }
 }
 
@@ -135,7 +133,7 @@ fn a_panic_switches_outputs_off() {
 
     assert_eq!(server.wait_for_exit().signal(), Some(Signal::ABORT.as_raw()));
     assert_contains(&server.log(), "panicked");
-    assert_eq!(levels(&server), SAFE_LEVELS);
+    assert_eq!(current_levels(&server), SAFE_LEVELS);
 }
 
 #[test]
@@ -156,19 +154,20 @@ fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
     server.signal(Signal::SEGV);
     assert_eq!(server.wait_for_exit().signal(), Some(Signal::SEGV.as_raw()));
 
-    // The log has a line like `solder(+0x1a2b)` for each frame.
+    // The main thread was waiting in the crate `solder_daemon`.
+    assert_contains(&functions_in_backtrace(&server.log()), "solder_daemon");
+}
+
+/// Turns the frames in a crash log, which look like `solder(+0x1a2b)`, into function names.
+#[cfg(target_env = "gnu")]
+fn functions_in_backtrace(log: &str) -> String {
     let binary = test_support::program::server_binary();
-    let log = server.log();
-    // The flags of `addr2line`: demangle, print function names, include inlined functions, and read
-    // this executable.
-    let mut args = vec!["-Cfie", binary.to_str().unwrap()];
+    let mut args = vec!["--demangle", "--functions", "--inlines", "-e", binary.to_str().unwrap()];
     for frame in log.split("solder(+").skip(1) {
         let (offset, _) = frame.split_once(')').unwrap();
         args.push(offset);
     }
-    // `addr2line` turns the offsets into function names. The main thread was waiting in the crate
-    // `solder_daemon`.
-    assert_contains(&Cli::new().program("addr2line").ok(args), "solder_daemon");
+    Cli::new().program("addr2line").ok(args)
 }
 
 /// SIGHUP only reloads the config, so the outputs keep their levels and still accept commands.
@@ -180,7 +179,7 @@ fn sighup_does_not_stop_the_server() {
     server.signal(Signal::HUP);
 
     server.cli().ok("gpio set m0/lamp off");
-    assert_eq!(levels(&server), "heater=on pump=on lamp=off");
+    assert_eq!(current_levels(&server), "heater=on pump=on lamp=off");
     assert!(server.terminate().success());
 }
 
@@ -196,7 +195,7 @@ fn a_failed_disk_switches_outputs_off() {
     wait::until("a write fails", || !server.cli().run(["put", "key", &value]).is_success());
 
     assert_eq!(server.wait_for_exit().code(), Some(1));
-    assert_eq!(levels(&server), SAFE_LEVELS);
+    assert_eq!(current_levels(&server), SAFE_LEVELS);
 }
 
 #[test]
@@ -215,12 +214,12 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
     server.set_env("SOLDER_LISTEN_METRICS_URLS", &url);
     server.try_start().expect_err("the port is in use");
     // Even a server that fails to start must first switch off what its predecessor has left on.
-    assert_eq!(levels(&server), SAFE_LEVELS);
+    assert_eq!(current_levels(&server), SAFE_LEVELS);
 
-    let calls_before = call_count(&server);
+    let calls_before = relay_call_count(&server);
     server.try_start().expect_err("the port is still in use");
     // The outputs are safe already, so a second failed start must not run their programs again.
-    assert_eq!(call_count(&server), calls_before);
+    assert_eq!(relay_call_count(&server), calls_before);
 }
 
 #[test]
@@ -232,7 +231,7 @@ fn a_second_server_does_not_switch_the_outputs_of_the_first() {
 
     second_server.try_start().expect_err("the data directory is in use");
 
-    assert_eq!(levels(&server), ALL_ON);
+    assert_eq!(current_levels(&server), ALL_ON);
 }
 
 #[test]
@@ -249,13 +248,13 @@ fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
         !cluster.member_ids(1).contains_key("m0")
     });
     assert_contains(&cluster.wait_for_exit_error(0), REMOVED_MARKER);
-    assert_eq!(levels(cluster.server(0)), SAFE_LEVELS);
-    let calls_before = call_count(cluster.server(0));
+    assert_eq!(current_levels(cluster.server(0)), SAFE_LEVELS);
+    let calls_before = relay_call_count(cluster.server(0));
 
     // After a restart, the board exits again without switching anything.
     cluster.spawn(0);
     assert_contains(&cluster.wait_for_exit_error(0), REMOVED_MARKER);
-    assert_eq!(call_count(cluster.server(0)), calls_before);
+    assert_eq!(relay_call_count(cluster.server(0)), calls_before);
 
     // The board remembers its removal even if no other board is online. No peer can confirm the
     // removal now, so the board keeps running, but rejects requests and switches nothing.
@@ -265,7 +264,7 @@ fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
     wait::until("the board reports its removal", || {
         cluster.cli(0).run("get key").stderr.contains(REMOVED_MARKER)
     });
-    assert_eq!(call_count(cluster.server(0)), calls_before);
+    assert_eq!(relay_call_count(cluster.server(0)), calls_before);
 
     // As a separate cluster, the board controls its outputs again.
     cluster.kill(0);

@@ -5,11 +5,8 @@
 //! *reserve*: space beyond the quota, for commands that set an output's *safe level* (its
 //! `failsafe`, or else "off"), and for the reports of outputs.
 //!
-//! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices.
-//!
-//! `failsafe` is the level that an output takes when its board stops or loses the cluster. A client
-//! commands an output by writing the key `devices/BOARD/NAME/set`, and `wait_for_state` reads the
-//! state that the board has reported to the cluster. `cluster.cli(N)` runs commands on board `mN`.
+//! `m0` has the outputs, `m1` has a sensor, and `m2` has no devices. A client commands an output by
+//! writing the key `devices/BOARD/NAME/set`.
 
 use std::fs;
 

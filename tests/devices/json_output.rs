@@ -13,7 +13,9 @@ use test_support::program::{skip_on_etcd, write_script};
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Server, assert_contains, assert_fields};
 
-use super::fixture::{cli_for, expand_dir, run_fail_safe, start_simulated_cluster, wait_for_state};
+use super::fixture::{
+    cli_for, expand_dir, run_fail_safe_with_flags, start_simulated_cluster, wait_for_state,
+};
 
 const CONFIG: &str = r#"
 gpio = "simulated"
@@ -247,13 +249,16 @@ fn commands_for_systemd_work_in_any_format() {
     server.start();
     cli.retry("gpio set hall/pump on");
     server.kill();
-    assert_contains(&run_fail_safe(&server, "-wyaml"), "pump is off\n");
+    assert_contains(&run_fail_safe_with_flags(&server, "-wyaml"), "pump is off\n");
 
     // Other programs parse these two outputs, so the format has no effect on them.
     for format in ["-wjson", "-wyaml"] {
         // `--list-guards` switches nothing. It lists the outputs that have a limit or are kept off
         // by a command.
-        assert_eq!(run_fail_safe(&server, &format!("--list-guards {format}")), "limit lamp\n");
+        assert_eq!(
+            run_fail_safe_with_flags(&server, &format!("--list-guards {format}")),
+            "limit lamp\n"
+        );
 
         // With `-`, `run-device` reads its requests from the standard input.
         let response = cli.clone().stdin("pump on\n").ok(["run-device", "-", &config_flag, format]);

@@ -1,10 +1,9 @@
-//! Tests the server's implementation of pigpio's socket protocol, with the sequences of calls that
-//! the Python libraries pigpio and gpiozero make.
+//! Tests the server's implementation of pigpio's protocol, with which a program drives GPIO lines
+//! over TCP. The tests make the same sequences of calls as the Python libraries pigpio and
+//! gpiozero.
 //!
-//! pigpio lets a program drive GPIO lines over TCP. `client.ok` asserts that a call returns 0,
-//! while `call` and `get` return its result. A connection on which `open_reports` was called
-//! receives the changes of watched lines, with one bit for each line. The board is `m0`, its lines
-//! are simulated, and `wait_for_state` reads the state that the board has reported to the cluster.
+//! `client.ok` asserts that a call succeeds, while `call` and `get` return its result. A *report*
+//! notifies a client of a change, and has one bit for each line's level. The lines are simulated.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -16,10 +15,11 @@ use test_support::{Cluster, wait};
 
 use super::fixture::pigpio::Command::*;
 use super::fixture::pigpio::{
-    BAD_GPIO, INPUT, NOT_PWM_GPIO, NOT_SERVO_GPIO, OUTPUT, PULL_OFF, PULL_UP, PigpioClient, Report,
+    BAD_GPIO, HIGH, INPUT, LOW, NOT_PWM_GPIO, NOT_SERVO_GPIO, OUTPUT, PULL_OFF, PULL_UP,
+    PigpioClient, Report,
 };
 use super::fixture::{
-    read_report, restart_with_config, start_cluster, wait_for_key, wait_for_state,
+    read_device_info, restart_with_config, start_cluster, wait_for_key, wait_for_state,
 };
 
 const CONFIG: &str = "
@@ -64,6 +64,11 @@ fn start_with_remote_client() -> Option<(Cluster, PigpioClient)> {
     Some((cluster, PigpioClient::connect(remote)))
 }
 
+/// Returns a line's bit in a set of levels.
+fn bit(line: u32) -> u32 {
+    1 << line
+}
+
 #[test]
 fn reports_level_changes_and_watchdog_timeouts() {
     const WATCHDOG_FLAG: u16 = 1 << 5;
@@ -71,12 +76,13 @@ fn reports_level_changes_and_watchdog_timeouts() {
     let mut client = PigpioClient::connect(address);
     let mut reports = PigpioClient::connect(address);
     let handle = reports.open_reports();
-    assert_eq!(client.get(Read, CABLE_IN), 0);
+    assert_eq!(client.read(CABLE_IN), LOW);
     client.watch(handle, CABLE_IN);
 
-    client.ok(Write, CABLE_OUT, 1);
-    assert_eq!(client.get(Read, CABLE_OUT), 1);
-    assert_eq!(reports.next_report(), Report { flags: 0, levels: 1 << CABLE_IN | 1 << CABLE_OUT });
+    client.ok(Write, CABLE_OUT, HIGH);
+    assert_eq!(client.read(CABLE_OUT), HIGH);
+    let both_ends_high = bit(CABLE_IN) | bit(CABLE_OUT);
+    assert_eq!(reports.next_report(), Report { flags: 0, levels: both_ends_high });
 
     // The board stores the level in the cluster after two seconds without a write.
     wait_for_key(&cluster, "devices/m0/GPIO22/set", "on");
@@ -106,7 +112,7 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
     let Some((_cluster, address)) = start_board() else { return };
     let mut client = PigpioClient::connect(address);
     let mut reports = PigpioClient::connect(address);
-    let input_level = |levels: u32| (levels >> CABLE_IN) & 1;
+    let input_level = |levels: u32| if levels & bit(CABLE_IN) == 0 { LOW } else { HIGH };
     let mut last_level = input_level(reports.get(ReadAllLevels, 0) as u32);
     let handle = reports.open_reports();
 
@@ -115,10 +121,10 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
     client.watch(handle, CABLE_IN);
 
     let mut edges = Vec::new();
-    for level in [0, 1, 0] {
+    for level in [LOW, HIGH, LOW] {
         client.ok(Write, CABLE_OUT, level);
-        // Read reports until this level arrives. The first level, 0, equals the initial level, so
-        // also wait until there has been an edge.
+        // Read reports until this level arrives. The first level equals the initial level, so also
+        // wait until there has been an edge.
         while last_level != level || edges.is_empty() {
             let report = reports.next_report();
             assert_eq!(report.flags, 0);
@@ -130,7 +136,7 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
     }
 
     // The first edge comes from the pull-up, which was set before the client watched the line.
-    assert_eq!(edges, [1, 0, 1, 0]);
+    assert_eq!(edges, [HIGH, LOW, HIGH, LOW]);
 }
 
 #[test]
@@ -143,7 +149,7 @@ fn pwm_and_servo_settings_can_be_read_back() {
 
     // This is how gpiozero centers a `Servo`: a pulse of 1.5 ms every 20 ms.
     for line in [UNUSED_LINE, ARM] {
-        client.ok(Write, line, 0);
+        client.ok(Write, line, LOW);
         assert_eq!(client.call(SetFrequency, line, 50), 50);
         assert_eq!(client.call(SetRange, line, 10_000), 10_000);
         client.ok(SetDutyCycle, line, 750);
@@ -186,37 +192,38 @@ fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
     let mut client = PigpioClient::connect(address);
     let mut other_client = PigpioClient::connect(address);
     client.ok(SetMode, LAMP, OUTPUT);
-    client.ok(Write, LAMP, 1);
+    client.ok(Write, LAMP, HIGH);
 
     client.ok(SetMode, LAMP, INPUT);
     assert_eq!(client.get(GetMode, LAMP), INPUT as i32);
     client.ok(SetPull, LAMP, PULL_OFF);
 
-    assert_eq!(client.get(Read, LAMP), 1);
+    assert_eq!(client.read(LAMP), HIGH);
     assert_eq!(other_client.get(GetMode, LAMP), OUTPUT as i32);
     wait_for_state(&cluster, "m0/lamp", "on");
 
     // The client can open the line again.
     client.ok(SetMode, LAMP, OUTPUT);
     assert_eq!(client.get(GetMode, LAMP), OUTPUT as i32);
-    assert_eq!(client.get(Read, LAMP), 1);
-    client.ok(Write, LAMP, 0);
-    assert_eq!(client.get(Read, LAMP), 0);
+    assert_eq!(client.read(LAMP), HIGH);
+    client.ok(Write, LAMP, LOW);
+    assert_eq!(client.read(LAMP), LOW);
 }
 
 #[test]
 fn a_client_reads_its_own_writes_to_another_board() {
+    const LED: u32 = 5;
     let Some((cluster, mut client)) = start_with_remote_client() else { return };
-    client.retry_write(5, 1);
+    client.retry_write(LED, HIGH);
     wait_for_state(&cluster, "m1/GPIO5", "on");
 
-    for level in [0, 1, 0, 1] {
-        client.ok(Write, 5, 1 - level);
-        client.ok(Write, 5, level);
+    for (first, last) in [(HIGH, LOW), (LOW, HIGH), (HIGH, LOW), (LOW, HIGH)] {
+        client.ok(Write, LED, first);
+        client.ok(Write, LED, last);
 
         // The report of the first write arrives within this time. It must never be visible.
         for _ in 0..30 {
-            assert_eq!(client.get(Read, 5), level as i32);
+            assert_eq!(client.read(LED), last);
             thread::sleep(Duration::from_millis(10));
         }
     }
@@ -227,7 +234,7 @@ fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     const LED: u32 = 5;
     const BUTTON: u32 = 7;
     let Some((mut cluster, mut client)) = start_with_remote_client() else { return };
-    client.retry_write(LED, 1);
+    client.retry_write(LED, HIGH);
     wait_for_state(&cluster, "m1/GPIO5", "on");
     assert_eq!(client.call(SetMode, 31, INPUT), BAD_GPIO, "the board has only 28 lines");
 
@@ -242,17 +249,17 @@ fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     client.ok(SetMode, LED, INPUT);
     assert_eq!(client.get(GetMode, LED), INPUT as i32);
     client.ok(SetMode, LED, OUTPUT);
-    assert_eq!(client.get(Read, LED), 1);
+    assert_eq!(client.read(LED), HIGH);
 
     client.ok(SetMode, BUTTON, INPUT);
     wait::until("the output has become an input", || {
-        read_report(&cluster, "m1/GPIO7")["direction"] == "input"
+        read_device_info(&cluster, "m1/GPIO7")["direction"] == "input"
     });
     wait_for_state(&cluster, "m1/GPIO5", "on");
 
     cluster.kill(1);
     cluster.spawn(1);
-    client.retry_write(LED, 0);
+    client.retry_write(LED, LOW);
     wait_for_state(&cluster, "m1/GPIO5", "off");
-    assert_eq!(client.get(Read, LED), 0);
+    assert_eq!(client.read(LED), LOW);
 }

@@ -4,11 +4,9 @@
 //! starts a server with the config at a chosen time of day, and runs the commands. Then it changes
 //! the simulated inputs and thermometers, and checks the outputs.
 //!
-//! The recipes are in `docs/use/automations.md` and `docs/operate/monitoring.md`. They define the
-//! devices, times and thresholds that these tests rely on. `DeviceServer::start` starts one board
-//! with simulated GPIO lines, at a chosen time of day. It replaces each thermometer ID in the
-//! config with a file that reads 22 degrees. `set_temperature` writes the first thermometer's file.
-//! A *limit* keeps an output off unless its conditions hold.
+//! The recipes in `docs/use/automations.md` and `docs/operate/monitoring.md` define the devices,
+//! times and thresholds. Each thermometer starts at 22 degrees. A *limit* keeps an output off
+//! unless its conditions hold.
 
 use std::fs;
 

@@ -1,14 +1,10 @@
-//! Tests what a config reload does to devices. It must leave unchanged devices alone, and switch
-//! changed or removed outputs off before it replaces them.
+//! Tests what a config reload does to the devices of the board `m0`. It must leave unchanged
+//! devices alone, and switch changed or removed outputs off before it replaces them.
+//! `tests/cli/reload.rs` tests the other settings.
 //!
-//! `board.calls(NAME)` lists the levels that the program of an output was called with. The first
-//! call is always "off", at startup. `tests/cli/reload.rs` tests the other settings.
-//!
-//! `ReloadFixture` starts the board `m0`. `reload` replaces its whole config, sends SIGHUP and
-//! waits for success, while `request_reload` does not wait. `PUMP` and `LAMP` are the configs of
-//! outputs whose program is a script called `relay`, which a test can block or break. A *limit*
-//! keeps an output off unless its condition holds. In a config, `$DIR` is the board's directory.
-//! `input(NAME, N)` and `output(NAME, N)` return the config of a device on the line `GPIO<N>`.
+//! `reload` replaces the whole config. `PUMP` and `LAMP` configure outputs that are switched by the
+//! script `relay`, which a test can block or break. `board.calls(NAME)` lists the levels that it
+//! was called with. The first is always "off", at startup.
 
 use std::path::Path;
 
@@ -16,9 +12,9 @@ use test_support::program::write_script;
 use test_support::server::free_address;
 use test_support::{assert_contains, golden, wait};
 
-use super::fixture::pigpio::{Command, PigpioClient};
+use super::fixture::pigpio::{Command, HIGH, LOW, PigpioClient};
 use super::fixture::reload::{LAMP, PUMP, ReloadFixture};
-use super::fixture::{input, output, wait_for_key};
+use super::fixture::{input_config, output_config, wait_for_key};
 
 /// Simulated lines, with a cable between GPIO5 and GPIO6.
 const SIMULATED: &str = "gpio = 'simulated:GPIO5=GPIO6'\n";
@@ -123,7 +119,7 @@ fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
 
 #[test]
 fn lines_can_change_their_direction_and_polarity() {
-    let config = [SIMULATED, &input("b", 6), &output("a", 5)].concat();
+    let config = [SIMULATED, &input_config("b", 6), &output_config("a", 5)].concat();
     let Some(board) = ReloadFixture::start(&config) else { return };
     board.wait_for_state("b", "off");
 
@@ -133,15 +129,22 @@ fn lines_can_change_their_direction_and_polarity() {
     board.wait_for_state("a", "off");
 
     // The two ends of the cable swap roles.
-    board.reload(&[SIMULATED, &output("b", 6), &input("a", 5)].concat());
+    board.reload(&[SIMULATED, &output_config("b", 6), &input_config("a", 5)].concat());
     board.switch_on("b");
     board.wait_for_state("a", "on");
 }
 
+/// A limit keeps an output off unless its condition holds.
 #[test]
 fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
     let config = |line_a, line_b| {
-        [SIMULATED, &output("a", line_a), &output("b", line_b), &input("door", 7)].concat()
+        [
+            SIMULATED,
+            &output_config("a", line_a),
+            &output_config("b", line_b),
+            &input_config("door", 7),
+        ]
+        .concat()
     };
     let Some(board) = ReloadFixture::start(&config(10, 11)) else { return };
     board.wait_for_state("door", "off");
@@ -159,7 +162,7 @@ fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
 
 #[test]
 fn a_limit_follows_two_renames_without_a_quorum() {
-    let config = |name| [SIMULATED, &output(name, 10), &input("door", 7)].concat();
+    let config = |name| [SIMULATED, &output_config(name, 10), &input_config("door", 7)].concat();
     let Some(mut board) = ReloadFixture::start_cluster(2, &config("first")) else { return };
     board.wait_for_state("door", "off");
     board.cli.ok("gpio limit m0/first --while 'm0/door on'");
@@ -218,18 +221,20 @@ fn a_late_read_of_a_redefined_sensor_is_discarded() {
 /// pigpio is a network protocol with which a client drives GPIO lines that need no config.
 #[test]
 fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
+    const KEPT_LINE: u32 = 10;
+    const TAKEN_LINE: u32 = 11;
     let address = free_address();
     let config = format!("{SIMULATED}pigpio = '{address}'\n");
     let Some(board) = ReloadFixture::start(&config) else { return };
     let mut client = PigpioClient::connect(address);
-    client.ok(Command::Write, 10, 1);
-    client.ok(Command::Write, 11, 1);
+    client.ok(Command::Write, KEPT_LINE, HIGH);
+    client.ok(Command::Write, TAKEN_LINE, HIGH);
 
-    board.reload(&(config + &output("lamp", 11)));
+    board.reload(&(config + &output_config("lamp", TAKEN_LINE)));
 
-    assert_eq!(client.get(Command::Read, 10), 1);
-    assert_eq!(client.get(Command::Read, 11), 0, "the new lamp starts off");
-    client.ok(Command::Write, 11, 1);
+    assert_eq!(client.read(KEPT_LINE), HIGH);
+    assert_eq!(client.read(TAKEN_LINE), LOW, "the new lamp starts off");
+    client.ok(Command::Write, TAKEN_LINE, HIGH);
     board.wait_for_state("lamp", "on");
 }
 

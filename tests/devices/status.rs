@@ -3,7 +3,7 @@
 use test_support::program::skip_on_etcd;
 use test_support::{Cluster, wait};
 
-use super::fixture::{output, restart_with_config, wait_for_state};
+use super::fixture::{output_config, restart_with_config, wait_for_state};
 
 /// Waits until the status on `m0` has this line.
 #[track_caller]
@@ -20,7 +20,7 @@ fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
         return;
     }
     let mut cluster = Cluster::with_voters(4);
-    let config = format!("gpio = 'simulated'\n{}", output("lamp", 17));
+    let config = format!("gpio = 'simulated'\n{}", output_config("lamp", 17));
     for member in [1, 2] {
         restart_with_config(&mut cluster, member, &config);
         wait_for_state(&cluster, &format!("m{member}/lamp"), "off");

@@ -1,12 +1,9 @@
 //! Tests timed commands and pulses, and what happens to timed outputs when their server stops.
 //!
-//! The cluster has three boards. The outputs are on `m0`, and a script records each level that they
-//! are set to. The first level is "off", at startup.
-//!
-//! The script is `relay NAME LEVEL`, which appends to the file `relay.NAME`. An output is *timed*
-//! after `on --for`, or if its config has `longest-on`, as the valve's does. The door only sends
-//! pulses. `run_fail_safe` runs `solder fail-safe`, with which systemd switches outputs to their
-//! safe level after the server has exited. Its second argument holds extra flags.
+//! The cluster has three boards. The outputs are on `m0`, and a relay script records each level
+//! that they are set to. The first level is "off", at startup. An output is *timed* after
+//! `on --for`, or if its config has `longest-on`. After the server has exited, systemd runs
+//! `solder fail-safe` to switch such outputs off.
 
 use std::fs;
 
@@ -15,7 +12,8 @@ use test_support::program::{skip_on_etcd, write_script};
 use test_support::{Cluster, assert_contains, assert_fields, golden, wait};
 
 use super::fixture::{
-    read_lines, restart_with_config, run_fail_safe, wait_for_state, wait_until_timer_is_recorded,
+    install_recording_relay, read_lines, recorded_levels, restart_with_config, run_fail_safe,
+    wait_for_state, wait_until_timer_is_recorded,
 };
 
 const CONFIG: &str = "
@@ -40,7 +38,7 @@ fn start_cluster() -> Option<Cluster> {
         return None;
     }
     let mut cluster = Cluster::with_voters(3);
-    write_script(&cluster.dir(0).join("relay"), "#!/bin/sh\necho $2 >>$0.$1\n");
+    install_recording_relay(cluster.server(0));
     restart_with_config(&mut cluster, 0, CONFIG);
     for output in ["m0/lamp", "m0/pump", "m0/valve", "m0/door"] {
         wait_for_state(&cluster, output, "off");
@@ -52,8 +50,8 @@ fn start_cluster() -> Option<Cluster> {
 }
 
 /// Returns the levels that an output was set to, separated by spaces.
-fn levels(cluster: &Cluster, output: &str) -> String {
-    read_lines(&cluster.dir(0).join(format!("relay.{output}"))).join(" ")
+fn level_history(cluster: &Cluster, output: &str) -> String {
+    recorded_levels(cluster.server(0), output).join(" ")
 }
 
 /// Switches on the lamp, which has no timer, and the valve and the pump, which each have one.
@@ -70,9 +68,9 @@ fn switch_outputs_on(cluster: &Cluster) {
 /// A stopped server cannot end a timer, so the timed outputs must be off.
 #[track_caller]
 fn assert_only_timed_outputs_are_off(cluster: &Cluster) {
-    assert_eq!(levels(cluster, "lamp"), "off on");
-    assert_eq!(levels(cluster, "pump"), "off on off");
-    assert_eq!(levels(cluster, "valve"), "off on off");
+    assert_eq!(level_history(cluster, "lamp"), "off on");
+    assert_eq!(level_history(cluster, "pump"), "off on off");
+    assert_eq!(level_history(cluster, "valve"), "off on off");
 }
 
 /// At startup, the board sets each output once: the lamp to its last level, and the pump to off.
@@ -80,12 +78,12 @@ fn assert_only_timed_outputs_are_off(cluster: &Cluster) {
 fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
     cluster.spawn(0);
     wait::until("the programs have run at startup", || {
-        levels(cluster, "lamp") != "off on" && levels(cluster, "pump") != "off on off"
+        level_history(cluster, "lamp") != "off on" && level_history(cluster, "pump") != "off on off"
     });
 
-    assert_eq!(levels(cluster, "lamp"), "off on on");
-    assert_eq!(levels(cluster, "pump"), "off on off off");
-    assert_eq!(levels(cluster, "door"), "", "the door's program runs only for pulses");
+    assert_eq!(level_history(cluster, "lamp"), "off on on");
+    assert_eq!(level_history(cluster, "pump"), "off on off off");
+    assert_eq!(level_history(cluster, "door"), "", "the door's program runs only for pulses");
 }
 
 #[test]
@@ -99,7 +97,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
 
         let pump = cli.json("gpio set m0/pump on --for 100ms");
         assert_fields(&pump, &json!({"state": "on", "duration_ms": 100}));
-        wait::until("the pump is off again", || levels(&cluster, "pump") == pump_levels);
+        wait::until("the pump is off again", || level_history(&cluster, "pump") == pump_levels);
 
         let lamp = cli.json("gpio set m0/lamp off --for 1s");
         assert_fields(&lamp, &json!({"state": "off", "duration_ms": 1000}));
@@ -112,7 +110,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
     // "off" does not pulse the door.
     assert_ne!(cluster.cli(0).json("gpio set m0/door off --for 1s")["pulsed"], true);
     // These are the two pulses from the loop, one from each board.
-    assert_eq!(levels(&cluster, "door"), "on off on off");
+    assert_eq!(level_history(&cluster, "door"), "on off on off");
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn a_clean_stop_switches_off_only_timed_outputs() {
 
     // systemd also runs `fail-safe` after a clean stop. It must not switch anything a second time.
     cluster.stop(0);
-    run_fail_safe(cluster.server(0), "");
+    run_fail_safe(cluster.server(0));
 
     assert_only_timed_outputs_are_off(&cluster);
     assert_restart_restores_only_the_lamp(&mut cluster);
@@ -137,7 +135,7 @@ fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
     wait_until_timer_is_recorded(cluster.server(0), "pump");
 
     cluster.kill(0);
-    run_fail_safe(cluster.server(0), "");
+    run_fail_safe(cluster.server(0));
 
     assert_only_timed_outputs_are_off(&cluster);
     assert_restart_restores_only_the_lamp(&mut cluster);

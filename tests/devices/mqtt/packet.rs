@@ -21,6 +21,13 @@ pub(crate) const DISCONNECT: u8 = 14;
 /// The flag of a PUBLISH packet whose message the broker keeps for later subscribers.
 const RETAIN_FLAG: u8 = 1;
 
+// Each byte of a packet's length has seven bits of the number, starting with the lowest.
+const LENGTH_BITS: u8 = 0x7f;
+const LENGTH_CONTINUES: u8 = 0x80;
+
+/// The body of a SUBSCRIBE or UNSUBSCRIBE packet starts with an ID, which the response repeats.
+const PACKET_ID_BYTES: usize = 2;
+
 #[derive(Debug)]
 pub(crate) struct Packet {
     /// One of the packet types above, such as `CONNECT`.
@@ -44,30 +51,14 @@ impl Packet {
 
     pub(crate) fn read(stream: &mut impl Read) -> io::Result<Packet> {
         let first_byte = read_byte(stream)?;
-
-        let mut length = 0;
-        // The length has up to four bytes with seven bits each. The top bit means that more follow.
-        for shift in [0, 7, 14, 21] {
-            let byte = read_byte(stream)?;
-            length |= usize::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                break;
-            }
-        }
-
-        let mut body = vec![0; length];
+        let mut body = vec![0; read_length(stream)?];
         stream.read_exact(&mut body)?;
         Ok(Packet { kind: first_byte >> 4, flags: first_byte & 0xf, body })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![self.kind << 4 | self.flags];
-        let mut length = self.body.len();
-        while length > 0x7f {
-            bytes.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        bytes.push(length as u8);
+        bytes.extend(encode_length(self.body.len()));
         bytes.extend(&self.body);
         bytes
     }
@@ -79,11 +70,11 @@ impl Packet {
             CONNECT => Some(Packet::new(CONNACK, &[0, 0])),
             SUBSCRIBE => {
                 // The packet ID, and a 0 (success) for each filter.
-                let mut body = self.body[..2].to_vec();
-                body.resize(2 + self.filters().len(), 0);
+                let mut body = self.body[..PACKET_ID_BYTES].to_vec();
+                body.resize(PACKET_ID_BYTES + self.filters().len(), 0);
                 Some(Packet::new(SUBACK, &body))
             }
-            UNSUBSCRIBE => Some(Packet::new(UNSUBACK, &self.body[..2])),
+            UNSUBSCRIBE => Some(Packet::new(UNSUBACK, &self.body[..PACKET_ID_BYTES])),
             PINGREQ => Some(Packet::new(PINGRESP, &[])),
             _ => None,
         }
@@ -91,7 +82,7 @@ impl Packet {
 
     /// Returns the topic filters of a SUBSCRIBE or UNSUBSCRIBE packet.
     pub(crate) fn filters(&self) -> Vec<String> {
-        let mut rest = &self.body[2..]; // Skip the packet ID.
+        let mut rest = &self.body[PACKET_ID_BYTES..];
         let mut filters = Vec::new();
         while !rest.is_empty() {
             filters.push(take_string(&mut rest));
@@ -146,16 +137,46 @@ impl Login {
 
         // The strings follow the protocol's name (bytes 0 to 5), its version (6), the flags (7),
         // and the keep-alive (8 and 9). Every last will is treated as retained.
-        let has = |flag: u8| connect.body[7] & flag != 0;
+        let flags = connect.body[7];
         let mut rest = &connect.body[10..];
-        let mut next = || take_string(&mut rest);
-        Login {
-            client_id: next(),
-            last_will: has(WILL_FLAG).then(|| Message::retained(&next(), &next())),
-            user: has(USER_FLAG).then(&mut next),
-            password: has(PASSWORD_FLAG).then(&mut next),
+
+        let client_id = take_string(&mut rest);
+        let mut login = Login { client_id, last_will: None, user: None, password: None };
+        if flags & WILL_FLAG != 0 {
+            let topic = take_string(&mut rest);
+            let payload = take_string(&mut rest);
+            login.last_will = Some(Message::retained(&topic, &payload));
+        }
+        if flags & USER_FLAG != 0 {
+            login.user = Some(take_string(&mut rest));
+        }
+        if flags & PASSWORD_FLAG != 0 {
+            login.password = Some(take_string(&mut rest));
+        }
+        login
+    }
+}
+
+fn read_length(stream: &mut impl Read) -> io::Result<usize> {
+    let mut length = 0;
+    for shift in [0, 7, 14, 21] {
+        let byte = read_byte(stream)?;
+        length |= usize::from(byte & LENGTH_BITS) << shift;
+        if byte & LENGTH_CONTINUES == 0 {
+            break;
         }
     }
+    Ok(length)
+}
+
+fn encode_length(mut length: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while length > LENGTH_BITS.into() {
+        bytes.push(length as u8 | LENGTH_CONTINUES);
+        length >>= 7;
+    }
+    bytes.push(length as u8);
+    bytes
 }
 
 fn read_byte(stream: &mut impl Read) -> io::Result<u8> {

@@ -1,23 +1,19 @@
-//! The real boards of a run: writes their config files, and sends requests to them.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
+//! The three real boards (`m0` to `m2`) of the random device test. This writes their config files,
+//! and sends requests to them through the CLI, HTTP and pigpio, a network protocol for GPIO lines.
 //!
 //! A simulated cable connects each lamp's line to a *loopback* input, which shows the line's real
-//! level. pigpio is a network protocol for reading and writing GPIO lines.
+//! level.
 
 use std::net::SocketAddr;
 use std::time::Duration;
-use std::{fs, io};
+use std::{array, fs, io};
 
 use test_support::Cluster;
 use test_support::cli::Output;
 use test_support::http::{Connection, Request, Response};
 use test_support::server::free_address;
 
-use super::model::{BOARDS, BoardModel, Kind, LAMP_LINES, LOOPBACK_OFFSET};
+use super::model::{BOARDS, BoardModel, DeviceKind, INITIAL_READING, LAMP_LINES, LOOPBACK_OFFSET};
 use crate::devices::fixture::pigpio::PigpioClient;
 use crate::devices::fixture::set_config;
 
@@ -65,11 +61,10 @@ impl DeviceCluster {
     pub(super) fn start() -> DeviceCluster {
         let boards = DeviceCluster {
             cluster: Cluster::with_voters(BOARDS),
-            pigpio_addresses: [(); BOARDS].map(|()| [(); BOARDS].map(|()| free_address())),
+            pigpio_addresses: array::from_fn(|_via| array::from_fn(|_owner| free_address())),
         };
         for board in 0..BOARDS {
-            // The model starts with the same reading.
-            boards.set_sensor(board, "20");
+            boards.set_sensor(board, INITIAL_READING);
         }
         boards
     }
@@ -140,17 +135,17 @@ impl DeviceCluster {
     }
 }
 
-fn device_config(kind: Kind) -> String {
+fn device_config(kind: DeviceKind) -> String {
     match kind {
-        Kind::Lamp { line, is_active_low } => {
+        DeviceKind::Lamp { line, is_active_low } => {
             format!("line = 'GPIO{line}'\ndirection = 'output'\nactive-low = {is_active_low}")
         }
-        Kind::Loopback { line } => format!("line = 'GPIO{line}'"),
-        Kind::Button { line } => {
+        DeviceKind::Loopback { line } => format!("line = 'GPIO{line}'"),
+        DeviceKind::Button { line } => {
             // A button that connects its line to ground, and so is "off" until it is pressed.
             format!("line = 'GPIO{line}'\nbias = 'pull-up'\nactive-low = true")
         }
-        Kind::Dimmer => "pwm = 'pwmchip0:0'".to_owned(),
-        Kind::Sensor => "sensor = '$DIR/sensor'\ninterval = '1s'".to_owned(),
+        DeviceKind::Dimmer => "pwm = 'pwmchip0:0'".to_owned(),
+        DeviceKind::Sensor => "sensor = '$DIR/sensor'\ninterval = '1s'".to_owned(),
     }
 }

@@ -1,12 +1,8 @@
-//! Compares the views (what each interface shows) with each other and with the model.
+//! The check of the random device test. A *view* is what one interface shows, such as `gpio list`
+//! or MQTT. All views must show the same state for each entry, and the test's model must allow that
+//! state.
 //!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! An *entry* is a device, such as `m0/lamp`, or a wire, by which a button switches a lamp. A
-//! view's `Scope` says which entries the view must have.
+//! An *entry* is a device, such as `m0/lamp`, or a rule by which a button switches a lamp.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,8 @@
 //! Reads the states of the devices from a real Home Assistant, which gets them through MQTT.
 //!
-//! This is optional. The variable `HOME_ASSISTANT` names the script that controls Home Assistant
-//! and its broker: `tests/clients/homeassistant/ha`.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
+//! The random device test compares this *view* with those of the other interfaces. That is
+//! optional. The variable `HOME_ASSISTANT` names the script that controls Home Assistant and its
+//! broker: `tests/clients/homeassistant/ha`.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;

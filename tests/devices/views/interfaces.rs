@@ -1,16 +1,10 @@
-//! Reads the states of the devices through a board's own interfaces: HTTP, the keys, `gpio list`
-//! and pigpio. Each result is a [`View`].
+//! Reads the states of all devices through a board's own interfaces: HTTP, the keys, `gpio list`,
+//! and pigpio, a network protocol for GPIO lines. Each result is a [`View`].
+//!
+//! The random device test fails unless all views agree. So a reader reports an inconsistency as a
+//! state or an entry that no other view has.
 //!
 //! `via` is the board that receives a request, and `owner` is the board that has the device.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! A *wire* makes a button switch a lamp. A *loopback* is an input that a simulated cable connects
-//! to a lamp's line. pigpio is a network protocol for reading GPIO lines. A reader reports an
-//! inconsistency as a state or an entry that no other view has, which fails the comparison.
 
 use std::collections::BTreeMap;
 use std::{io, thread};
@@ -19,7 +13,7 @@ use serde_json::Value;
 use test_support::http::Request;
 
 use super::cluster::DeviceCluster;
-use super::model::{DeviceId, Kind, LOOPBACK_OFFSET, Model};
+use super::model::{DeviceId, DeviceKind, LOOPBACK_OFFSET, Model};
 use super::view::{FAILED, OFFLINE, Scope, States, View, add_json_device, fields, wire_name};
 use super::web_ui::WebUiClient;
 use crate::devices::fixture::pigpio::Command;
@@ -120,12 +114,13 @@ fn parse_table(table: &str) -> States {
     states
 }
 
-/// Derives the state of each lamp from the electrical level at the other end of its cable.
+/// Derives the state of each lamp from its loopback: the input at the other end of a simulated
+/// cable, which shows the electrical level of the lamp's line.
 fn read_loopbacks(boards: &DeviceCluster, model: &Model, owner: usize) -> io::Result<States> {
     let mut client = boards.connect_pigpio(owner, owner)?;
     let mut states = States::new();
     for (name, device) in &model.boards[owner].devices {
-        let Kind::Lamp { line, is_active_low } = device.kind else { continue };
+        let DeviceKind::Lamp { line, is_active_low } = device.kind else { continue };
         // The last argument is unused for a read. An active-low lamp is off while its line is high.
         let is_high = client.try_call(Command::Read, line + LOOPBACK_OFFSET, 0)? == 1;
         let state = if is_high == is_active_low { "off" } else { "on" };
@@ -211,7 +206,8 @@ fn state_in_keys(keys: &BTreeMap<String, String>, device: &str) -> io::Result<St
     Ok(if state == "unknown" { FAILED } else { state }.to_owned())
 }
 
-/// A removed device keeps its wires. Any other key that it leaves behind is an error.
+/// A wire is a rule by which a button switches a lamp. A removed device keeps its wires. Any other
+/// key that it leaves behind is an error.
 fn add_wires_and_leftover_keys(states: &mut States, keys: &BTreeMap<String, String>) {
     for (key, value) in keys {
         let parts: Vec<&str> = key.splitn(4, '/').collect();

@@ -2,9 +2,9 @@
 //!
 //! A run starts three boards with simulated GPIO lines, and an MQTT broker. It performs random
 //! steps: commands, button presses, config changes, crashes and pauses. A *model* tracks the states
-//! that each device may have. Every few steps, the run waits until all *views* agree with each other
-//! and with the model. A view is what one interface shows: the GPIO lines, the keys, `gpio list`,
-//! `GET /devices`, the web UI, pigpio or MQTT.
+//! that each device may have. Every few steps, the run waits until all *views* agree with each
+//! other and with the model. A view is what one interface shows: the GPIO lines, the keys,
+//! `gpio list`, `GET /devices`, the web UI, pigpio or MQTT.
 //!
 //! | Variable | Effect |
 //! |---|---|
@@ -19,6 +19,8 @@ mod home_assistant;
 mod interfaces;
 mod model;
 mod mosquitto;
+mod mqtt_topics;
+mod possible_states;
 mod run;
 mod view;
 mod web_ui;

@@ -1,33 +1,18 @@
-//! Tracks the states that each device may have, given the commands so far and their outcomes.
+//! The model of the random device test: which boards are running, which devices they have, and
+//! which states each device may have. The test applies every step to both the real boards and this
+//! model.
 //!
-//! A device can have several possible states, which `Device` keeps in three sets. Suppose that a
-//! lamp is off, and a step sends "on":
-//!
-//! - The command succeeds (`set`). `states` becomes {on}.
-//! - The command gets no response (`allow`). `states` stays {off}, and "on" is a *late state* for
-//!   25 s, because the board may still apply the command.
-//! - Nothing confirms that the cluster has stored the change, as with MQTT (`set_unconfirmed`).
-//!   `states` becomes {on}, and "off" is a *rollback state*. Views may show a rollback state only
-//!   after a fault, which turns it into a late state.
-//!
-//! Once all views agree, `states` is the one state that they show, and the rollback states are
-//! dropped. Late states stay until their deadline, because a command may still be in transit.
+//! Every few steps, all *views* (what each interface shows) must agree on states that the model
+//! allows. A *wire* is a rule by which a button switches a lamp.
 //!
 //! Random steps depend only on the seed and on the names in the model, never on states or times.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! A *wire* makes a button switch a lamp. The broker is the MQTT broker, to which one board
-//! publishes all devices.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
 use super::compare::AllowedStates;
+use super::possible_states::PossibleStates;
 use super::view::{OFFLINE, States, wire_name};
 
 pub(super) const BOARDS: usize = 3;
@@ -38,16 +23,13 @@ pub(super) const LAMP_LINES: [u32; 4] = [2, 3, 4, 5];
 pub(super) const LOOPBACK_OFFSET: u32 = 10;
 pub(super) const BUTTON_LINES: [u32; 2] = [20, 21];
 pub(super) const SENSOR: &str = "temp";
-
-/// A board stores a command for another board in a key with a lease of 20 s. If the sender dies,
-/// the command can still be applied until that lease expires. The other 5 s are a margin.
-const LATE_COMMAND_WINDOW: Duration = Duration::from_secs(25);
+pub(super) const INITIAL_READING: &str = "20";
 
 /// The time that the board of an output may need to load a new wire.
 pub(super) const WIRE_LOAD_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DeviceKind {
     Lamp { line: u32, is_active_low: bool },
     Loopback { line: u32 },
     Button { line: u32 },
@@ -55,20 +37,22 @@ pub(super) enum Kind {
     Sensor,
 }
 
-impl Kind {
+impl DeviceKind {
     pub(super) fn line(self) -> Option<u32> {
         match self {
-            Kind::Lamp { line, .. } | Kind::Loopback { line } | Kind::Button { line } => Some(line),
-            Kind::Dimmer | Kind::Sensor => None,
+            DeviceKind::Lamp { line, .. }
+            | DeviceKind::Loopback { line }
+            | DeviceKind::Button { line } => Some(line),
+            DeviceKind::Dimmer | DeviceKind::Sensor => None,
         }
     }
 
     pub(super) fn is_lamp(self) -> bool {
-        matches!(self, Kind::Lamp { .. })
+        matches!(self, DeviceKind::Lamp { .. })
     }
 
     pub(super) fn is_output(self) -> bool {
-        self.is_lamp() || self == Kind::Dimmer
+        self.is_lamp() || self == DeviceKind::Dimmer
     }
 }
 
@@ -93,72 +77,18 @@ impl std::fmt::Display for DeviceId {
 
 #[derive(Clone, Debug)]
 pub(super) struct Device {
-    pub(super) kind: Kind,
-    /// The states that the device may have if nothing is late or lost.
-    pub(super) states: BTreeSet<String>,
-    /// The states that a late command may still cause, each with its deadline.
-    late_states: BTreeMap<String, Instant>,
-    /// The states to which a fault may return the device, because the cluster may not have stored a
-    /// later change yet. `record_fault` turns them into late states, and `record_agreement` clears
-    /// them.
-    rollback_states: BTreeSet<String>,
+    pub(super) kind: DeviceKind,
+    pub(super) states: PossibleStates,
 }
 
 impl Device {
-    fn new(kind: Kind, state: &str) -> Device {
-        Device {
-            kind,
-            states: BTreeSet::from([state.to_owned()]),
-            late_states: BTreeMap::new(),
-            rollback_states: BTreeSet::new(),
-        }
-    }
-
-    /// Records a confirmed change.
-    pub(super) fn set(&mut self, state: &str) {
-        self.states = BTreeSet::from([state.to_owned()]);
-    }
-
-    /// Records a change to one of these states. It is certain unless a fault follows soon.
-    pub(super) fn set_unconfirmed(&mut self, states: BTreeSet<String>) {
-        let previous = mem::replace(&mut self.states, states);
-        self.allow_rollback_to(previous);
-    }
-
-    /// Records a change that may happen now, later or never.
-    pub(super) fn allow(&mut self, state: &str) {
-        self.late_states.insert(state.to_owned(), Instant::now() + LATE_COMMAND_WINDOW);
-    }
-
-    pub(super) fn allow_on_and_off(&mut self) {
-        self.allow("on");
-        self.allow("off");
-    }
-
-    pub(super) fn allow_rollback_to(&mut self, states: impl IntoIterator<Item = String>) {
-        self.rollback_states.extend(states);
-    }
-
-    /// Whether a change may still be undone. The step that toggles a lamp then accepts either
-    /// level.
-    pub(super) fn has_unconfirmed_change(&self) -> bool {
-        !self.rollback_states.is_empty()
-    }
-
-    /// Returns what a view may show now. Rollback states count only after `record_fault`.
-    pub(super) fn possible_states(&self) -> BTreeSet<String> {
-        let mut states = self.states.clone();
-        for (state, deadline) in &self.late_states {
-            if *deadline > Instant::now() {
-                states.insert(state.clone());
-            }
-        }
-        states
+    fn new(kind: DeviceKind, state: &str) -> Device {
+        Device { kind, states: PossibleStates::new(state) }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum BoardStatus {
     Running,
     Killed,
     Paused,
@@ -166,7 +96,7 @@ pub(super) enum Status {
 
 #[derive(Clone, Debug)]
 pub(super) struct BoardModel {
-    pub(super) status: Status,
+    pub(super) status: BoardStatus,
     pub(super) devices: BTreeMap<String, Device>,
     /// The lamps that were removed from the config, with their lines, oldest first. `restore_lamp`
     /// uses them to bring an old name back.
@@ -188,6 +118,27 @@ pub(super) enum WireAction {
     Follow,
 }
 
+impl WireAction {
+    /// Updates a lamp whose board has received a press and a release of the button.
+    fn apply_press(self, lamp: &mut PossibleStates) {
+        match self {
+            WireAction::Toggle => {
+                let toggled = lamp.expected.iter().map(|state| opposite(state).to_owned());
+                lamp.set_unconfirmed(toggled.collect());
+            }
+            WireAction::Follow => {
+                // If the button's board reports the press and the release together, the wire sees
+                // no change, and the lamp keeps its state. Otherwise it turns on and off again.
+                let mut states = lamp.expected.clone();
+                states.insert("off".to_owned());
+                lamp.set_unconfirmed(states);
+                // After a fault, the lamp's board may have seen the press but not the release.
+                lamp.allow_rollback_to(["on".to_owned()]);
+            }
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
     action: WireAction,
@@ -199,9 +150,8 @@ pub(super) struct Wire {
 pub(super) struct Model {
     pub(super) boards: Vec<BoardModel>,
     pub(super) wires: BTreeMap<WireId, Wire>,
-    /// True if all boards are running, and there was no fault since all views last agreed. Every
-    /// command must succeed then.
-    pub(super) is_stable: bool,
+    /// True if all boards are running, and there was no fault since all views last agreed.
+    pub(super) commands_must_succeed: bool,
     /// How many lamp names were used so far.
     lamp_count: usize,
 }
@@ -217,26 +167,29 @@ impl Model {
         let mut model = Model::default();
         for board in 0..BOARDS {
             let mut devices = BTreeMap::new();
-            devices.insert("dimmer".to_owned(), Device::new(Kind::Dimmer, "off"));
-            devices.insert(SENSOR.to_owned(), Device::new(Kind::Sensor, "20"));
+            devices.insert("dimmer".to_owned(), Device::new(DeviceKind::Dimmer, "off"));
+            devices.insert(SENSOR.to_owned(), Device::new(DeviceKind::Sensor, INITIAL_READING));
             for line in BUTTON_LINES {
-                devices.insert(format!("button{line}"), Device::new(Kind::Button { line }, "off"));
+                devices.insert(
+                    format!("button{line}"),
+                    Device::new(DeviceKind::Button { line }, "off"),
+                );
             }
             for line in LAMP_LINES {
-                let kind = Kind::Loopback { line: line + LOOPBACK_OFFSET };
+                let kind = DeviceKind::Loopback { line: line + LOOPBACK_OFFSET };
                 devices.insert(format!("loopback{line}"), Device::new(kind, "off"));
             }
 
-            let status = Status::Running;
+            let status = BoardStatus::Running;
             model.boards.push(BoardModel { status, devices, removed_lamps: Vec::new() });
-            model.add_lamp(board, Kind::Lamp { line: LAMP_LINES[0], is_active_low: false });
-            model.add_lamp(board, Kind::Lamp { line: LAMP_LINES[1], is_active_low: true });
+            model.add_lamp(board, DeviceKind::Lamp { line: LAMP_LINES[0], is_active_low: false });
+            model.add_lamp(board, DeviceKind::Lamp { line: LAMP_LINES[1], is_active_low: true });
         }
         model
     }
 
     /// Adds a lamp with a name that was never used, and returns the name.
-    pub(super) fn add_lamp(&mut self, board: usize, kind: Kind) -> String {
+    pub(super) fn add_lamp(&mut self, board: usize, kind: DeviceKind) -> String {
         let name = self.next_lamp_name();
         self.boards[board].devices.insert(name.clone(), Device::new(kind, "off"));
         name
@@ -257,8 +210,8 @@ impl Model {
 
         // A board deletes a removed lamp's keys, including its last command, only when it reaches
         // the cluster. If they still exist, the lamp can return with its old level.
-        let mut device = Device::new(Kind::Lamp { line, is_active_low: false }, "off");
-        device.allow("on");
+        let mut device = Device::new(DeviceKind::Lamp { line, is_active_low: false }, "off");
+        device.states.allow_late("on");
         board.devices.insert(name.clone(), device);
         Some(name)
     }
@@ -300,25 +253,14 @@ impl Model {
             }
             // The lamp's board may miss a press if there was a fault, or if it has not loaded the
             // wire yet. It may also act on a press whose command seemed to fail.
-            let is_certain = self.is_stable && is_confirmed && wire.loaded_by < Instant::now();
+            let is_certain =
+                self.commands_must_succeed && is_confirmed && wire.loaded_by < Instant::now();
             let Some(lamp) = self.find_device(&id.output) else { continue };
 
-            match wire.action {
-                _ if !is_certain => lamp.allow_on_and_off(),
-                WireAction::Toggle => {
-                    let toggled = lamp.states.iter().map(|state| opposite(state).to_owned());
-                    lamp.set_unconfirmed(toggled.collect());
-                }
-                WireAction::Follow => {
-                    // A follow wire acts when the level that it sees changes. If the button's board
-                    // reports the press and the release together, the wire sees no change, and the
-                    // lamp keeps its state. Otherwise the lamp turns on and off again.
-                    let mut states = lamp.states.clone();
-                    states.insert("off".to_owned());
-                    lamp.set_unconfirmed(states);
-                    // After a fault, the lamp's board may have seen the press but not the release.
-                    lamp.allow_rollback_to(["on".to_owned()]);
-                }
+            if is_certain {
+                wire.action.apply_press(&mut lamp.states);
+            } else {
+                lamp.states.allow_on_and_off();
             }
         }
     }
@@ -326,11 +268,9 @@ impl Model {
     /// Records that a board or the broker was stopped, so unconfirmed changes may be lost. Commands
     /// may fail from now on, until all views agree with all boards running.
     pub(super) fn record_fault(&mut self) {
-        self.is_stable = false;
+        self.commands_must_succeed = false;
         for device in self.boards.iter_mut().flat_map(|board| board.devices.values_mut()) {
-            for state in mem::take(&mut device.rollback_states) {
-                device.allow(&state);
-            }
+            device.states.record_fault();
         }
     }
 
@@ -339,27 +279,30 @@ impl Model {
         for board in self.running_boards() {
             for (name, device) in &mut self.boards[board].devices {
                 if let Some(state) = agreed.get(&DeviceId::new(board, name).to_string()) {
-                    device.set(state);
-                    device.rollback_states.clear();
+                    device.states.record_agreement(state);
                 }
             }
         }
-        self.is_stable = self.running_boards().len() == BOARDS;
+        self.commands_must_succeed = self.running_boards().len() == BOARDS;
     }
 }
 
 /// Queries.
 impl Model {
-    pub(super) fn device(&mut self, id: &DeviceId) -> &mut Device {
-        self.find_device(id).unwrap()
+    pub(super) fn kind_of(&self, id: &DeviceId) -> DeviceKind {
+        self.boards[id.board].devices[&id.name].kind
     }
 
-    pub(super) fn find_device(&mut self, id: &DeviceId) -> Option<&mut Device> {
+    pub(super) fn states_of(&mut self, id: &DeviceId) -> &mut PossibleStates {
+        &mut self.find_device(id).unwrap().states
+    }
+
+    fn find_device(&mut self, id: &DeviceId) -> Option<&mut Device> {
         self.boards[id.board].devices.get_mut(&id.name)
     }
 
     /// Returns the matching devices of a board, ordered by name.
-    pub(super) fn devices(&self, board: usize, matches: fn(Kind) -> bool) -> Vec<DeviceId> {
+    pub(super) fn devices(&self, board: usize, matches: fn(DeviceKind) -> bool) -> Vec<DeviceId> {
         let devices = self.boards[board].devices.iter().filter(|(_, device)| matches(device.kind));
         devices.map(|(name, _)| DeviceId::new(board, name)).collect()
     }
@@ -369,7 +312,7 @@ impl Model {
     }
 
     pub(super) fn is_running(&self, board: usize) -> bool {
-        self.boards[board].status == Status::Running
+        self.boards[board].status == BoardStatus::Running
     }
 
     pub(super) fn running_boards(&self) -> Vec<usize> {
@@ -387,8 +330,10 @@ impl Model {
             for (name, device) in &self.boards[board].devices {
                 let states = match device.kind {
                     _ if !self.is_running(board) => vec![OFFLINE.to_owned()],
-                    Kind::Loopback { line } => self.line_levels(board, line - LOOPBACK_OFFSET),
-                    _ => device.possible_states().into_iter().collect(),
+                    DeviceKind::Loopback { line } => {
+                        self.line_levels(board, line - LOOPBACK_OFFSET)
+                    }
+                    _ => device.states.allowed_now().into_iter().collect(),
                 };
                 allowed.insert(DeviceId::new(board, name).to_string(), states);
             }
@@ -410,9 +355,9 @@ impl Model {
     fn line_levels(&self, board: usize, line: u32) -> Vec<String> {
         // Nothing drives a line without a lamp, so it is low.
         let Some(lamp) = self.device_on_line(board, line) else { return vec!["off".to_owned()] };
-        let states = lamp.possible_states().into_iter();
+        let states = lamp.states.allowed_now().into_iter();
         match lamp.kind {
-            Kind::Lamp { is_active_low: true, .. } => {
+            DeviceKind::Lamp { is_active_low: true, .. } => {
                 states.map(|state| opposite(&state).to_owned()).collect()
             }
             _ => states.collect(),

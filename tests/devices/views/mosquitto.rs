@@ -1,30 +1,20 @@
-//! Runs a real MQTT broker, sends commands through it, and reads the states of the devices from its
-//! retained messages. `../mqtt/mod.rs` lists the topics.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! One board publishes each device's state as `solder/BOARD/NAME`, and announces the devices to
-//! Home Assistant under `homeassistant/`. `solder/bridge` says whether that board is online, and
-//! the `availability` topics say so for each board and device.
+//! Runs a real MQTT broker for the random device test. It sends commands through the broker, and
+//! reads the states of the devices from its retained messages. The test compares this *view* with
+//! those of the other interfaces.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
 use tempfile::TempDir;
 use test_support::server::free_address;
 use test_support::{Cli, Process, wait};
 
 use super::home_assistant;
-use super::model::BOARDS;
-use super::view::{FAILED, OFFLINE, Scope, States, View, fields, text};
+use super::mqtt_topics::{Retained, parse_states};
+use super::view::{Scope, States, View};
 use crate::devices::mqtt::packet::{CONNACK, CONNECT, Message, PINGREQ, PINGRESP, PUBLISH, Packet};
 
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,9 +26,6 @@ const CONNECT_BODY: &[u8] = b"\x00\x04MQTT\x04\x02\x00\x00\x00\x00";
 /// A whole SUBSCRIBE packet for the filter `#`, which matches every topic. Its bytes are the
 /// packet's type and length, the packet ID 1, the filter with its length, and quality of service 0.
 const SUBSCRIBE_TO_ALL: &[u8] = b"\x82\x06\x00\x01\x00\x01#\x00";
-
-/// Payloads by topic.
-type Retained = BTreeMap<String, String>;
 
 /// Debian installs the program in `/usr/sbin`, which is not in every user's `PATH`.
 pub(super) fn find_program() -> Option<&'static str> {
@@ -104,16 +91,14 @@ impl Mosquitto {
     }
 
     /// Returns the view while a board is publishing.
-    /// `Scope::Devices` means that the view must show every device, but need not show the wires.
     pub(super) fn view(&self) -> View {
-        let states = self.retained().and_then(|retained| parse_states(&retained));
+        let states = self.read_retained().and_then(|retained| parse_states(&retained));
         View::new(VIEW_NAME, Scope::Devices, states)
     }
 
     /// Returns an empty view. It has an error unless the broker shows that no board is publishing.
-    /// `Scope::Partial` allows any device to be missing from the view.
     pub(super) fn view_without_publisher(&self) -> View {
-        let states = self.retained().and_then(|retained| {
+        let states = self.read_retained().and_then(|retained| {
             match retained.get("solder/bridge").map(String::as_str) {
                 Some("offline") => Ok(States::new()),
                 other => Err(io::Error::other(format!("solder/bridge is {other:?}, not offline"))),
@@ -156,7 +141,7 @@ impl Mosquitto {
         }
     }
 
-    fn retained(&self) -> io::Result<Retained> {
+    fn read_retained(&self) -> io::Result<Retained> {
         let packets = self.send(SUBSCRIBE_TO_ALL)?;
         let messages = packets.iter().filter(|packet| packet.kind == PUBLISH).map(Packet::message);
         let retained = messages.filter(|message| message.is_retained);
@@ -164,7 +149,7 @@ impl Mosquitto {
     }
 
     fn delete_messages_of_earlier_runs(&self) -> io::Result<()> {
-        for topic in self.retained()?.keys() {
+        for topic in self.read_retained()?.keys() {
             if topic.starts_with("solder") || topic.starts_with("homeassistant/device/solder") {
                 // In MQTT, an empty payload deletes the retained message.
                 self.publish_retained(topic, "")?;
@@ -176,78 +161,4 @@ impl Mosquitto {
 
 fn spawn(dir: &TempDir) -> Process {
     Cli::new().program(find_program().unwrap()).current_dir(dir).spawn("-c mosquitto.conf")
-}
-
-/// Returns the state of each device, and an extra entry for each message that should not exist.
-fn parse_states(retained: &Retained) -> io::Result<States> {
-    let mut states = States::new();
-    let mut announced = BTreeSet::new();
-    for state_topic in announced_state_topics(retained)? {
-        if !retained.contains_key(&state_topic) {
-            states.insert(format!("the topic {state_topic}"), "announced, but empty".to_owned());
-        }
-        // A dimmer's slider has the topic `DEVICE/level`. Count that as the device itself.
-        announced.insert(state_topic.trim_end_matches("/level").to_owned());
-    }
-
-    for (topic, payload) in retained {
-        let levels: Vec<&str> = topic.split('/').collect();
-        // Each topic is a device's state, a known companion of a board or device, or a leftover.
-        match levels[..] {
-            ["solder", "bridge" | "cluster"] | ["homeassistant", ..] => {}
-            ["solder", board, "availability"] if is_cluster_member(board) => {}
-            ["solder", board, name] if name != "availability" => {
-                let mut state = device_state(retained, board, name);
-                if !announced.contains(topic) {
-                    state += ", but not announced to Home Assistant";
-                }
-                states.insert(format!("{board}/{name}"), state);
-            }
-            ["solder", board, name, "availability" | "attributes" | "level"]
-                if retained.contains_key(&format!("solder/{board}/{name}")) => {}
-            _ => {
-                states.insert(format!("the topic {topic}"), payload.clone());
-            }
-        }
-    }
-    Ok(states)
-}
-
-fn is_cluster_member(name: &str) -> bool {
-    (0..BOARDS).any(|board| name == format!("m{board}"))
-}
-
-/// Returns the state topic of each component in the configs for Home Assistant.
-fn announced_state_topics(retained: &Retained) -> io::Result<Vec<String>> {
-    let mut topics = Vec::new();
-    for (_, config) in retained.iter().filter(|(topic, _)| topic.starts_with("homeassistant/")) {
-        let config: Value = serde_json::from_str(config)?;
-        for (_, component) in fields(&config["components"]) {
-            // A component that has only its platform tells Home Assistant to remove it.
-            if fields(component).count() > 1 {
-                topics.push(text(&component["state_topic"]).to_owned());
-            }
-        }
-    }
-    Ok(topics)
-}
-
-/// Combines a device's topics into its state, as an MQTT client would.
-fn device_state(retained: &Retained, board: &str, name: &str) -> String {
-    let get = |path: &str| retained.get(&format!("solder/{path}")).map(String::as_str);
-    let is_online = |path: &str| get(path) == Some("online");
-    if !is_online("bridge") || !is_online(&format!("{board}/availability")) {
-        return OFFLINE.to_owned();
-    }
-    if !is_online(&format!("{board}/{name}/availability")) {
-        return FAILED.to_owned();
-    }
-
-    // Only a dimmer has a level.
-    let state = get(&format!("{board}/{name}")).unwrap();
-    match (state, get(&format!("{board}/{name}/level"))) {
-        (_, None) | ("off", Some("0")) | ("on", Some("100")) => state.to_owned(),
-        ("on", Some(level)) => format!("{level}%"),
-        (_, Some(level)) => format!("{state} with the level {level}"),
-    }
 }

@@ -1,9 +1,7 @@
-//! The common form into which the output of every interface is converted.
+//! A *view* is what one interface, such as `gpio list` or MQTT, shows about the devices. The random
+//! device test converts the output of every interface to this form, so that it can compare them.
 //!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT. A *wire* makes a button switch a lamp.
+//! A view may also show *wires*: the rules by which buttons switch lamps.
 
 use std::collections::BTreeMap;
 use std::io;

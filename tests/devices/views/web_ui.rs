@@ -1,10 +1,7 @@
 //! Follows a board's devices as the web UI does: through a stream of server-sent events, which it
 //! opens again after any error. A bug in the incremental updates shows up as a stale state.
 //!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
+//! The random device test compares these states with what the other interfaces show.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,10 +19,10 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Dropping the client ends its thread.
 pub(super) struct WebUiClient {
-    shared: Arc<Shared>,
+    browser: Arc<Browser>,
 }
 
-struct Shared {
+struct Browser {
     /// What the browser would show, or why it is disconnected.
     states: Mutex<Result<States, String>>,
     is_closed: AtomicBool,
@@ -33,27 +30,27 @@ struct Shared {
 
 impl WebUiClient {
     pub(super) fn open(address: SocketAddr) -> WebUiClient {
-        let shared = Arc::new(Shared {
+        let browser = Arc::new(Browser {
             states: Mutex::new(Err("no event yet".to_owned())),
             is_closed: AtomicBool::new(false),
         });
-        let follower = shared.clone();
-        thread::spawn(move || follower.follow_until_closed(address));
-        WebUiClient { shared }
+        let thread_browser = browser.clone();
+        thread::spawn(move || thread_browser.follow_until_closed(address));
+        WebUiClient { browser }
     }
 
     pub(super) fn states(&self) -> io::Result<States> {
-        self.shared.states.lock().unwrap().clone().map_err(io::Error::other)
+        self.browser.states.lock().unwrap().clone().map_err(io::Error::other)
     }
 }
 
 impl Drop for WebUiClient {
     fn drop(&mut self) {
-        self.shared.is_closed.store(true, Ordering::Relaxed);
+        self.browser.is_closed.store(true, Ordering::Relaxed);
     }
 }
 
-impl Shared {
+impl Browser {
     fn follow_until_closed(&self, address: SocketAddr) {
         while !self.is_closed.load(Ordering::Relaxed) {
             let result = self.follow_stream(address);

@@ -1,54 +1,72 @@
-//! The steps that switch an output, through each interface that accepts commands.
+//! The steps of the random device test that switch an output, through each interface that accepts
+//! commands.
 //!
-//! `via` is the board that receives a request. It need not be the board that has the output.
-//!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! Each step sends one command, and records its `Outcome` in the model. `set` records a certain
-//! state, and `allow` adds a state that may still appear. The model is *stable* if all boards run
-//! and there was no fault since the views last agreed. Every command must succeed then.
+//! Each step sends one command, and records in the test's model which states the output may have
+//! now. `via` is the board that receives the command. It need not be the board that has the output.
 
 use std::collections::BTreeSet;
 
+use fastrand::Rng;
 use serde_json::Value;
 
 use super::{FAILED_WITHOUT_FAULT, Run, StepResult};
 use crate::devices::fixture::pigpio::Command;
 use crate::devices::views::cluster::Outcome;
-use crate::devices::views::model::{DeviceId, Kind, opposite};
+use crate::devices::views::model::{DeviceId, DeviceKind, opposite};
 
 const WRONG_RESPONSE: &str = "the last response does not match its command";
+
+enum Interface {
+    CliToggle,
+    RestApi,
+    Key,
+    Mqtt,
+    Pigpio,
+    CliWhenBack,
+    Cli,
+}
+
+impl Interface {
+    fn random(rng: &mut Rng) -> Interface {
+        match rng.u32(0..7) {
+            0 => Interface::CliToggle,
+            1 => Interface::RestApi,
+            2 => Interface::Key,
+            3 => Interface::Mqtt,
+            4 => Interface::Pigpio,
+            5 => Interface::CliWhenBack,
+            _ => Interface::Cli,
+        }
+    }
+}
 
 impl Run {
     /// Sets a random output to a random level, through a random interface.
     pub(super) fn switch_output(&mut self) -> StepResult {
         let via = self.pick_running_board();
         let owner = self.pick_board();
-        let Some(output) = self.pick_device(owner, Kind::is_output) else { return Ok(()) };
+        let Some(output) = self.pick_device(owner, DeviceKind::is_output) else { return Ok(()) };
         let is_on = self.rng.bool();
-        let interface = self.rng.u32(0..7);
+        let interface = Interface::random(&mut self.rng);
 
-        let kind = self.model.device(&output).kind;
+        let kind = self.model.kind_of(&output);
         let level = match kind {
-            Kind::Dimmer if self.rng.bool() => "40%",
+            DeviceKind::Dimmer if self.rng.bool() => "40%",
             _ if is_on => "on",
             _ => "off",
         };
 
-        // Toggling and pigpio need a GPIO line, which the dimmer does not have.
+        // Toggling and pigpio need a GPIO line. The dimmer has none, and gets a plain `gpio set`.
         match (interface, kind.line()) {
-            (0, Some(_)) => self.toggle(via, &output),
-            (1, _) => self.set_by_rest_api(via, &output, level),
-            (2, _) => self.set_by_key(via, &output, level),
-            (3, _) => {
+            (Interface::CliToggle, Some(_)) => self.toggle(via, &output),
+            (Interface::RestApi, _) => self.set_by_rest_api(via, &output, level),
+            (Interface::Key, _) => self.set_by_key(via, &output, level),
+            (Interface::Mqtt, _) => {
                 self.set_by_mqtt(&output, level);
                 Ok(())
             }
-            (4, Some(line)) => self.set_by_pigpio(via, &output, line, level),
-            (5, _) => self.set_when_back(via, &output, level),
+            (Interface::Pigpio, Some(line)) => self.set_by_pigpio(via, &output, line, level),
+            (Interface::CliWhenBack, _) => self.set_when_back(via, &output, level),
             _ => self.set_by_cli(via, &output, level),
         }
     }
@@ -63,10 +81,10 @@ impl Run {
         outcome: &Outcome,
     ) -> StepResult {
         match outcome {
-            Outcome::Applied(_) => self.model.device(output).set(level),
-            _ if self.model.is_stable => return Err(FAILED_WITHOUT_FAULT.to_owned()),
+            Outcome::Applied(_) => self.model.states_of(output).set_confirmed(level),
+            _ if self.model.commands_must_succeed => return Err(FAILED_WITHOUT_FAULT.to_owned()),
             Outcome::Rejected(_) => {}
-            Outcome::Unknown(_) => self.model.device(output).allow(level),
+            Outcome::Unknown(_) => self.model.states_of(output).allow_late(level),
         }
         Ok(())
     }
@@ -105,11 +123,11 @@ impl Run {
 
     fn toggle(&mut self, via: usize, lamp: &DeviceId) -> StepResult {
         let outcome = self.run_command(via, &format!("gpio set {lamp} toggle"));
-        let device = self.model.device(lamp);
+        let states = self.model.states_of(lamp);
         let Outcome::Applied(stdout) = &outcome else {
             // The failure does not say which level the toggle has chosen, so allow both: "off"
             // here, and "on" in `record_outcome` if the outcome is unknown.
-            device.allow("off");
+            states.allow_late("off");
             return self.record_outcome(lamp, "on", &outcome);
         };
 
@@ -118,7 +136,7 @@ impl Run {
         // level already, but the toggle may have been computed from the old level.
         let level = ["on", "off"].into_iter().find(|level| reports_level(stdout, lamp, level));
         let level = level.ok_or(WRONG_RESPONSE)?;
-        if !device.has_unconfirmed_change() && !device.possible_states().contains(opposite(level)) {
+        if !states.has_unconfirmed_change() && !states.allowed_now().contains(opposite(level)) {
             return Err(WRONG_RESPONSE.to_owned());
         }
         self.record_outcome(lamp, level, &outcome)
@@ -146,10 +164,10 @@ impl Run {
         let result = self.broker.publish(&topic, level);
         self.log(&format!("publish {level} to {topic}: {result:?}"));
 
-        if self.model.is_stable {
-            self.model.device(output).set_unconfirmed(BTreeSet::from([level.to_owned()]));
+        if self.model.commands_must_succeed {
+            self.model.states_of(output).set_unconfirmed(BTreeSet::from([level.to_owned()]));
         } else {
-            self.model.device(output).allow(level);
+            self.model.states_of(output).allow_late(level);
         }
     }
 
@@ -168,8 +186,8 @@ impl Run {
         // A pigpio client may blink a line, so the board switches immediately, but reports the
         // level to the cluster only two seconds after the last write. A fault in that time can
         // bring the previous level back, although the write has succeeded.
-        let previous_states = self.model.device(lamp).states.clone();
-        self.model.device(lamp).allow_rollback_to(previous_states);
+        let previous_states = self.model.states_of(lamp).expected.clone();
+        self.model.states_of(lamp).allow_rollback_to(previous_states);
         self.record_outcome(lamp, level, &outcome)
     }
 }

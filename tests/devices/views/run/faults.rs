@@ -1,28 +1,17 @@
-//! The steps that kill, pause, reconfigure and restart boards, and that restart the MQTT broker. At
-//! least one board is always running. The *publisher* is the board that mirrors all devices to the
-//! broker.
+//! The steps of the random device test that kill, pause, reconfigure and restart boards, and that
+//! restart the MQTT broker. At least one of the three boards is always running. The *publisher* is
+//! the board that mirrors all devices to the broker.
 //!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! A `Run` holds the boards and the model, and a step must change both. Normally the model is
-//! strict: every command must succeed. Before a step stops anything, it calls `record_fault`. The
-//! model then lets commands fail, and lets each device return to a recent state whose change the
-//! cluster may not have stored. The model becomes strict again only when all boards run and the
-//! views agree.
-//!
-//! A step that only brings boards back therefore does not call `record_fault`: the model is still
-//! lenient from the fault. Some steps call it before they know whether they will stop anything.
-//! That cannot fail a correct run. It only makes the model lenient until the next agreement.
+//! A step changes both the real boards and the test's model. Before it may stop anything, it calls
+//! `record_fault`. The model then tolerates failed commands and lost changes, until all boards run
+//! and all interfaces show the same states.
 
 use std::thread;
 use std::time::Duration;
 
 use super::{Run, StepResult};
 use crate::devices::views::cluster::Outcome;
-use crate::devices::views::model::{BOARDS, Kind, LAMP_LINES, Status};
+use crate::devices::views::model::{BOARDS, BoardStatus, DeviceKind, LAMP_LINES};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -32,28 +21,48 @@ enum Fault {
     Pause,
 }
 
+#[derive(Clone, Copy)]
+enum LampChange {
+    Remove,
+    Rename,
+    Add,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum MqttFault {
+    RestartBroker,
+    ChangePublisherByCrash,
+    ChangePublisherCleanly,
+}
+
 impl Run {
     /// Removes, renames or adds a lamp in a board's config, and restarts the board.
     pub(super) fn change_config(&mut self) {
         let board = self.pick_running_board();
-        let choice = self.rng.u32(0..3);
+        let change = match self.rng.u32(0..3) {
+            0 => LampChange::Remove,
+            1 => LampChange::Rename,
+            _ => LampChange::Add,
+        };
         let is_active_low = self.rng.bool();
         self.model.record_fault();
 
-        // 0 removes a lamp, and 1 renames a lamp. With 2, or without a lamp, the step adds one.
-        let change = match (choice, self.pick_device(board, Kind::is_lamp)) {
-            (0, Some(lamp)) => {
+        // A board without a lamp always gets one.
+        let description = match (change, self.pick_device(board, DeviceKind::is_lamp)) {
+            (LampChange::Remove, Some(lamp)) => {
                 self.model.remove_lamp(&lamp);
                 format!("removes {lamp}")
             }
-            (1, Some(lamp)) => format!("renames {lamp} to {}", self.model.rename_lamp(&lamp)),
+            (LampChange::Rename, Some(lamp)) => {
+                format!("renames {lamp} to {}", self.model.rename_lamp(&lamp))
+            }
             _ => match self.add_lamp(board, is_active_low) {
-                Some(change) => change,
+                Some(description) => description,
                 None => return,
             },
         };
 
-        self.log(&format!("m{board} restarts with a config that {change}"));
+        self.log(&format!("m{board} restarts with a config that {description}"));
         self.write_config(board);
         self.restart(board);
         self.reconfigured_board = Some(board);
@@ -74,7 +83,7 @@ impl Run {
         let restored = if self.rng.bool() { self.model.restore_lamp(board, line) } else { None };
         let name = match restored {
             Some(name) => name,
-            None => self.model.add_lamp(board, Kind::Lamp { line, is_active_low }),
+            None => self.model.add_lamp(board, DeviceKind::Lamp { line, is_active_low }),
         };
         Some(format!("adds {name} on GPIO{line}"))
     }
@@ -83,16 +92,14 @@ impl Run {
     pub(super) fn fail_or_recover_board(&mut self) -> StepResult {
         let board = self.pick_running_board();
         let fault = self.pick_fault();
-        let keeps_quorum = self.rng.bool();
+        let may_lose_quorum = !self.rng.bool();
         self.wait_until_config_is_reported(board)?;
 
-        // If all three boards (the constant `BOARDS`) are running, one fails. If two are running,
-        // the coin toss `keeps_quorum` decides whether a second board fails, which loses the
-        // quorum. Otherwise all boards recover.
-        match self.model.running_boards().len() {
-            BOARDS => self.inject(fault, board),
-            2 if !keeps_quorum => self.inject(fault, board),
-            _ => self.recover_all_boards(),
+        let failed_boards = BOARDS - self.model.running_boards().len();
+        if failed_boards == 0 || (failed_boards == 1 && may_lose_quorum) {
+            self.inject(fault, board);
+        } else {
+            self.recover_all_boards();
         }
         Ok(())
     }
@@ -106,7 +113,7 @@ impl Run {
         let via = (board + self.rng.usize(1..BOARDS)) % BOARDS;
         // The random delay makes the fault hit different stages of the command.
         let delay = Duration::from_millis(self.rng.u64(0..150));
-        let Some(output) = self.pick_device(board, Kind::is_output) else { return Ok(()) };
+        let Some(output) = self.pick_device(board, DeviceKind::is_output) else { return Ok(()) };
         self.recover_all_boards();
         self.wait_until_config_is_reported(board)?;
 
@@ -124,11 +131,11 @@ impl Run {
     pub(super) fn recover_all_boards(&mut self) {
         for board in 0..BOARDS {
             match self.model.boards[board].status {
-                Status::Running => continue,
-                Status::Killed => self.boards.cluster.spawn(board),
-                Status::Paused => self.boards.cluster.resume(board),
+                BoardStatus::Running => continue,
+                BoardStatus::Killed => self.boards.cluster.spawn(board),
+                BoardStatus::Paused => self.boards.cluster.resume(board),
             }
-            self.model.boards[board].status = Status::Running;
+            self.model.boards[board].status = BoardStatus::Running;
             self.log(&format!("m{board} is running again"));
         }
     }
@@ -138,11 +145,14 @@ impl Run {
     pub(super) fn restart_broker_or_change_publisher(&mut self) {
         let old_publisher = self.publisher;
         let new_publisher = self.pick_running_board();
-        let choice = self.rng.u32(0..3);
+        let fault = match self.rng.u32(0..3) {
+            0 => MqttFault::RestartBroker,
+            1 => MqttFault::ChangePublisherByCrash,
+            _ => MqttFault::ChangePublisherCleanly,
+        };
         self.model.record_fault();
 
-        // 0 restarts the broker. 1 changes the publisher with crashes, and 2 with clean restarts.
-        if choice == 0 || new_publisher == old_publisher {
+        if fault == MqttFault::RestartBroker || new_publisher == old_publisher {
             self.log("the broker restarts");
             self.broker.restart();
             return;
@@ -150,13 +160,12 @@ impl Run {
 
         self.publisher = new_publisher;
         self.log(&format!("m{new_publisher} publishes instead of m{old_publisher}"));
-        let is_crash = choice == 1;
         for board in [old_publisher, new_publisher] {
             self.write_config(board);
             if !self.model.is_running(board) {
                 continue;
             }
-            if is_crash {
+            if fault == MqttFault::ChangePublisherByCrash {
                 self.boards.cluster.kill(board);
                 self.boards.cluster.spawn(board);
             } else {
@@ -174,11 +183,11 @@ impl Run {
         let status = match fault {
             Fault::Kill => {
                 self.boards.cluster.kill(board);
-                Status::Killed
+                BoardStatus::Killed
             }
             Fault::Pause => {
                 self.boards.cluster.pause(board);
-                Status::Paused
+                BoardStatus::Paused
             }
         };
         self.model.boards[board].status = status;

@@ -16,7 +16,7 @@ use fastrand::Rng;
 
 use super::cluster::DeviceCluster;
 use super::compare::{AllowedStates, compare};
-use super::model::{BOARDS, DeviceId, Kind, Model};
+use super::model::{BOARDS, DeviceId, DeviceKind, Model};
 use super::mosquitto::Mosquitto;
 use super::view::{States, View};
 use super::web_ui::WebUiClient;
@@ -103,9 +103,10 @@ impl Run {
             self.random_step()?;
             unchecked_steps += 1;
 
-            if unchecked_steps >= UNCHECKED_STEPS_MAX || self.rng.u32(0..4) == 0 {
-                // A check with an offline board takes a minute, so only one in four has any.
-                if self.rng.u32(0..4) > 0 {
+            if unchecked_steps >= UNCHECKED_STEPS_MAX || self.one_in(4) {
+                // A check with an offline board takes a minute, so it is rare.
+                let leaves_boards_offline = self.one_in(4);
+                if !leaves_boards_offline {
                     self.recover_all_boards();
                 }
                 self.wait_until_views_agree()?;
@@ -202,6 +203,10 @@ impl Run {
         self.history += &line;
     }
 
+    fn one_in(&mut self, chances: u32) -> bool {
+        self.rng.u32(0..chances) == 0
+    }
+
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
         items[self.rng.usize(0..items.len())].clone()
     }
@@ -215,7 +220,7 @@ impl Run {
     }
 
     /// Returns `None` if the board has no matching device.
-    fn pick_device(&mut self, board: usize, matches: fn(Kind) -> bool) -> Option<DeviceId> {
+    fn pick_device(&mut self, board: usize, matches: fn(DeviceKind) -> bool) -> Option<DeviceId> {
         let devices = self.model.devices(board, matches);
         if devices.is_empty() { None } else { Some(self.pick(&devices)) }
     }

@@ -1,14 +1,9 @@
-//! The steps that change inputs, and the wires (rules) by which buttons switch lamps.
+//! The steps of the random device test that change inputs, and the *wires* by which buttons switch
+//! lamps. A toggle wire toggles its lamp at each press, and a follow wire copies its button's
+//! level.
 //!
-//! This file is part of the random test in `tests/devices/views`, which sends commands to three
-//! boards (`m0` to `m2`) while it injects faults. The test checks that all *views* agree with each
-//! other and with a *model* of the states that each device may have. A view is what one interface
-//! shows, such as `gpio list` or MQTT.
-//!
-//! A *toggle* wire toggles its lamp at each press, and a *follow* wire copies its button's level.
-//! `via` is the board that receives a command. The model's `allow` adds a state that may appear.
-//! The model is *stable* if all boards run and there was no fault since the views last agreed.
-//! Every command must succeed then.
+//! Each step changes the real boards, and records in the test's model which states the devices may
+//! have now. `via` is the board that receives a command.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::{AGREEMENT_TIMEOUT, FAILED_WITHOUT_FAULT, Run, StepResult};
 use crate::devices::views::cluster::Outcome;
 use crate::devices::views::model::{
-    BUTTON_LINES, DeviceId, Kind, SENSOR, WIRE_LOAD_TIME, WireAction, WireId,
+    BUTTON_LINES, DeviceId, DeviceKind, SENSOR, WIRE_LOAD_TIME, WireAction, WireId,
 };
 use crate::devices::views::view::FAILED;
 
@@ -35,13 +30,13 @@ impl Run {
     /// Gives a sensor a new reading, or makes it fail.
     pub(super) fn change_sensor(&mut self) {
         let board = self.pick_board();
-        let fails = self.rng.u32(0..3) == 0;
+        let fails = self.one_in(3);
         // The word "failed" is not a number, so as a reading it causes the state "failed".
         let reading = if fails { FAILED.to_owned() } else { self.rng.u32(10..30).to_string() };
 
         self.log(&format!("the sensor of m{board} reads {reading:?}"));
         self.boards.set_sensor(board, &reading);
-        self.model.device(&DeviceId::new(board, SENSOR)).set(&reading);
+        self.model.states_of(&DeviceId::new(board, SENSOR)).set_confirmed(&reading);
     }
 
     pub(super) fn press_button(&mut self) -> StepResult {
@@ -56,20 +51,19 @@ impl Run {
         self.last_press = Some(Instant::now());
 
         let is_confirmed = matches!(outcome, Outcome::Applied(_));
-        if self.model.is_stable && !is_confirmed {
+        if self.model.commands_must_succeed && !is_confirmed {
             return Err(FAILED_WITHOUT_FAULT.to_owned());
         }
         self.model.record_press(&button, is_confirmed);
         Ok(())
     }
 
-    /// Adds a wire, or removes one in a third of the cases.
     pub(super) fn change_wire(&mut self) -> StepResult {
         if !self.model.has_quorum() {
             return Ok(());
         }
         let via = self.pick_running_board();
-        if !self.model.wires.is_empty() && self.rng.u32(0..3) == 0 {
+        if !self.model.wires.is_empty() && self.one_in(3) {
             self.remove_wire(via)
         } else {
             self.add_wire(via)
@@ -81,19 +75,21 @@ impl Run {
         let input_board = self.pick_board();
         let input = self.pick_button(input_board);
         let action = if self.rng.bool() { WireAction::Toggle } else { WireAction::Follow };
-        let Some(output) = self.pick_device(output_board, Kind::is_lamp) else { return Ok(()) };
+        let Some(output) = self.pick_device(output_board, DeviceKind::is_lamp) else {
+            return Ok(());
+        };
 
         let flag = if action == WireAction::Toggle { " --toggle" } else { "" };
         self.retry_wire_command(via, &format!("gpio wire {input} {output}{flag}"))?;
 
         // The release of a recent press may be reported after the wire was added.
         if self.last_press.is_some_and(|press| press.elapsed() < WIRE_LOAD_TIME) {
-            self.model.device(&output).allow_on_and_off();
+            self.model.states_of(&output).allow_on_and_off();
         }
         // A new "follow" wire immediately applies the level of its button. That level is "off",
         // because `gpio press` releases the button before it returns.
         if action == WireAction::Follow {
-            self.model.device(&output).allow("off");
+            self.model.states_of(&output).allow_late("off");
         }
         self.model.add_wire(WireId { output, input }, action);
         Ok(())
@@ -124,13 +120,13 @@ impl Run {
             if error.contains(NO_SUCH_WIRE_MARKER) {
                 // Either an earlier attempt has removed the wire, or it is still stored under the
                 // old name of a renamed lamp. The board moves it to the new name after its restart,
-                // and the wire would then reappear. So retry until the move must be over. In a
-                // stable model it is over, because the views have agreed since the restart.
+                // and the wire would then reappear. So retry until the move must be over. While
+                // commands must succeed, it is over: the views have agreed since the restart.
                 let since = *missing_since.get_or_insert_with(Instant::now);
-                if self.model.is_stable || since.elapsed() > WIRE_MOVE_TIME {
+                if self.model.commands_must_succeed || since.elapsed() > WIRE_MOVE_TIME {
                     return Ok(());
                 }
-            } else if self.model.is_stable {
+            } else if self.model.commands_must_succeed {
                 return Err(FAILED_WITHOUT_FAULT.to_owned());
             } else if Instant::now() > deadline {
                 return Err(format!("the last step kept failing for {AGREEMENT_TIMEOUT:?}"));

@@ -1,0 +1,103 @@
+//! Tests editing and inspecting the *rules* that switch an output: schedules, and wires from other
+//! devices. With `--while`, a rule applies only while a condition holds. `THERMOSTAT` wires the
+//! sensor to the heater.
+//!
+//! The board `house` has the outputs `heater`, `lamp` and `fan`. It is noon, the input `window` is
+//! off, and the sensor `temp` reads 22 degrees. `assert_prints` and `assert_rejected` run a
+//! command, and compare its output with the golden file.
+
+use test_support::{assert_contains, golden, wait};
+
+use super::{THERMOSTAT, WINDOW_LIMIT, assert_prints, assert_rejected, run, start_board};
+use crate::devices::fixture::server::DeviceServer;
+
+#[test]
+fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, &format!("{THERMOSTAT} --while 'house/WINDOW off'"));
+
+    let warmer = "gpio wire house/temp house/heater --below 27 --until 28";
+    assert_prints(&board, warmer);
+
+    // Replacing a condition prints a note about the old condition.
+    assert_prints(&board, &format!("{warmer} --while 22:00-06:00"));
+    assert_prints(&board, &format!("{warmer} --while 06:00-22:00"));
+    assert_prints(&board, &format!("{warmer} --no-while"));
+}
+
+#[test]
+fn editing_a_schedule_keeps_its_conditions() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, "gpio schedule house/lamp --from 01:00 --to 02:00");
+    assert_prints(&board, "gpio schedule house/lamp --while 'house/window off'");
+
+    assert_prints(&board, "gpio schedule house/lamp --from 03:00 --to 04:00 --replace");
+
+    assert_rejected(&board, "gpio schedule house/lamp --remove --while 'house/window off'");
+}
+
+/// `gpio combine` sets the mode that merges several rules for one output.
+#[test]
+fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
+    let Some(board) = start_board() else { return };
+    let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
+    board.cli.ok(THERMOSTAT);
+    golden::assert_message("second rule", &run(&board, schedule));
+    assert_prints(&board, "gpio combine house/heater");
+
+    assert_prints(&board, "gpio combine house/heater all");
+
+    board.wait_for_output("gpio why house/heater", "4 rules (all)");
+    golden::assert_message("second rule, with a mode", &run(&board, schedule));
+}
+
+#[test]
+fn only_related_commands_mention_a_wire_from_a_missing_device() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok("put devices/house/lamp/wire/house/ghost toggle");
+
+    // The list of automations shows the wire's input in any case, so look for the note itself.
+    let note = "house has no device ghost";
+    for related in ["gpio list", "gpio automations", "gpio set house/lamp on"] {
+        assert_contains(&run(&board, related), note);
+    }
+
+    for unrelated in [
+        "gpio set house/fan on",
+        "gpio get house/fan",
+        "gpio why house/fan",
+        THERMOSTAT,
+        WINDOW_LIMIT,
+    ] {
+        let printed = run(&board, unrelated);
+        assert!(!printed.contains("ghost"), "{unrelated}: {printed}");
+    }
+}
+
+#[test]
+fn why_explains_unknown_inputs_of_rules() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok(THERMOSTAT);
+    board.cli.ok("gpio wire house/window house/lamp --while 'house/temp below 5 until 6'");
+
+    board.cli.ok("put devices/house/fan/wire/house/ghost 'above 25 until 24'");
+    golden::assert_message("missing input", &wait_for_note(&board, "house/fan", "house/ghost"));
+
+    board.set_temperature("garbage");
+    board.wait_for_output(
+        "gpio why house/heater",
+        "is off: threshold on house/temp: house/temp is unknown",
+    );
+    golden::assert_message("failed input", &wait_for_note(&board, "house/heater", "house/temp"));
+    golden::assert_message("failed condition", &wait_for_note(&board, "house/lamp", "house/temp"));
+}
+
+/// Waits until `gpio why` has a note about `input`, and returns the note.
+fn wait_for_note(board: &DeviceServer, output: &str, input: &str) -> String {
+    let start = format!("Note: {input} ");
+    wait::until_ok(wait::TIMEOUT, || {
+        let why = run(board, &format!("gpio why {output}"));
+        let note = why.lines().find(|line| line.contains(&start)).map(str::to_owned);
+        note.ok_or(why)
+    })
+}
