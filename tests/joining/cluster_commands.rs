@@ -1,15 +1,7 @@
 //! Commands about the whole cluster work on every board, although each board serves only local
-//! clients and no access token exists. The local board relays them over its peer connections.
+//! clients. The local board relays them over its peer connections.
 //!
-//! An access token is what a client on another machine would need. A learner is a member that
-//! replicates but does not vote. `cli(board)` runs commands on that board. `pause` freezes a board
-//! and leaves its connections open.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `join` starts a board with a URL and waits until it serves reads. This
-//! file gives the boards the host names in `NAMES`.
-//!
-//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. `cli(board)` runs commands on that board.
 
 use serde_json::Value;
 use test_support::assert_contains;
@@ -17,7 +9,7 @@ use test_support::cli::Output;
 use test_support::http::Request;
 use test_support::wait::{self, TIMEOUT};
 
-use super::fixture::{LanFixture, assert_wording};
+use super::fixture::{LanFixture, assert_golden};
 
 /// In natural order, which differs from byte order. The first three boards are voters.
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n10", "n11"];
@@ -115,7 +107,7 @@ fn assert_status_describes_all_boards(lan: &LanFixture, queried: usize) {
         let row = rows.iter().find(|row| row["name"] == name).unwrap();
         assert_eq!(row["version"], env!("CARGO_PKG_VERSION"));
         assert_eq!(row["arch"], std::env::consts::ARCH);
-        assert_eq!(row["addresses"][0], lan.peer_address(board).ip().to_string());
+        assert_eq!(row["addresses"][0], lan.ip(board).to_string());
         // Only the board itself knows its free space, so the request has reached it.
         assert!(row["diskFreeBytes"].as_u64() > Some(0), "{row}");
     }
@@ -167,16 +159,17 @@ fn a_follower_and_a_learner_can_move_the_leader() {
     let Some(lan) = start_cluster() else { return };
 
     let leader = wait_for_leader(&lan);
-    let follower = (leader + 2) % 3;
-    assert_moves_leader(&lan, follower, (leader + 1) % 3);
-    assert_moves_leader(&lan, LEARNER, (wait_for_leader(&lan) + 1) % 3);
+    let target = next_voter(leader);
+    let other_follower = next_voter(target);
+    assert_moves_leader(&lan, other_follower, target);
+    assert_moves_leader(&lan, LEARNER, next_voter(wait_for_leader(&lan)));
 
     // A learner cannot become the leader, whether the request is direct or relayed.
     for board in [wait_for_leader(&lan), LEARNER] {
         let error = lan.cli(board).fails(["move-leader", NAMES[OTHER_LEARNER]]);
         // A relayed error begins with the leader's name.
         let reason = error.find("etcdserver:").map_or(error.as_str(), |start| &error[start..]);
-        assert_wording("to a learner", reason);
+        assert_golden("to a learner", reason);
     }
 
     // etcd's own call still works only on the leader.
@@ -184,6 +177,10 @@ fn a_follower_and_a_learner_can_move_the_leader() {
     let response: Value =
         serde_json::from_slice(&lan.http(LEARNER, &request).unwrap().body).unwrap();
     assert_eq!(response["message"], "etcdserver: not leader");
+}
+
+fn next_voter(voter: usize) -> usize {
+    (voter + 1) % 3
 }
 
 #[track_caller]

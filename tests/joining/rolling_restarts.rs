@@ -1,27 +1,27 @@
 //! A clean restart of each voter in turn fails no request of a learner's clients, and applies no
 //! write twice. `LEARNERS=17 ROUNDS=10` is for a long run.
 //!
-//! A learner is a member that replicates but does not vote. It forwards its clients' writes to the
-//! leader, and must hide a change of leader from them. The members are real processes on loopback:
-//! the voters come first, and the learners follow. The clients do not retry.
-//! `stop_and_assert_success` sends SIGTERM, on which a leader first hands over its leadership.
+//! A learner forwards its clients' writes to the leader, and must hide a change of leader from
+//! them. The clients do not retry. The members are real processes on loopback, with the voters
+//! first. On a clean stop, a leader first hands over its leadership.
 
 use std::thread;
 
 use test_support::random::{env_number, rounds};
 use test_support::{Client, Cluster, StopFlag};
 
-use super::fixture::loopback;
+use super::fixture::loopback::{self, EMPTY_CONFIG};
 
 const VOTERS: usize = 3;
 const WRITERS: usize = 8;
+const ROUNDS: u64 = 2;
+const THOROUGH_ROUNDS: u64 = 4;
 
 #[test]
 fn a_learner_fails_no_request_while_the_voters_restart() {
     let learners = env_number("LEARNERS").unwrap_or(2);
-    // The `""` arguments are empty config files.
-    let mut cluster = loopback::form_cluster(VOTERS, "");
-    loopback::add_learners(&mut cluster, learners, "");
+    let mut cluster = loopback::form_cluster(VOTERS, EMPTY_CONFIG);
+    loopback::add_learners(&mut cluster, learners, EMPTY_CONFIG);
     let stop = &StopFlag::default();
 
     // The scope fails the test if any of its threads panics.
@@ -40,8 +40,7 @@ fn a_learner_fails_no_request_while_the_voters_restart() {
 
 /// Restarts every voter once in each round, beginning with the leader.
 fn restart_voters(cluster: &mut Cluster) {
-    // There are two rounds, or four with `THOROUGH=1`.
-    for _ in 0..rounds(2, 4) {
+    for _ in 0..rounds(ROUNDS, THOROUGH_ROUNDS) {
         let leader = cluster.leader();
         for offset in 0..VOTERS {
             let voter = (leader + offset) % VOTERS;

@@ -3,9 +3,7 @@
 //!
 //! `LEARNERS=40 ROUNDS=150` is for a long run.
 //!
-//! A learner is a member that replicates but does not vote. The members are real processes on
-//! loopback, named `m0`, `m1` and so on, with the voters first. A `ResumingWatch` collects events
-//! in the background, and reconnects after a failure without skipping a revision.
+//! The members are real processes on loopback, named `m0`, `m1` and so on, with the voters first.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -17,13 +15,15 @@ use test_support::http::{Connection, Request};
 use test_support::watch::ResumingWatch;
 use test_support::{Client, Cluster, assert_contains, random, wait};
 
-use super::fixture::loopback;
+use super::fixture::loopback::{self, EMPTY_CONFIG};
 
 const VOTERS: usize = 3;
 const FIRST_LEARNER: usize = VOTERS;
 /// Solder's limit on the number of learners that one member relays to.
 const LEARNERS_PER_SOURCE_MAX: usize = 8;
 const KEY: &[u8] = b"k";
+const FIRST_REVISION: i64 = 1;
+const ROUNDS: u64 = 3;
 
 /// A learner that has lost a source can stay with the leader for a long time.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
@@ -37,13 +37,11 @@ fn watches_on_learners_survive_failures_of_their_sources() {
 
     let mut watches = Vec::new();
     for address in cluster.addresses() {
-        // Each watch starts at revision 1, so it must receive the key's whole history.
-        watches.push(ResumingWatch::new(address, KEY, 1));
+        watches.push(ResumingWatch::new(address, KEY, FIRST_REVISION));
     }
 
     let mut rng = fastrand::Rng::with_seed(1);
-    // There are three rounds unless `ROUNDS` is set. Every third round freezes its victim.
-    for round in 0..random::rounds(3, 3) {
+    for round in 0..random::rounds(ROUNDS, ROUNDS) {
         let sources = wait_for_sources(&cluster, &ids);
         assert!(sources.values().all(|&count| count <= LEARNERS_PER_SOURCE_MAX), "{sources:?}");
         let victim = rng.choice(sources.into_keys()).unwrap();
@@ -55,7 +53,8 @@ fn watches_on_learners_survive_failures_of_their_sources() {
         let burst_client = cluster.client(other_voter);
         let burst = thread::spawn(move || write_burst(burst_client));
         thread::sleep(Duration::from_millis(rng.u64(..100)));
-        if round % 3 == 2 {
+        let freezes_victim = round % 3 == 2;
+        if freezes_victim {
             cluster.pause(victim);
         } else {
             cluster.kill(victim);
@@ -64,10 +63,7 @@ fn watches_on_learners_survive_failures_of_their_sources() {
         // All other members receive new writes while the source is still down.
         let revision = put(&cluster, other_voter, b"after");
         for member in cluster.all_but(victim) {
-            wait::until_ok(RECOVERY_TIMEOUT, || {
-                let received = watches[member].last_revision();
-                if received >= revision { Ok(()) } else { Err(format!("m{member} at {received}")) }
-            });
+            wait_for_watch(&watches[member], member, revision);
         }
 
         // A frozen victim is still running, and must exit before it can start again.
@@ -81,11 +77,11 @@ fn watches_on_learners_survive_failures_of_their_sources() {
 fn start_cluster() -> Cluster {
     // A learner leaves a source whose heartbeat is three intervals late, and then stays with the
     // leader for longer each time. With the default interval, a busy machine causes that, so the
-    // test sets a longer interval. The `""` arguments are empty config files.
-    let mut cluster = loopback::form_cluster(VOTERS, "");
+    // test sets a longer interval.
+    let mut cluster = loopback::form_cluster(VOTERS, EMPTY_CONFIG);
     cluster.cli(0).ok("cluster set --heartbeat-interval=400 --election-timeout=4000");
 
-    loopback::add_learners(&mut cluster, random::env_number("LEARNERS").unwrap_or(4), "");
+    loopback::add_learners(&mut cluster, random::env_number("LEARNERS").unwrap_or(4), EMPTY_CONFIG);
     cluster
 }
 
@@ -146,6 +142,14 @@ fn write_burst(mut client: Client) {
 /// Returns the revision of the write.
 fn put(cluster: &Cluster, member: usize, value: &[u8]) -> i64 {
     cluster.client(member).retry(RECOVERY_TIMEOUT, |client| client.put(KEY, value))
+}
+
+#[track_caller]
+fn wait_for_watch(watch: &ResumingWatch, member: usize, revision: i64) {
+    wait::until_ok(RECOVERY_TIMEOUT, || {
+        let received = watch.last_revision();
+        if received >= revision { Ok(()) } else { Err(format!("m{member} at {received}")) }
+    });
 }
 
 /// Checks that all watches have received the same events up to `revision`, in order.

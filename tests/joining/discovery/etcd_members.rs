@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use test_support::server::free_address;
 use test_support::{Cli, Client, Cluster, Process, Server, assert_contains, skip, wait};
 
-use super::protocol::{StandaloneService, is_healthy, new_token, registrations};
+use super::protocol::{StandaloneService, is_healthy, new_token_of_size, registrations};
 use crate::joining::fixture::{CLIENT_PORT, LanFixture, Voters};
 
 /// Returns the path of etcd, or `None` if the test must be skipped.
@@ -89,8 +89,8 @@ fn member_count(mut client: Client) -> Option<usize> {
 
 /// Starts `size` members with one token, `interval` apart. Then starts one member too many.
 fn check_bootstrap(etcd: &Path, service: SocketAddr, size: usize, interval: Duration) {
-    let token = new_token(service, size);
-    // `new_token` returns the token as a path, with a leading slash.
+    let token = new_token_of_size(service, size);
+    // `new_token_of_size` returns the token as a path, with a leading slash.
     let url = format!("http://{service}{token}");
 
     let mut members = Vec::new();
@@ -157,7 +157,7 @@ fn etcd_reports_an_unknown_token() {
 fn etcd_ignores_the_secret_in_a_url() {
     let Some(etcd) = find_etcd() else { return };
     let server = Server::new().started();
-    let token = new_token(server.address(), 1);
+    let token = new_token_of_size(server.address(), 1);
     let url = format!("http://{}{token}#0123456789abcdef0123456789abcdef", server.address());
 
     EtcdMember::spawn(&etcd, "a", &url).wait_for_cluster_of(1);
@@ -166,9 +166,9 @@ fn etcd_ignores_the_secret_in_a_url() {
 #[test]
 fn etcd_and_solder_use_one_service_at_the_same_time() {
     let Some(etcd) = find_etcd() else { return };
-    let Some(mut lan) = LanFixture::new(6) else { return };
-    let solder_url = lan.new_discovery_url(3);
-    let etcd_url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let solder_url = lan.new_discovery_url_of_size(3);
+    let etcd_url = lan.new_discovery_url_of_size(3);
     let (etcd_url, _secret) = etcd_url.split_once('#').unwrap();
 
     // Machines 0 to 2 run Solder, and 3 to 5 run etcd. They start alternately.
@@ -185,7 +185,7 @@ fn etcd_and_solder_use_one_service_at_the_same_time() {
         thread::sleep(Duration::from_millis(200));
     }
 
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
     // These helpers use etcd's API, so they also work on the machines that run etcd.
     for machine in 3..6 {
         lan.put(machine, "a", "1");

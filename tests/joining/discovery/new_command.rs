@@ -4,8 +4,6 @@
 //! find each other by registering under the token, and use the secret to recognize each other's
 //! registrations. Every Solder server includes a discovery service, and `StandaloneService` runs
 //! one alone.
-//!
-//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -15,7 +13,7 @@ use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains};
 
 use super::protocol::{StandaloneService, get, lan_address, start_on_all_addresses};
-use crate::joining::fixture::assert_wording;
+use crate::joining::fixture::assert_golden;
 
 /// Splits a discovery URL into the token's URL and the secret.
 #[track_caller]
@@ -45,7 +43,7 @@ fn prints_a_url_that_other_machines_can_reach() {
     let token = token_url.strip_prefix(&format!("http://{address}")).unwrap();
     // The protocol stores a token's size in the key `_config/size`.
     assert_contains(get(address, &format!("{token}/_config/size")).text(), r#""value":"5""#);
-    assert_wording("stderr", &output.stderr.replace(&address.to_string(), "<address>"));
+    assert_golden("stderr", &output.stderr.replace(&address.to_string(), "<address>"));
 }
 
 #[test]
@@ -57,7 +55,7 @@ fn warns_if_the_service_listens_only_on_loopback() {
     assert!(output.is_success(), "{output:?}");
     let (token_url, _) = split_secret(&output.stdout);
     assert!(token_url.starts_with(&format!("http://{}/", server.address())), "{token_url}");
-    assert_wording("stderr", &output.stderr);
+    assert_golden("stderr", &output.stderr);
 }
 
 /// A size must be from 1 to 9, the maximum number of voters. Exit code 2 is a usage error.
@@ -76,7 +74,7 @@ fn rejects_invalid_sizes() {
 fn explains_that_no_service_is_running() {
     let error = Cli::new().endpoint(free_address()).fails("discovery new");
 
-    assert_wording("error", &error);
+    assert_golden("error", &error);
 }
 
 #[test]
@@ -116,5 +114,5 @@ fn the_help_promises_that_the_secret_stays_local() {
 
     let unwrapped = help.split_whitespace().collect::<Vec<_>>().join(" ");
     let sentence = unwrapped.split(". ").find(|sentence| sentence.contains("never sent"));
-    assert_wording("sentence", sentence.unwrap());
+    assert_golden("sentence", sentence.unwrap());
 }

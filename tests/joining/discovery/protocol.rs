@@ -21,14 +21,16 @@ pub(super) fn get(address: SocketAddr, path: &str) -> Response {
 }
 
 /// Creates a token for a cluster of `size` members, and returns its path, such as `/3f9c...`.
-pub(super) fn new_token(address: SocketAddr, size: usize) -> String {
+pub(super) fn new_token_of_size(address: SocketAddr, size: usize) -> String {
     let response = send(address, &Request::post(&format!("/new?size={size}"), b""));
     assert_eq!(response.status, 200, "{}", response.text());
     response.text().strip_prefix(&format!("http://{address}")).unwrap().to_owned()
 }
 
+pub(super) struct MemberId(pub(super) u16);
+
 /// Registers a member as etcd does, and returns the HTTP status.
-pub(super) fn register(address: SocketAddr, token: &str, id: u16) -> u16 {
+pub(super) fn register(address: SocketAddr, token: &str, MemberId(id): MemberId) -> u16 {
     // The value is `m{id}=http://10.0.0.1:{id}`, URL-encoded.
     // The request below has `prevExist=false`, so it fails if the ID is already registered.
     let form = format!("value=m{id}%3Dhttp%3A%2F%2F10.0.0.1%3A{id}");

@@ -1,27 +1,17 @@
 //! Boards that look alike, because their SD cards are copies or their hardware IDs are equal.
 //!
-//! Boards that start with the same discovery URL register with a discovery service. The first to
-//! register, the *founder*, creates the cluster and admits the others. The cluster accepts no
-//! writes until it has the number of members that the URL was created for. A board creates its
-//! private key before it registers, and the key identifies it. Its hardware ID comes from its MAC
-//! address.
+//! Boards that start with the same discovery URL register with a discovery service, and form a
+//! cluster. A board creates its private key before it registers, and the key identifies it. Its
+//! hardware ID comes from its MAC address.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
-//! returns a URL with which `n` boards form a cluster. The `spawn` methods start a board without
-//! waiting, and plain `spawn` reuses its last flags. `start_rejected` expects a board to exit,
-//! returns its error, and wipes its data.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. The number of voters stays odd, so two boards
+//! have one voter.
 
 use std::fs;
 
 use test_support::{Cli, wait};
 
-use crate::joining::fixture::{LanFixture, Voters, assert_wording, log};
+use crate::joining::fixture::{LanFixture, Voters, assert_golden, log};
 
 const LOG_KEY_REPLACED: &str = "was copied from another board";
 const LOG_MEMBER_MOVED: &str = "has the data of a member that ran on another board";
@@ -47,24 +37,24 @@ fn boards_with_equal_host_names_and_mac_addresses_form_a_cluster() {
         lan.net().add_interface_with_mac(board, "00:11:22:33:44:55");
     }
 
-    let url = lan.new_discovery_url(3);
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining(0..3, &url);
 
     // This also checks that the members have different names.
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn a_board_replaces_a_copied_key_unless_it_belongs_to_a_member() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     boot_once_without_service(&mut lan, &url);
 
     copy_data_dir(&lan, 0, 1);
     copy_data_dir(&lan, 0, 2);
     lan.spawn_joining(0..3, &url);
 
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // Boards 1 and 2 notice that the key was created on other hardware, and create their own keys.
     let has_new_key = [0, 1, 2].map(|board| lan.log(board).contains(LOG_KEY_REPLACED));
     assert_eq!(has_new_key, [false, true, true]);
@@ -81,8 +71,8 @@ fn a_board_replaces_a_copied_key_unless_it_belongs_to_a_member() {
 
 #[test]
 fn rejects_a_copied_key_that_the_board_cannot_detect_itself() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.new_discovery_url(2);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.new_discovery_url_of_size(2);
     boot_once_without_service(&mut lan, &url);
     // This file records the hardware on which the key was created. Without it, board 1 cannot tell
     // that its key is a copy, and finds out only because that key has already registered.
@@ -91,9 +81,9 @@ fn rejects_a_copied_key_that_the_board_cannot_detect_itself() {
     lan.spawn(0);
     wait::until("the original has registered", || lan.registration_count(&url) >= 1);
 
-    assert_wording("copy", &lan.start_rejected(1, &["--discovery", &url]));
+    assert_golden("copy", &lan.expect_rejection_and_wipe(1, &["--discovery", &url]));
 
     // The copy has been wiped, so it creates a new key.
     lan.spawn(1);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }

@@ -6,16 +6,8 @@
 //! Boards with the same URL register under its token to find each other. The first creates the
 //! cluster, and admits the others.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
-//! returns a URL with which `n` boards form a cluster. `join` starts a board with a URL and waits
-//! until it serves reads. The `spawn` methods start a board without waiting. `start_rejected`
-//! expects a board to exit, returns its error, and wipes its data.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -24,7 +16,7 @@ use test_support::assert_contains;
 use test_support::http::Request;
 
 use crate::joining::fixture::{
-    CLIENT_PORT, LISTEN_ON_LAN, LanFixture, Voters, assert_wording, change_last_digit,
+    CLIENT_PORT, LanFixture, SERVE_CLIENTS_ON_LAN, Voters, assert_golden, change_last_digit,
     discovery_token, log,
 };
 
@@ -63,11 +55,11 @@ fn time_to_form(lan: &mut LanFixture, url: &str) -> Duration {
 
 #[test]
 fn any_host_in_the_url_can_be_a_member() {
-    let Some(mut lan) = LanFixture::new(6) else { return };
-    let url = lan.new_discovery_url(2);
+    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let url = lan.new_discovery_url_of_size(2);
     // Later URLs name board 1 as a host, so its client port must be reachable from other machines.
     for board in [0, 1] {
-        lan.spawn_with(board, &["--discovery", &url, LISTEN_ON_LAN]);
+        lan.spawn_with(board, &["--discovery", &url, SERVE_CLIENTS_ON_LAN]);
     }
     lan.wait_until_serving(0);
     lan.wait_until_serving(1);
@@ -82,18 +74,18 @@ fn any_host_in_the_url_can_be_a_member() {
     lan.join(4, &with_hosts(&url, &[service, member]));
     lan.join(5, &with_hosts(&url, &[member, service]));
 
-    lan.assert_one_cluster(Voters(5));
+    lan.assert_one_healthy_cluster(Voters(5));
 }
 
 #[test]
 fn one_reachable_service_is_enough() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     // The simulated router drops packets for this address, so connections have to time out.
     lan.net().add_default_route(0);
     let unreachable: SocketAddr = "192.0.2.7:2379".parse().unwrap();
     let service = lan.net().address(lan.discovery_machine(), CLIENT_PORT);
     // The token and the secret are also valid in upper case.
-    let url = with_hosts(&lan.new_discovery_url(1).to_uppercase(), &[unreachable, service]);
+    let url = with_hosts(&lan.new_discovery_url_of_size(1).to_uppercase(), &[unreachable, service]);
 
     // The unreachable service might know this token, so the board waits for it.
     lan.spawn_joining([0], &with_unknown_token(&url));
@@ -101,7 +93,7 @@ fn one_reachable_service_is_enough() {
     lan.kill(0);
     lan.wipe(0);
 
-    let direct_url = lan.new_discovery_url(1);
+    let direct_url = lan.new_discovery_url_of_size(1);
     let baseline = time_to_form(&mut lan, &direct_url);
     lan.kill(0);
     lan.wipe(0);
@@ -110,13 +102,13 @@ fn one_reachable_service_is_enough() {
     // That timeout is 3 s. The bound doubles it and the baseline, to allow for a busy machine.
     let elapsed = time_to_form(&mut lan, &url);
     assert!(elapsed < Duration::from_secs(6) + 2 * baseline, "forming took {elapsed:?}");
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn rejects_invalid_sizes_and_unknown_tokens() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
-    let url = lan.new_discovery_url(1);
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let url = lan.new_discovery_url_of_size(1);
 
     // The valid sizes are 1 to 9. Exit code 2 is a usage error.
     for size in [0, 10] {
@@ -125,14 +117,14 @@ fn rejects_invalid_sizes_and_unknown_tokens() {
         assert_contains(&output.stderr, "--size");
     }
 
-    let error = lan.start_rejected(0, &["--discovery", &with_unknown_token(&url)]);
-    assert_wording("unknown token", &error);
+    let error = lan.expect_rejection_and_wipe(0, &["--discovery", &with_unknown_token(&url)]);
+    assert_golden("unknown token", &error);
 }
 
 #[test]
 fn waits_while_the_service_is_down_or_the_secret_differs() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.new_discovery_url(1);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.new_discovery_url_of_size(1);
 
     lan.discovery_service.kill();
     lan.spawn_joining([0], &url);
@@ -147,13 +139,13 @@ fn waits_while_the_service_is_down_or_the_secret_differs() {
     lan.kill(1);
     lan.wipe(1);
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn ignores_registrations_without_the_secret() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     // One ID has the length of an etcd member's, and one has the length of a board's.
     register_without_secret(&lan, &url, "8e9e05c52164694d");
     register_without_secret(&lan, &url, &"0123456789abcdef".repeat(3));
@@ -162,7 +154,7 @@ fn ignores_registrations_without_the_secret() {
     lan.wait_for_log(0, LOG_TWO_FOREIGN_REGISTRATIONS);
     lan.spawn_joining([1, 2], &url);
 
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // Three boards, and the two foreign registrations.
     assert_eq!(lan.registration_count(&url), 5);
 }
@@ -171,13 +163,13 @@ fn ignores_registrations_without_the_secret() {
 fn exits_if_foreign_registrations_have_filled_the_token() {
     // The most registrations that the service accepts for a token of size 1.
     const CAPACITY: usize = 17;
-    let Some(mut lan) = LanFixture::new(1) else { return };
-    let url = lan.new_discovery_url(1);
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let url = lan.new_discovery_url_of_size(1);
     for number in 0..CAPACITY {
         register_without_secret(&lan, &url, &format!("{number:016x}"));
     }
 
     lan.spawn_joining([0], &url);
 
-    assert_wording("full", &lan.wait_for_exit_error(0));
+    assert_golden("full", &lan.wait_for_exit_error(0));
 }

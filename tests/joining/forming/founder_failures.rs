@@ -4,15 +4,8 @@
 //! The founder creates the cluster and admits the other boards. The cluster accepts no writes until
 //! it has the number of members that the URL was created for.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
-//! returns a URL with which `n` boards form a cluster. The `spawn` methods start a board without
-//! waiting, and plain `spawn` reuses its last flags. A board's log survives restarts and `wipe`,
-//! which deletes its data.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -34,8 +27,8 @@ fn clusters_founded_by(lan: &LanFixture, board: usize) -> usize {
 /// Kills the founder as soon as `has_reached_step` holds for the fixture and the discovery URL. The
 /// other boards start while it is down.
 fn check_founder_crash(has_reached_step: impl Fn(&LanFixture, &str) -> bool) {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     wait::until("the founder reaches the step", || has_reached_step(&lan, &url));
     lan.kill(0);
@@ -47,7 +40,7 @@ fn check_founder_crash(has_reached_step: impl Fn(&LanFixture, &str) -> bool) {
     assert!(put.is_err(), "a board accepted a write without the founder");
 
     lan.spawn(0);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     assert_eq!(clusters_founded_by(&lan, 1), 0);
     assert_eq!(clusters_founded_by(&lan, 2), 0);
 }
@@ -75,10 +68,10 @@ fn the_founder_crashes_while_waiting_for_the_others() {
 /// token, secret and size.
 #[test]
 fn the_founder_ignores_a_leftover_formation_file() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining(0..3, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     let founder = (0..3).find(|&board| clusters_founded_by(&lan, board) == 1).unwrap();
     let remaining = (founder + 1) % 3;
     let removed = (founder + 2) % 3;
@@ -95,16 +88,16 @@ fn the_founder_ignores_a_leftover_formation_file() {
     lan.spawn(founder);
 
     // The leader keeps an even number of voters as long as all of them are online.
-    lan.assert_one_cluster_of(&[founder, remaining], Voters(2));
+    lan.assert_one_healthy_cluster_of(&[founder, remaining], Voters(2));
     wait::until("the file is deleted", || !file.exists());
 }
 
 /// The service still has the founder's old address, but its host name resolves to the new one.
 #[test]
 fn boards_find_a_founder_whose_address_has_changed() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
     lan.update_hosts_files();
-    let url = lan.new_discovery_url(3);
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     lan.wait_for_log(0, CREATING_CLUSTER);
 
@@ -112,14 +105,14 @@ fn boards_find_a_founder_whose_address_has_changed() {
     lan.update_hosts_files();
     lan.spawn_joining([1, 2], &url);
 
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 /// No board can know whether others have joined the lost cluster, so none may found another one.
 #[test]
 fn boards_need_a_new_url_if_the_founder_loses_its_disk() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     lan.wait_for_log(0, CREATING_CLUSTER);
     lan.kill(0);
@@ -135,11 +128,11 @@ fn boards_need_a_new_url_if_the_founder_loses_its_disk() {
     for board in &mut lan.boards {
         assert_eq!(board.exit_status(), None);
     }
-    // Board 0's one cluster is the cluster that it founded before the wipe.
+    // The log survives the wipe, so it still shows the cluster that board 0 founded before.
     assert_eq!([0, 1, 2].map(|board| clusters_founded_by(&lan, board)), [1, 0, 0]);
 
-    let new_url = lan.new_discovery_url(3);
+    let new_url = lan.new_discovery_url_of_size(3);
     lan.kill_all();
     lan.spawn_joining(0..3, &new_url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }

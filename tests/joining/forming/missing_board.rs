@@ -4,21 +4,14 @@
 //! cluster accepts no writes until it has three members. These tests cover the ways to end that
 //! wait. An invitation, from `solder invite`, is another URL that admits boards.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `new_discovery_url(n)` starts a discovery service on an extra machine, and
-//! returns a URL with which `n` boards form a cluster. The `spawn` methods start a board without
-//! waiting, and plain `spawn` reuses its last flags.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. The number of voters stays odd, so two boards
+//! have one voter.
 
 use std::time::Duration;
 
 use test_support::{assert_contains, wait};
 
-use crate::joining::fixture::{LanFixture, Voters, assert_wording, log};
+use crate::joining::fixture::{LanFixture, Voters, assert_golden, log};
 
 const LOG_ADMITTED: &str = "admitted by";
 
@@ -27,7 +20,7 @@ const PROGRESS: &str = "waiting for 1 more of 3 boards";
 
 /// Leaves boards 0 and 1 waiting for board 2. Returns the discovery URL.
 fn form_without_third_board(lan: &mut LanFixture) -> String {
-    let url = lan.new_discovery_url(3);
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     lan.wait_for_log(0, log::CREATING_CLUSTER);
 
@@ -49,20 +42,20 @@ fn form_without_third_board(lan: &mut LanFixture) -> String {
 
 #[test]
 fn another_board_with_the_url_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     let url = form_without_third_board(&mut lan);
 
     lan.spawn_joining([3], &url);
-    lan.assert_one_cluster_of(&[0, 1, 3], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 3], Voters(3));
 
     // The missing board can still join later.
     lan.spawn(2);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn an_invited_board_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     form_without_third_board(&mut lan);
 
     // Although the cluster accepts no writes yet, it can create and revoke invitations.
@@ -71,12 +64,12 @@ fn an_invited_board_completes_the_cluster() {
     let url = lan.invite(0, &[]);
     lan.spawn_joining([3], &url);
 
-    lan.assert_one_cluster_of(&[0, 1, 3], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 3], Voters(3));
 }
 
 #[test]
 fn reducing_the_size_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
     form_without_third_board(&mut lan);
 
     // Commands tell the user what the cluster is waiting for.
@@ -88,6 +81,6 @@ fn reducing_the_size_completes_the_cluster() {
     }
 
     lan.cli(1).ok("cluster set --size 2");
-    lan.assert_one_cluster_of(&[0, 1], Voters(1));
-    assert_wording("already formed", &lan.cli(1).fails("cluster set --size 2"));
+    lan.assert_one_healthy_cluster_of(&[0, 1], Voters(1));
+    assert_golden("already formed", &lan.cli(1).fails("cluster set --size 2"));
 }

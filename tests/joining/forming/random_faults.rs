@@ -1,25 +1,13 @@
-//! Boards start with one URL, in a random order, while random faults hit them, the network and the
-//! discovery service. A client keeps trying to write.
+//! Boards on a simulated LAN start with one URL, in a random order, while random faults hit them,
+//! the network and the discovery service. A client keeps trying to write. A seed repeats the random
+//! choices, but not their timing.
 //!
-//! During the run, no board may exit, and an incomplete cluster may accept no write. Once all
-//! faults are repaired, the boards must be one cluster that has every acknowledged write.
+//! With a discovery URL, the boards find each other through the service, and may accept no write
+//! until they have the number of members that the URL was created for. With an invite URL, they
+//! join the running board 0.
 //!
-//! A seed repeats the random choices, but not their timing. `rounds(a, b)` is `a`, or `b` with
-//! `THOROUGH=1`.
-//!
-//! With a discovery URL, boards find each other through the discovery service, and the cluster is
-//! *incomplete* until it has the number of members that the URL was created for. With an invite
-//! URL, they join the running board 0.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
-//! URL with which `n` boards form a cluster. The `spawn` methods start a board without waiting, and
-//! plain `spawn` reuses its last flags.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! No board may exit during the run. Once all faults are repaired, the boards must be one cluster
+//! that has every acknowledged write.
 
 use std::collections::VecDeque;
 use std::thread;
@@ -32,27 +20,33 @@ use test_support::random;
 
 use crate::joining::fixture::{LanFixture, Voters};
 
+const ROUNDS: u64 = 1;
+const THOROUGH_ROUNDS: u64 = 3;
+
 /// Enough for a put that succeeds. A board that is still waiting does not respond in time.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(150);
 
 #[test]
 fn few_boards_form_a_cluster_under_faults() {
-    for _ in 0..random::rounds(1, 3) {
-        run_in_parallel(&[1, 2, 3, 4], form_with_discovery_url);
+    for _ in 0..random::rounds(ROUNDS, THOROUGH_ROUNDS) {
+        let board_counts = [1, 2, 3, 4];
+        run_in_parallel(&board_counts, form_with_discovery_url);
     }
 }
 
 #[test]
 fn many_boards_form_a_cluster_under_faults() {
-    for _ in 0..random::rounds(1, 3) {
-        run_in_parallel(&[5, 6, 9], form_with_discovery_url);
+    for _ in 0..random::rounds(ROUNDS, THOROUGH_ROUNDS) {
+        let board_counts = [5, 6, 9];
+        run_in_parallel(&board_counts, form_with_discovery_url);
     }
 }
 
 #[test]
 fn invited_boards_join_under_faults() {
-    for _ in 0..random::rounds(1, 1) {
-        run_in_parallel(&[2, 3, 5], join_with_invite_url);
+    for _ in 0..random::rounds(ROUNDS, ROUNDS) {
+        let board_counts = [2, 3, 5];
+        run_in_parallel(&board_counts, join_with_invite_url);
     }
 }
 
@@ -79,28 +73,47 @@ fn form_with_discovery_url(boards: usize, mut rng: Rng) {
     let mut rng = Rng::with_seed(rng.u64(..));
 
     let Some(mut lan) = random_network(boards, &mut rng) else { return };
-    let url = lan.new_discovery_url(size);
+    let url = lan.new_discovery_url_of_size(size);
     let schedule = random_schedule(lan.all(), &mut rng);
 
-    FaultRun { lan, rng, url, size, schedule, injects_faults, started: vec![], writes: 0 }.run();
+    let run = FaultRun {
+        lan,
+        rng,
+        url,
+        members_needed: size,
+        schedule,
+        injects_faults,
+        started: Vec::new(),
+        write_attempts: 0,
+    };
+    run.execute();
 }
 
 fn join_with_invite_url(boards: usize, mut rng: Rng) {
     let Some(mut lan) = random_network(boards, &mut rng) else { return };
     // The boards do not use the service here. It runs because some of the faults affect it.
     lan.start_discovery_service();
-    let url = lan.start_and_invite(&[]);
+    let url = lan.start_first_board_and_invite(&[]);
     let schedule = random_schedule(lan.all_but(0), &mut rng);
 
-    // Board 0 is already a complete cluster, so `size` is 1 and writes may succeed at any time.
-    let started = vec![0];
-    FaultRun { lan, rng, url, size: 1, schedule, injects_faults: true, started, writes: 0 }.run();
+    // Board 0 is already a complete cluster, so writes may succeed at any time.
+    let run = FaultRun {
+        lan,
+        rng,
+        url,
+        members_needed: 1,
+        schedule,
+        injects_faults: true,
+        started: vec![0],
+        write_attempts: 0,
+    };
+    run.execute();
 }
 
 /// In half of the networks, each machine has a default route, as on a LAN with a router. The route
 /// leads to the simulated hub, which forwards nothing.
 fn random_network(boards: usize, rng: &mut Rng) -> Option<LanFixture> {
-    let lan = LanFixture::new(boards)?;
+    let lan = LanFixture::with_boards(boards)?;
     if rng.bool() {
         for machine in 0..=lan.discovery_machine() {
             lan.net().add_default_route(machine);
@@ -157,18 +170,18 @@ struct FaultRun {
     /// The discovery URL or invite URL with which the boards start.
     url: String,
     /// How many members the cluster needs before it may accept writes.
-    size: usize,
+    members_needed: usize,
     /// The boards that have not started yet, earliest first.
     schedule: VecDeque<ScheduledStart>,
     injects_faults: bool,
     /// The boards that have started, including those that were killed since.
     started: Vec<usize>,
-    /// Counts attempts. A write that timed out can still be applied, so no key is used twice.
-    writes: usize,
+    /// A write that timed out can still be applied, so no key is used twice.
+    write_attempts: usize,
 }
 
 impl FaultRun {
-    fn run(mut self) {
+    fn execute(mut self) {
         // Faults continue for up to four seconds after the last board has started.
         let mut end = self.schedule.back().unwrap().time;
         if self.injects_faults {
@@ -181,11 +194,7 @@ impl FaultRun {
                 self.inject_fault();
             }
             self.try_write();
-            for board in self.lan.all() {
-                // `exit_status` is also `None` for a board that has not started or that the test
-                // has killed. So this fails only if a board has exited on its own.
-                assert_eq!(self.lan.server_mut(board).exit_status(), None, "{}", name(board));
-            }
+            self.assert_no_board_has_exited();
             thread::sleep(Duration::from_millis(self.rng.u64(..300)));
         }
 
@@ -193,7 +202,14 @@ impl FaultRun {
         self.lan.start_discovery_service();
         // This restarts the killed boards.
         self.lan.spawn_or_resume_all();
-        self.lan.assert_one_cluster(Voters::default_for(self.lan.size()));
+        self.lan.assert_one_healthy_cluster(Voters::default_for(self.lan.size()));
+    }
+
+    /// A board that has not started, or that the test has killed, has no exit status either.
+    fn assert_no_board_has_exited(&mut self) {
+        for board in self.lan.all() {
+            assert_eq!(self.lan.server_mut(board).exit_status(), None, "{}", name(board));
+        }
     }
 
     fn start_due_boards(&mut self) {
@@ -247,12 +263,12 @@ impl FaultRun {
             return;
         }
 
-        self.writes += 1;
-        let key = format!("data/{:06}", self.writes);
+        self.write_attempts += 1;
+        let key = format!("data/{:06}", self.write_attempts);
         let value = self.rng.u64(..).to_string();
         if self.lan.put_and_record(board, key, value, WRITE_TIMEOUT).is_ok() {
             let members = self.lan.members(board);
-            assert!(members.len() >= self.size, "accepted a write with only {members:?}");
+            assert!(members.len() >= self.members_needed, "accepted a write with only {members:?}");
         }
     }
 

@@ -5,23 +5,17 @@
 //! board's default name is its host name, which gets a suffix if it is taken. A taken `--name` is
 //! an error.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
 use test_support::cluster::name;
 use test_support::{assert_contains, wait};
 
-use crate::joining::fixture::{LanFixture, Voters, assert_wording};
+use crate::joining::fixture::{LanFixture, Voters, assert_golden};
 
 /// Two of the tests pause the cluster for this long, so that join requests pile up. If a board is
 /// slower, the test still passes, but causes less contention.
@@ -52,12 +46,14 @@ fn wait_for_outcome(lan: &mut LanFixture, boards: impl Iterator<Item = usize>) -
 
 #[test]
 fn simultaneous_boards_get_different_names() {
+    const DEFAULT_NAME_BOARDS: Range<usize> = 3..7;
+    const EXPLICIT_NAME_BOARDS: Range<usize> = 7..9;
     let host_names = [["n1", "n2", "n3"].as_slice(), &["same"; 6]].concat();
     let Some(mut lan) = LanFixture::with_host_names(&host_names) else { return };
-    let url = lan.start_and_invite(&["--voters=3"]);
+    let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
     let urls = [0, 1, 2].map(|voter| lan.invite(voter, &[]));
 
     // Six boards contact all three voters while the cluster cannot commit anything. Four use their
@@ -67,10 +63,10 @@ fn simultaneous_boards_get_different_names() {
     for follower in followers {
         lan.pause(follower);
     }
-    for board in 3..7 {
+    for board in DEFAULT_NAME_BOARDS {
         lan.spawn_with(board, &["--discovery", &urls[board % 3]]);
     }
-    for board in 7..9 {
+    for board in EXPLICIT_NAME_BOARDS {
         lan.spawn_with(board, &["--discovery", &urls[board % 3], "--name=chosen"]);
     }
     thread::sleep(PILE_UP_TIME);
@@ -78,23 +74,23 @@ fn simultaneous_boards_get_different_names() {
         lan.resume(follower);
     }
 
-    for board in 3..7 {
+    for board in DEFAULT_NAME_BOARDS {
         lan.wait_until_serving(board);
     }
-    let outcome = wait_for_outcome(&mut lan, 7..9);
+    let outcome = wait_for_outcome(&mut lan, EXPLICIT_NAME_BOARDS);
     assert_eq!(outcome.admitted.len(), 1, "{outcome:?}");
-    assert_wording("name taken", &outcome.errors[0]);
+    assert_golden("name taken", &outcome.errors[0]);
 
     // This also checks that all names differ.
-    lan.assert_one_cluster_of(&[0, 1, 2, 3, 4, 5, 6, outcome.admitted[0]], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2, 3, 4, 5, 6, outcome.admitted[0]], Voters(3));
     let names = lan.member_names(0);
     assert!(names.contains(&"same".into()) && names.contains(&"chosen".into()), "{names:?}");
 }
 
 #[test]
 fn simultaneous_boards_do_not_exceed_the_learner_limit() {
-    let Some(mut lan) = LanFixture::new(5) else { return };
-    lan.start_and_invite(&["--voters=1", "--max-learners=2"]);
+    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    lan.start_first_board_and_invite(&["--voters=1", "--max-learners=2"]);
     let url = lan.invite(0, &["--uses=4"]);
 
     lan.pause(0);
@@ -109,13 +105,13 @@ fn simultaneous_boards_do_not_exceed_the_learner_limit() {
     }
     // The rejected boards have not used the invitation.
     assert_contains(&lan.cli(0).ok("invite --list"), "2 of 4");
-    lan.assert_one_cluster_of(&[0, outcome.admitted[0], outcome.admitted[1]], Voters(1));
+    lan.assert_one_healthy_cluster_of(&[0, outcome.admitted[0], outcome.admitted[1]], Voters(1));
 }
 
 #[test]
 fn an_invitation_with_two_uses_admits_two_of_five_boards() {
-    let Some(mut lan) = LanFixture::new(6) else { return };
-    lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=2"]);
 
     lan.spawn_joining(1..6, &url);
@@ -123,7 +119,7 @@ fn an_invitation_with_two_uses_admits_two_of_five_boards() {
     let outcome = wait_for_outcome(&mut lan, 1..6);
     assert_eq!(outcome.admitted.len(), 2, "{outcome:?}");
     for error in &outcome.errors {
-        assert_wording("used up", error);
+        assert_golden("used up", error);
     }
-    lan.assert_one_cluster_of(&[0, outcome.admitted[0], outcome.admitted[1]], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, outcome.admitted[0], outcome.admitted[1]], Voters(3));
 }

@@ -1,18 +1,8 @@
 //! The usual way to build a cluster: `solder serve` on the first board, `solder invite` there, and
 //! the URL on all other boards.
 //!
-//! The cluster has its own certificate authority (CA), whose private key is needed to admit a
-//! board. `solder member list` explains each member's role, and `wait_for_role` waits for such an
-//! explanation.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. By default, the number of voters is odd and at
+//! most five. The other boards are learners.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -37,12 +27,12 @@ fn five_boards_join_simultaneously() {
 
 /// `learner_role` is how the member list must explain why one board does not vote.
 fn check_joining(boards: usize, learner_role: &str) {
-    let Some(mut lan) = LanFixture::new(boards) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(boards) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     assert!(url.starts_with(&format!("https://{}/join/", lan.peer_address(0))), "{url}");
 
     lan.spawn_joining(1..boards, &url);
-    lan.assert_one_cluster(Voters::default_for(boards));
+    lan.assert_one_healthy_cluster(Voters::default_for(boards));
     for board in lan.all() {
         assert_keys_are_protected(&lan, board);
     }
@@ -50,7 +40,7 @@ fn check_joining(boards: usize, learner_role: &str) {
     // Every boot uses the same command line.
     lan.kill_all();
     lan.spawn_or_resume_all();
-    lan.assert_one_cluster(Voters::default_for(boards));
+    lan.assert_one_healthy_cluster(Voters::default_for(boards));
 
     // Voters and learners can invite, and put their own address first.
     for board in lan.all() {
@@ -58,7 +48,12 @@ fn check_joining(boards: usize, learner_role: &str) {
         assert!(url.starts_with(&format!("https://{}", lan.peer_address(board))), "{url}");
     }
 
-    let list = lan.wait_for_role(boards - 1, learner_role);
+    assert_member_list_explains_roles(&lan, learner_role);
+}
+
+fn assert_member_list_explains_roles(lan: &LanFixture, learner_role: &str) {
+    let last_board = lan.size() - 1;
+    let list = lan.wait_for_role_explanation(last_board, learner_role);
     for board in lan.all() {
         assert_contains(&list, &name(board));
     }
@@ -71,8 +66,9 @@ fn check_joining(boards: usize, learner_role: &str) {
     }
 }
 
-/// Only voters have the CA key, and other users cannot access any key.
+/// Only voters have the key of the cluster's CA, and other users cannot access any key.
 fn assert_keys_are_protected(lan: &LanFixture, board: usize) {
+    const GROUP_AND_OTHERS: u32 = 0o077;
     let ca_key = lan.tls_dir(board).join("ca.key");
     if lan.voter_ids(board).contains(&lan.id(board)) {
         wait::until("the voter has the CA key", || ca_key.exists());
@@ -83,13 +79,13 @@ fn assert_keys_are_protected(lan: &LanFixture, board: usize) {
     for entry in fs::read_dir(lan.tls_dir(board)).unwrap() {
         let entry = entry.unwrap();
         let mode = entry.metadata().unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0, "{:?} has mode {mode:o}", entry.path());
+        assert_eq!(mode & GROUP_AND_OTHERS, 0, "{:?} has mode {mode:o}", entry.path());
     }
 }
 
 #[test]
 fn commands_find_a_board_that_does_not_listen_on_loopback() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     let address = lan.net().address(0, CLIENT_PORT);
     lan.spawn_with(0, &["--name=kitchen", &format!("--listen-client-urls=http://{address}")]);
     lan.cli(0).retry("put a 1");
@@ -110,8 +106,8 @@ fn commands_find_a_board_that_does_not_listen_on_loopback() {
 /// The cluster first gets three boards and 500 keys, which every later board must receive.
 #[test]
 fn twenty_boards_join_ten_at_a_time() {
-    let Some(mut lan) = LanFixture::new(23) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(23) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
     for number in 0..500 {
@@ -119,18 +115,18 @@ fn twenty_boards_join_ten_at_a_time() {
     }
 
     lan.spawn_joining(3..13, &url);
-    lan.assert_one_cluster_of(&Vec::from_iter(0..13), Voters(5));
+    lan.assert_one_healthy_cluster_of(&Vec::from_iter(0..13), Voters(5));
 
     lan.spawn_joining(13..23, &url);
-    lan.assert_one_cluster(Voters(5));
+    lan.assert_one_healthy_cluster(Voters(5));
 }
 
 /// Run with `cargo test --release --test integration time_until -- --ignored --nocapture`.
 #[test]
 #[ignore = "a long measurement"]
 fn time_until_a_new_board_serves() {
-    let Some(mut lan) = LanFixture::new(12) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(12) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
 
     for (boards, keys) in [(1..6, 0), (6..11, 10_000)] {
         let mut client = lan.long_timeout_client(0);

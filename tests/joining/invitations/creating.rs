@@ -5,15 +5,8 @@
 //! URL, which a new board gets with `--discovery`. The URL lists the members' addresses, and
 //! includes the fingerprint of the cluster's certificate authority (CA).
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads.
-//! `start_first_board` starts board 0 without creating an invitation.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. The number of voters stays odd, so two boards
+//! have one voter.
 
 use std::net::{TcpListener, TcpStream};
 use std::thread;
@@ -22,7 +15,7 @@ use serde_json::{Value, json};
 use test_support::assert_contains;
 use test_support::client::CallError;
 
-use crate::joining::fixture::{InviteUrl, LanFixture, Voters, assert_wording};
+use crate::joining::fixture::{InviteUrl, LanFixture, Voters, assert_golden};
 
 const INVITE: &str = "/v3/cluster/invite";
 
@@ -37,7 +30,7 @@ fn request_invite_url(lan: &LanFixture) -> String {
 
 #[test]
 fn simultaneous_invitations_share_one_ca_and_one_listener() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     lan.start_first_board(&[]);
 
     let urls = thread::scope(|scope| {
@@ -54,12 +47,12 @@ fn simultaneous_invitations_share_one_ca_and_one_listener() {
 
     // The CA on disk is the one that the invitations named.
     lan.restart(0);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn changes_nothing_if_the_peer_port_is_in_use() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     lan.start_first_board(&[]);
     let address = lan.peer_address(0);
     let other_program = lan.net().run_inside(0, || TcpListener::bind(address).unwrap());
@@ -68,7 +61,7 @@ fn changes_nothing_if_the_peer_port_is_in_use() {
     for _ in 0..2 {
         // The wildcard address depends on whether the kernel has IPv6.
         let error = lan.cli(0).fails("invite");
-        assert_wording("port in use", &error.replace("[::]", "0.0.0.0"));
+        assert_golden("port in use", &error.replace("[::]", "0.0.0.0"));
 
         // The board has no keys and no invitation, and still listens for peers on loopback.
         assert!(!lan.tls_dir(0).exists());
@@ -83,14 +76,14 @@ fn changes_nothing_if_the_peer_port_is_in_use() {
     drop(other_program);
     let url = lan.invite(0, &[]);
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 /// Every board stores all invitations, so a program that creates them in a loop must get an error.
 #[test]
 fn limits_the_number_of_invitations() {
     const INVITATIONS_MAX: usize = 1000;
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     lan.start_first_board(&[]);
     let mut client = lan.long_timeout_client(0);
     let never_expires = json!({"ttl": "0"});
@@ -101,7 +94,7 @@ fn limits_the_number_of_invitations() {
     }
     let result = client.call(INVITE, &never_expires);
     let Err(CallError::Rejected { message, .. }) = result else { panic!("{result:?}") };
-    assert_wording("too many", &message);
+    assert_golden("too many", &message);
 
     lan.cli(0).ok(["invite", "--revoke", last_invitation["id"].as_str().unwrap()]);
     lan.invite(0, &[]);
@@ -111,10 +104,10 @@ fn limits_the_number_of_invitations() {
 /// each member, in case the inviting board is offline.
 #[test]
 fn the_url_includes_the_second_address_of_every_member() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 
     let forwarded = ["router.invalid:23900", "router.invalid:23901"];
     for (member, address) in lan.members(0).iter().zip(forwarded) {

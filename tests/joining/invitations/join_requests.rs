@@ -5,11 +5,8 @@
 //! URL. The member adds it to the member list and responds with `Welcome`, or responds with
 //! `Refused`. Board 1 never runs a server here, so the admitted members never come online.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads.
-//!
-//! `assert_wording` compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on.
 
 use std::time::Duration;
 
@@ -19,9 +16,14 @@ use solder_node::join::{Discovery, JoinUrl};
 use solder_node::peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
 use test_support::{assert_contains, wait};
 
-use crate::joining::fixture::{InviteUrl, LanFixture, assert_wording};
+use crate::joining::fixture::{InviteUrl, LanFixture, assert_golden};
 
-/// Returns the key pair of the imaginary board that listens on this port of board 1's machine.
+// Each imaginary board has its own port on the machine of board 1.
+const FIRST_PORT: u16 = 2380;
+const SECOND_PORT: u16 = 2390;
+const THIRD_PORT: u16 = 2391;
+
+/// Returns the key pair of the imaginary board at this port.
 fn identity(lan: &LanFixture, port: u16) -> TlsIdentity {
     TlsIdentity::open_or_create(&lan.dir(1).join(format!("tls-{port}"))).unwrap()
 }
@@ -88,12 +90,13 @@ fn list_entry(lan: &LanFixture, url: &str) -> String {
 /// A board repeats its request if the response is lost.
 #[test]
 fn a_repeated_request_adds_one_member_and_counts_as_one_use() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=2"]);
-    let request = join_request(&lan, 2380);
+    let request = join_request(&lan, FIRST_PORT);
 
-    let admissions = [(); 3].map(|()| expect_admission(send(&lan, &url, &request)));
+    let admissions: Vec<Admission> =
+        (0..3).map(|_| expect_admission(send(&lan, &url, &request))).collect();
 
     let first = &admissions[0];
     for admission in &admissions {
@@ -104,34 +107,37 @@ fn a_repeated_request_adds_one_member_and_counts_as_one_use() {
         assert_eq!(admission.members.len(), 2);
         assert!(admission.members.iter().all(|(_, row)| row.key.len() == 32));
         let (_, own_row) = admission.members.iter().find(|(id, _)| *id == first.id).unwrap();
-        assert_eq!(own_row.key, identity(&lan, 2380).key_hash());
+        assert_eq!(own_row.key, identity(&lan, FIRST_PORT).key_hash());
     }
     assert_eq!(lan.members(0).len(), 2);
     assert_contains(&list_entry(&lan, &url), "1 of 2");
 
     // A request with another key is from another board.
-    let second = expect_admission(send(&lan, &url, &join_request(&lan, 2390)));
+    let second = expect_admission(send(&lan, &url, &join_request(&lan, SECOND_PORT)));
     assert_ne!(second.id, first.id);
     assert_eq!(second.name, "new-0002");
-    assert_wording("third board", &expect_rejection(send(&lan, &url, &join_request(&lan, 2391))));
+    assert_golden(
+        "third board",
+        &expect_rejection(send(&lan, &url, &join_request(&lan, THIRD_PORT))),
+    );
 }
 
 /// The sender has proved only that it knows the secret.
 #[test]
 fn rejects_invalid_requests_before_storing_anything() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
-    let valid = || join_request(&lan, 2380);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
+    let valid = || join_request(&lan, FIRST_PORT);
 
     // A name may have at most 64 bytes.
     for name in ["", "a,b=http://c", "a\nb", &"n".repeat(65)] {
         let request = JoinRequest { name: name.to_owned(), ..valid() };
-        assert_wording(&format!("name {name:?}"), &expect_rejection(send(&lan, &url, &request)));
+        assert_golden(&format!("name {name:?}"), &expect_rejection(send(&lan, &url, &request)));
     }
     // A peer URL must use HTTPS, and must not have a path.
     for peer_url in ["http://10.77.0.2:2380", "https://10.77.0.2:2380/x", ""] {
         let request = JoinRequest { peer_urls: vec![peer_url.to_owned()], ..valid() };
-        assert_wording(&format!("URL {peer_url:?}"), &expect_rejection(send(&lan, &url, &request)));
+        assert_golden(&format!("URL {peer_url:?}"), &expect_rejection(send(&lan, &url, &request)));
     }
     // The rest of this message changes with each feature level.
     let old_version = JoinRequest { level: 1, ..valid() };
@@ -147,8 +153,8 @@ fn rejects_invalid_requests_before_storing_anything() {
 /// new SD card. In every other case, the name gets a suffix.
 #[test]
 fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(2, &url);
     let join_as_n3 = |lan: &LanFixture, port: u16, hardware_id: &Bytes| {
         let request = JoinRequest {
@@ -159,14 +165,14 @@ fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
         expect_admission(send(lan, &url, &request))
     };
 
-    let other_hardware = join_as_n3(&lan, 2380, &Bytes::from("another board"));
+    let other_hardware = join_as_n3(&lan, FIRST_PORT, &Bytes::from("another board"));
     assert_eq!(other_hardware.name, "n3-0002");
     // Take the hardware ID of the real n3 from the member list.
     let (_, n3) = other_hardware.members.iter().find(|(_, row)| row.name == "n3").unwrap();
     assert_eq!(n3.board.len(), 16);
 
     // n3 is still online, so even a request with its hardware ID gets a suffix.
-    let same_hardware = join_as_n3(&lan, 2390, &n3.board);
+    let same_hardware = join_as_n3(&lan, SECOND_PORT, &n3.board);
     assert!(same_hardware.name.starts_with("n3-"), "{}", same_hardware.name);
 
     // The leader needs a moment to notice that n3 is offline. Each attempt needs a new key.

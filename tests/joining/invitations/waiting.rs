@@ -3,14 +3,8 @@
 //! A board that starts with an invite URL keeps retrying until a member admits it. The test plays
 //! systemd: it receives the board's `sd_notify` messages on the socket named by `NOTIFY_SOCKET`.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. The `spawn` methods start a board without waiting, and plain `spawn` reuses its last
-//! flags.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
 use std::os::unix::net::UnixDatagram;
 
@@ -29,14 +23,14 @@ fn receive(notify_socket: &UnixDatagram) -> String {
 
 #[test]
 fn a_waiting_board_reports_its_state_to_systemd_and_clients() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     let socket_path = lan.dir(1).join("notify");
     let systemd = UnixDatagram::bind(&socket_path).unwrap();
     systemd.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     lan.set_env(1, "NOTIFY_SOCKET", socket_path.to_str().unwrap());
 
     // The only member is offline when the new board starts.
-    let url = lan.start_and_invite(&[]);
+    let url = lan.start_first_board_and_invite(&[]);
     lan.kill(0);
     lan.spawn_with(1, &["--discovery", &url]);
 
@@ -52,7 +46,7 @@ fn a_waiting_board_reports_its_state_to_systemd_and_clients() {
     assert_is_alive_but_unavailable(&lan, 1);
 
     lan.spawn(0);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
     wait::until("the board reports that it serves", || {
         receive(&systemd).starts_with("READY=1\nSTATUS=serving clients")
     });

@@ -4,36 +4,36 @@
 //! This is the private key that identifies the board to its peers. A voter certifies it with the
 //! key of the cluster's certificate authority (CA).
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting, and plain `spawn` reuses its last flags. `start_writer`
-//! writes continuously in the background, and `stop_writer` returns the gaps between its
-//! acknowledged writes.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use test_support::fault::CRASH_AT;
 use test_support::{Cli, assert_contains, wait};
 
-use crate::joining::fixture::{LISTEN_ON_LAN, LanFixture, Voters, assert_wording};
+use crate::joining::fixture::{LanFixture, SERVE_CLIENTS_ON_LAN, Voters, assert_golden};
 
 const LOG_RENEWED: &str = "old key revoked";
 const LOG_UNKNOWN_KEY: &str = "neither that member's key";
 
+// The points of a renewal at which a test server can crash, in order. Installing the key commits
+// the renewal.
+const WROTE_NEXT_KEY: &str = "renewal: made";
+const WROTE_NEXT_CERTIFICATE: &str = "renewal: certified";
+const INSTALLED_KEY: &str = "renewal: half";
+const INSTALLED_CERTIFICATE: &str = "renewal: kept";
+const CLUSTER_STORED_KEY: &str = "renewal: told";
+
 fn start_three_voters() -> Option<LanFixture> {
-    let mut lan = LanFixture::new(3)?;
-    let url = lan.start_and_invite(&[LISTEN_ON_LAN]);
+    let mut lan = LanFixture::with_boards(3)?;
+    let url = lan.start_first_board_and_invite(&[SERVE_CLIENTS_ON_LAN]);
     for board in [1, 2] {
-        lan.spawn_with(board, &["--discovery", &url, LISTEN_ON_LAN]);
+        lan.spawn_with(board, &["--discovery", &url, SERVE_CLIENTS_ON_LAN]);
     }
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     Some(lan)
 }
 
@@ -50,10 +50,7 @@ fn renew(lan: &LanFixture, board: usize) -> String {
     output
 }
 
-/// Makes a board crash at a named point of a renewal, and leaves it stopped. The points, in order,
-/// are `made` (`next.key` is written), `certified` (`next.crt` is written), `half` (the key is
-/// renamed into place, which commits the renewal), `kept` (the certificate is renamed too), and
-/// `told` (the cluster has stored the new key).
+/// Makes a board crash at this point of a renewal, and leaves it stopped.
 fn crash_during_renewal(lan: &mut LanFixture, board: usize, crash_point: &str) {
     lan.set_env(board, CRASH_AT, crash_point);
     lan.restart(board);
@@ -77,7 +74,7 @@ fn renewal_does_not_interrupt_writes_and_revokes_the_old_key() {
     Cli::new().program("cp").ok(format!("-a {:?} {old_keys:?}", lan.tls_dir(1)));
 
     // Each board renews its key once, and the leader twice.
-    let writer = lan.start_writer();
+    let writer = lan.start_background_writer();
     let leader = lan.newest_leader();
     for board in [0, 1, 2, leader] {
         let output = renew(&lan, board);
@@ -88,26 +85,49 @@ fn renewal_does_not_interrupt_writes_and_revokes_the_old_key() {
     }
     // No renewal has cost the leader its leadership.
     assert_eq!(lan.newest_leader(), leader);
-    lan.stop_writer(writer).assert_shorter_than(Duration::from_secs(3));
-    lan.assert_one_cluster(Voters(3));
+    lan.stop_background_writer(writer).assert_shorter_than(Duration::from_secs(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
     restart_each(&mut lan, vec![0, 1, 2]);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
-    // The old key is rejected, even from the board that it belonged to.
-    let new_keys = lan.dir(1).join("new-tls");
-    lan.kill(1);
-    fs::rename(lan.tls_dir(1), &new_keys).unwrap();
-    fs::rename(&old_keys, lan.tls_dir(1)).unwrap();
-    lan.spawn(1);
-    lan.wait_for_log(1, LOG_UNKNOWN_KEY);
-    assert!(!lan.can_read(1));
+    check_old_key_is_rejected(&mut lan, 1, &old_keys);
+}
 
-    lan.kill(1);
-    fs::remove_dir_all(lan.tls_dir(1)).unwrap();
-    fs::rename(&new_keys, lan.tls_dir(1)).unwrap();
-    lan.spawn(1);
-    lan.assert_one_cluster(Voters(3));
+/// The cluster must reject the old key even from the board that it belonged to. `old_keys` is an
+/// earlier copy of the board's TLS directory.
+fn check_old_key_is_rejected(lan: &mut LanFixture, board: usize, old_keys: &Path) {
+    let new_keys = lan.dir(board).join("new-tls");
+    lan.kill(board);
+    fs::rename(lan.tls_dir(board), &new_keys).unwrap();
+    fs::rename(old_keys, lan.tls_dir(board)).unwrap();
+    lan.spawn(board);
+    lan.wait_for_log(board, LOG_UNKNOWN_KEY);
+    assert!(!lan.can_read(board));
+
+    // With its new key, the board is accepted again.
+    lan.kill(board);
+    fs::remove_dir_all(lan.tls_dir(board)).unwrap();
+    fs::rename(&new_keys, lan.tls_dir(board)).unwrap();
+    lan.spawn(board);
+    lan.assert_one_healthy_cluster(Voters(3));
+}
+
+enum Role {
+    Leader,
+    FirstFollower,
+    SecondFollower,
+}
+
+impl Role {
+    fn current_board(self, lan: &LanFixture) -> usize {
+        let leader = lan.newest_leader();
+        match self {
+            Role::Leader => leader,
+            Role::FirstFollower => (leader + 1) % 3,
+            Role::SecondFollower => (leader + 2) % 3,
+        }
+    }
 }
 
 /// What a board does with an interrupted renewal when it restarts.
@@ -119,29 +139,25 @@ enum Recovery {
 
 #[test]
 fn a_renewal_survives_a_crash_at_each_step() {
-    /// These three constants are offsets from the current leader's index.
-    const LEADER: usize = 0;
-    const FIRST_FOLLOWER: usize = 1;
-    const SECOND_FOLLOWER: usize = 2;
     let Some(mut lan) = start_three_voters() else { return };
 
     for (crash_point, victim, recovery) in [
-        ("renewal: made", FIRST_FOLLOWER, Recovery::KeepsOldKey),
-        ("renewal: certified", SECOND_FOLLOWER, Recovery::KeepsOldKey),
-        ("renewal: half", LEADER, Recovery::CompletesRenewal),
-        ("renewal: half", FIRST_FOLLOWER, Recovery::CompletesRenewal),
-        ("renewal: kept", LEADER, Recovery::CompletesRenewal),
-        ("renewal: kept", FIRST_FOLLOWER, Recovery::CompletesRenewal),
-        ("renewal: told", FIRST_FOLLOWER, Recovery::CompletesRenewal),
+        (WROTE_NEXT_KEY, Role::FirstFollower, Recovery::KeepsOldKey),
+        (WROTE_NEXT_CERTIFICATE, Role::SecondFollower, Recovery::KeepsOldKey),
+        (INSTALLED_KEY, Role::Leader, Recovery::CompletesRenewal),
+        (INSTALLED_KEY, Role::FirstFollower, Recovery::CompletesRenewal),
+        (INSTALLED_CERTIFICATE, Role::Leader, Recovery::CompletesRenewal),
+        (INSTALLED_CERTIFICATE, Role::FirstFollower, Recovery::CompletesRenewal),
+        (CLUSTER_STORED_KEY, Role::FirstFollower, Recovery::CompletesRenewal),
     ] {
-        let board = (lan.newest_leader() + victim) % 3;
+        let board = victim.current_board(&lan);
         check_crash_recovery(&mut lan, board, crash_point, recovery);
-        lan.assert_one_cluster(Voters(3));
+        lan.assert_one_healthy_cluster(Voters(3));
 
         // Nothing that the crash has left behind prevents the next renewal.
         renew(&lan, board);
     }
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 fn check_crash_recovery(lan: &mut LanFixture, board: usize, crash_point: &str, recovery: Recovery) {
@@ -182,34 +198,34 @@ fn boards_accept_keys_that_were_renewed_while_they_were_offline() {
     assert_eq!(lan.newest_leader(), leader);
     lan.restart(offline);
     assert_eq!(lan.newest_leader(), leader);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
     // A board crashes after it has stored its new key, but before it has told the cluster. It must
     // still be able to form a quorum with a board that knows only the old key.
-    crash_during_renewal(&mut lan, other, "renewal: kept");
+    crash_during_renewal(&mut lan, other, INSTALLED_CERTIFICATE);
     restart_each(&mut lan, vec![leader, offline]);
     lan.kill(leader);
     lan.restart(other);
     lan.wait_for_log(other, LOG_RENEWED);
 
     lan.spawn(leader);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn a_single_voter_and_its_learner_renew_their_keys() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
 
     // A board gets its key with the first invitation.
     lan.start_first_board(&[]);
-    assert_wording("no key yet", &lan.cli(0).fails("member renew-key"));
+    assert_golden("no key yet", &lan.cli(0).fails("member renew-key"));
     let url = lan.invite(0, &[]);
     renew(&lan, 0);
     lan.restart(0);
 
     // The learner has no CA key, so it needs the voter to certify its new key.
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
     assert!(!lan.tls_dir(1).join("ca.key").exists());
     renew(&lan, 1);
     renew(&lan, 0);
@@ -218,9 +234,9 @@ fn a_single_voter_and_its_learner_renew_their_keys() {
     let old_key = read_key(&lan, 1);
     assert_contains(&lan.cli(0).ok("member renew-key n2"), &format!("{:x}", lan.id(1)));
     assert_ne!(read_key(&lan, 1), old_key);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
     restart_each(&mut lan, vec![0, 1]);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 
     // Without the voter, nothing changes.
     lan.kill(0);
@@ -228,5 +244,5 @@ fn a_single_voter_and_its_learner_renew_their_keys() {
     assert!(!lan.cli(1).run("member renew-key").is_success());
     assert_eq!(read_key(&lan, 1), old_key);
     lan.spawn(0);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }

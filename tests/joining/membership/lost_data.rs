@@ -1,32 +1,19 @@
 //! Boards that restart without their data.
 //!
 //! A member that has forgotten its votes must never continue under its old ID. A board with an
-//! empty data directory, as after a new SD card, rejoins as a new member. A board that has kept its
-//! key in `tls/` would be recognized as the old member, so it exits with an error.
+//! empty data directory, as after a new SD card, rejoins as a new member. The leader recognizes it
+//! by its hardware ID, and removes its old member. A board that has kept its key in `tls/` would be
+//! taken for the old member, so it exits with an error.
 //!
-//! The leader recognizes a wiped board by its hardware ID, and removes its old member. The
-//! *founder* is the board that creates the cluster of a discovery URL. Admitting a board needs the
-//! key of the cluster's CA, which the voters receive. `REPLACE_AFTER_5S` makes the leader replace a
-//! voter that has been offline for 5 s.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
-//! URL with which `n` boards form a cluster. `join` starts a board with a URL and waits until it
-//! serves reads. The `spawn` methods start a board without waiting, and plain `spawn` reuses its
-//! last flags. `start_writer` writes continuously in the background.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. The number of voters stays odd, so two boards
+//! have one voter.
 
 use std::fs;
 
 use test_support::{assert_contains, wait};
 
 use crate::joining::fixture::{
-    LISTEN_ON_LAN, LanFixture, REPLACE_AFTER_5S, Voters, assert_wording, log,
+    LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, SERVE_CLIENTS_ON_LAN, Voters, assert_golden, log,
 };
 
 const LOG_RECEIVED_CA_KEY: &str = "it can admit boards from now on";
@@ -54,31 +41,38 @@ fn delete_all_but_keys(lan: &mut LanFixture, board: usize) {
 }
 
 /// Starts a board twice, because systemd would also retry. Returns both errors.
-fn fail_to_start_twice(lan: &mut LanFixture, board: usize) -> [String; 2] {
-    [(); 2].map(|()| {
+fn fail_to_start_twice(lan: &mut LanFixture, board: usize) -> Vec<String> {
+    let mut errors = Vec::new();
+    for _ in 0..2 {
         lan.spawn(board);
-        lan.wait_for_exit_error(board)
-    })
+        errors.push(lan.wait_for_exit_error(board));
+    }
+    errors
 }
 
-/// Forms a cluster of three boards with a discovery URL. Board 0 is the founder.
+/// Forms a cluster of three boards with a discovery URL. Board 0 is the founder: it registers
+/// first, and so creates the cluster.
 fn form_with_founder(lan: &mut LanFixture, founder_flags: &[&str]) {
-    let url = lan.new_discovery_url(3);
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_with(0, &[&["--discovery", &url], founder_flags].concat());
     lan.wait_for_log(0, log::CREATING_CLUSTER);
     lan.spawn_joining([1, 2], &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
-    let url = lan.start_and_invite(&["--voters=3", REPLACE_AFTER_5S, LISTEN_ON_LAN]);
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let url = lan.start_first_board_and_invite(&[
+        "--voters=3",
+        REPLACE_OFFLINE_VOTERS_AFTER_5S,
+        SERVE_CLIENTS_ON_LAN,
+    ]);
     for board in 1..4 {
-        lan.spawn_with(board, &["--discovery", &url, LISTEN_ON_LAN]);
+        lan.spawn_with(board, &["--discovery", &url, SERVE_CLIENTS_ON_LAN]);
     }
-    lan.assert_one_cluster(Voters(3));
-    let writer = lan.start_writer();
+    lan.assert_one_healthy_cluster(Voters(3));
+    let writer = lan.start_background_writer();
 
     for board in [2, 3] {
         let old_id = lan.id(board);
@@ -91,8 +85,8 @@ fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
         wait::until("three boards vote", || lan.voter_ids(0).len() == 3);
     }
 
-    lan.stop_writer(writer);
-    lan.assert_one_cluster(Voters(3));
+    lan.stop_background_writer(writer);
+    lan.assert_one_healthy_cluster(Voters(3));
     // Peers have tried to reach the old members at these addresses. The new members must not log
     // those failed handshakes.
     for board in [2, 3] {
@@ -104,14 +98,14 @@ fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
 /// that member soon, and not after the usual ten minutes.
 #[test]
 fn the_old_member_of_a_wiped_leader_is_removed_promptly() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.start_and_invite(&["--voters=3"]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.spawn_joining([1, 2], &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // Any board can be the leader, so the first board also needs the URL.
     lan.kill(0);
     lan.spawn_joining([0], &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
     let leader = lan.newest_leader();
     let follower = lan.all_but(leader)[0];
@@ -121,19 +115,19 @@ fn the_old_member_of_a_wiped_leader_is_removed_promptly() {
     wait::until("the old member is removed", || !lan.lists_member(follower, old_id));
     lan.wait_until_serving(leader);
     assert_ne!(lan.id(leader), old_id);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn a_wiped_founder_rejoins_with_the_same_discovery_url() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
     form_with_founder(&mut lan, &[]);
     lan.wait_for_log(1, LOG_RECEIVED_CA_KEY);
     lan.wait_for_log(2, LOG_RECEIVED_CA_KEY);
 
     replace_disk(&mut lan, 0);
 
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // The log survives the wipe, so this one match is from the original start.
     assert_eq!(lan.log(0).matches(log::CREATING_CLUSTER).count(), 1, "founded a second cluster");
 }
@@ -141,11 +135,11 @@ fn a_wiped_founder_rejoins_with_the_same_discovery_url() {
 /// The URL names only the board itself. It learns the other addresses when its peers reconnect.
 #[test]
 fn a_wiped_first_board_rejoins_with_its_own_invite_url() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     lan.wait_for_log(1, LOG_RECEIVED_CA_KEY);
     lan.wait_for_log(2, LOG_RECEIVED_CA_KEY);
 
@@ -153,24 +147,24 @@ fn a_wiped_first_board_rejoins_with_its_own_invite_url() {
     lan.wipe(0);
     lan.spawn_joining([0], &url);
 
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn rejects_a_member_that_has_only_its_keys() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     // The leader does not notice a board that comes and goes between two of its checks. Once
     // `solder member list` explains the learner's role, the leader has seen the board online.
-    lan.wait_for_role(0, "learner: with 2 voters");
+    lan.wait_for_role_explanation(0, "learner: with 2 voters");
     let old_id = lan.id(1);
 
     delete_all_but_keys(&mut lan, 1);
 
     for error in fail_to_start_twice(&mut lan, 1) {
         assert_contains(&error, &format!("{old_id:x}"));
-        assert_wording("error", &error);
+        assert_golden("error", &error);
     }
     assert!(lan.members(0).len() == 2 && lan.lists_member(0, old_id));
 
@@ -178,13 +172,13 @@ fn rejects_a_member_that_has_only_its_keys() {
     lan.wipe(1);
     lan.join(1, &url);
     assert_ne!(lan.id(1), old_id);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=1"]);
     lan.join(1, &url);
     let old_id = lan.id(1);
@@ -199,36 +193,36 @@ fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
     delete_all_but_keys(&mut lan, 1);
     for error in fail_to_start_twice(&mut lan, 1) {
         assert_contains(&error, &format!("{old_id:x}"));
-        assert_wording("old key", &error);
+        assert_golden("old key", &error);
     }
     assert_eq!(lan.members(0).len(), 1);
 
     // With a new key it counts as a second board, but the invitation had only one use.
     lan.wipe(1);
     for error in fail_to_start_twice(&mut lan, 1) {
-        assert_wording("old invitation", &error);
+        assert_golden("old invitation", &error);
     }
 
     let url = lan.invite(0, &["--uses=1"]);
     lan.join(1, &url);
     assert_ne!(lan.id(1), old_id);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn a_founder_that_has_only_its_keys_does_not_found_a_second_cluster() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    form_with_founder(&mut lan, &[REPLACE_AFTER_5S]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    form_with_founder(&mut lan, &[REPLACE_OFFLINE_VOTERS_AFTER_5S]);
 
     delete_all_but_keys(&mut lan, 0);
 
     for error in fail_to_start_twice(&mut lan, 0) {
-        assert_wording("error", &error);
+        assert_golden("error", &error);
     }
 
     // The error advises deleting the keys too. The board then joins as a new member.
     lan.wipe(0);
     let url = lan.invite(1, &[]);
     lan.join(0, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }

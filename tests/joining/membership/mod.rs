@@ -1,6 +1,7 @@
 //! How a cluster keeps its member list healthy after boards have joined: which boards vote, and
 //! what happens when a board goes offline, loses its data, or is replaced.
 
+mod ca_backup;
 mod ca_key;
 mod key_renewal;
 mod lost_data;

@@ -5,15 +5,8 @@
 //! member list. Then the leader connects to the peer URL that the board advertised, and sends it
 //! the data. These tests interrupt joining between the two steps.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting, and plain `spawn` reuses its last flags. `start_rejected`
-//! expects a board to exit, returns its error, and wipes its data.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
 use test_support::assert_contains;
 
@@ -35,40 +28,40 @@ fn admit_with_wrong_address(lan: &mut LanFixture, url: &str) {
 
 #[test]
 fn completes_joining_from_a_new_address() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
 
     // Without the wrong flag, the board advertises its real address.
     lan.spawn_joining([1], &url);
 
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn learns_that_it_was_removed() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
     let members = lan.members(0);
     let learner = members.iter().find(|member| !member.is_voter).unwrap();
     lan.cli(0).ok(format!("member remove {:x}", learner.id));
 
     // The board contacts the host in its invite URL again, and learns of its removal there.
-    let error = lan.start_rejected(1, &["--discovery", &url]);
+    let error = lan.expect_rejection_and_wipe(1, &["--discovery", &url]);
     assert_contains(&error, log::REMOVED);
     assert_contains(&error, "solder invite");
 
     // The rejected board has been wiped, so it joins as a new member. The invitation is still
     // valid.
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 #[test]
 fn warns_while_no_member_connects() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
 
     lan.kill(0);

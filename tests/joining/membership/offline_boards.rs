@@ -1,25 +1,16 @@
 //! Voters that go offline are replaced by learners, and keep their identity when they return.
 //!
-//! With `REPLACE_AFTER_5S`, the leader replaces a voter that has been offline for 5 s. A board's
-//! hardware ID comes from its MAC address.
-//! `LISTEN_ON_LAN` is the flag that makes a board serve clients on other machines too.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. The `spawn` methods start a board without waiting, and plain `spawn` reuses its last
-//! flags. `start_writer` writes continuously in the background, and `stop_writer` returns the gaps
-//! between its acknowledged writes.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. A board's hardware ID comes from its MAC
+//! address.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use test_support::{random, wait};
 
-use crate::joining::fixture::{LISTEN_ON_LAN, LanFixture, REPLACE_AFTER_5S, Voters};
+use crate::joining::fixture::{
+    LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, SERVE_CLIENTS_ON_LAN, Voters,
+};
 
 /// Enough for an election, and for the client to try another board.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(6);
@@ -29,11 +20,15 @@ const LOG_SHARED_HARDWARE_ID: &str = "are different boards with the same";
 
 /// Starts a cluster of three voters. The other boards are learners that can replace them.
 fn start_with_spare_learners(lan: &mut LanFixture) {
-    let url = lan.start_and_invite(&["--voters=3", REPLACE_AFTER_5S, LISTEN_ON_LAN]);
+    let url = lan.start_first_board_and_invite(&[
+        "--voters=3",
+        REPLACE_OFFLINE_VOTERS_AFTER_5S,
+        SERVE_CLIENTS_ON_LAN,
+    ]);
     for board in lan.all_but(0) {
-        lan.spawn_with(board, &["--discovery", &url, LISTEN_ON_LAN]);
+        lan.spawn_with(board, &["--discovery", &url, SERVE_CLIENTS_ON_LAN]);
     }
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 fn voting_followers(lan: &LanFixture, leader: usize) -> Vec<usize> {
@@ -55,12 +50,12 @@ fn kill_and_wait_for_replacement(lan: &mut LanFixture, board: usize, observer: u
 
 #[test]
 fn an_offline_voter_is_replaced_and_returns_as_a_learner() {
-    // This runs once unless `ROUNDS` is set.
-    for _ in 0..random::rounds(1, 1) {
+    const DEFAULT_ROUNDS: u64 = 1;
+    for _ in 0..random::rounds(DEFAULT_ROUNDS, DEFAULT_ROUNDS) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
-        let Some(mut lan) = LanFixture::new(5) else { return };
+        let Some(mut lan) = LanFixture::with_boards(5) else { return };
         start_with_spare_learners(&mut lan);
-        let writer = lan.start_writer();
+        let writer = lan.start_background_writer();
 
         let leader = lan.newest_leader();
         let follower = rng.choice(voting_followers(&lan, leader)).unwrap();
@@ -77,14 +72,14 @@ fn an_offline_voter_is_replaced_and_returns_as_a_learner() {
         lan.wait_for_log(victim, LOG_DEMOTED);
         assert_eq!(lan.id(victim), id);
 
-        lan.stop_writer(writer).assert_shorter_than(FAILOVER_TIME_MAX);
-        lan.assert_one_cluster(Voters(3));
+        lan.stop_background_writer(writer).assert_shorter_than(FAILOVER_TIME_MAX);
+        lan.assert_one_healthy_cluster(Voters(3));
     }
 }
 
 #[test]
 fn an_offline_board_returns_after_all_other_members_have_changed() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     start_with_spare_learners(&mut lan);
     let leader = lan.newest_leader();
     let offline = voting_followers(&lan, leader)[0];
@@ -99,7 +94,7 @@ fn an_offline_board_returns_after_all_other_members_have_changed() {
     lan.restart(leader);
 
     lan.spawn(offline);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 /// If a new member has the hardware ID of an offline member, the leader assumes that the board has
@@ -108,7 +103,7 @@ fn an_offline_board_returns_after_all_other_members_have_changed() {
 /// for the other.
 #[test]
 fn an_offline_board_is_not_removed_because_another_has_its_hardware_id() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     for board in [2, 3] {
         lan.net().add_interface_with_mac(board, "00:11:22:33:44:55");
     }
@@ -134,5 +129,5 @@ fn an_offline_board_is_not_removed_because_another_has_its_hardware_id() {
 
     lan.restart(offline);
     assert_eq!(lan.id(offline), id);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }

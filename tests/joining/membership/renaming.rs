@@ -2,12 +2,12 @@
 //!
 //! A *device* is a GPIO line of a board, named `BOARD/DEVICE`. An unconfigured line goes by its
 //! line name, such as `GPIO17`. The key `devices/BOARD/DEVICE` holds its state, and
-//! `wait_for_device` waits for a value under `devices/`. Below that key, `set` holds the last
+//! `wait_for_device_key` waits for a value under `devices/`. Below that key, `set` holds the last
 //! *command*, `schedule` the times at which an output is on, and `wire/INPUT` a *wire*, which makes
 //! an input control the output. With `--toggle`, each press flips the output.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on.
 
 use std::fs;
 
@@ -43,43 +43,43 @@ fn restart_with_config(lan: &mut LanFixture, config: &str) {
 
 #[test]
 fn commands_schedules_and_wires_follow_a_new_name() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    let first = lan.cli(0);
-    let second = lan.cli(1);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let first_board = lan.cli(0);
+    let second_board = lan.cli(1);
 
     // A button toggles an output on its own board, and an output on another board.
     restart_with_config(&mut lan, ORIGINAL_CONFIG);
-    lan.wait_for_device("kitchen/button", "off");
-    first.ok("gpio set kitchen/GPIO17 on");
-    first.ok("gpio wire kitchen/button kitchen/GPIO17 --toggle");
+    lan.wait_for_device_key("kitchen/button", "off");
+    first_board.ok("gpio set kitchen/GPIO17 on");
+    first_board.ok("gpio wire kitchen/button kitchen/GPIO17 --toggle");
     // A paused schedule never switches the output, so the time of day does not affect the test.
-    first.ok("put devices/kitchen/GPIO17/schedule 'paused 18:00 to 23:00'");
+    first_board.ok("put devices/kitchen/GPIO17/schedule 'paused 18:00 to 23:00'");
     let url = lan.invite(0, &[]);
     lan.start_with(1, &["--discovery", &url, "--gpio=simulated"]);
-    second.ok("gpio set n2/GPIO5 off");
-    second.ok("gpio wire kitchen/button n2/GPIO5 --toggle");
+    second_board.ok("gpio set n2/GPIO5 off");
+    second_board.ok("gpio wire kitchen/button n2/GPIO5 --toggle");
 
     restart_with_config(&mut lan, RENAMED_CONFIG);
-    lan.wait_for_device("hall/lamp", "on");
-    assert_eq!(first.ok("get --prefix --keys-only devices/kitchen").trim(), "");
-    first.ok("gpio press hall/bell");
-    lan.wait_for_device("hall/lamp", "off");
+    lan.wait_for_device_key("hall/lamp", "on");
+    assert_eq!(first_board.ok("get --prefix --keys-only devices/kitchen").trim(), "");
+    first_board.ok("gpio press hall/bell");
+    lan.wait_for_device_key("hall/lamp", "off");
 
     // The other board counts presses only once it has read the input under its new name.
     wait::until("the wire toggles n2/GPIO5", || {
-        let is_on = second.ok("gpio get n2/GPIO5").trim() == "on";
+        let is_on = second_board.ok("gpio get n2/GPIO5").trim() == "on";
         if !is_on {
-            first.ok("gpio press hall/bell");
+            first_board.ok("gpio press hall/bell");
         }
         is_on
     });
 
     // The wire and the schedule follow again, but the "on" command does not.
-    first.ok("gpio set hall/lamp on");
+    first_board.ok("gpio set hall/lamp on");
     restart_with_config(&mut lan, LIMITED_CONFIG);
-    lan.wait_for_device("hall/light", "off");
-    lan.wait_for_device("hall/light/set", "off");
-    let wires = first.ok("get --prefix --keys-only devices/hall/light/wire/");
+    lan.wait_for_device_key("hall/light", "off");
+    lan.wait_for_device_key("hall/light/set", "off");
+    let wires = first_board.ok("get --prefix --keys-only devices/hall/light/wire/");
     assert_eq!(wires.trim(), "devices/hall/light/wire/hall/bell");
-    lan.wait_for_device("hall/light/schedule", "paused 18:00 to 23:00");
+    lan.wait_for_device_key("hall/light/schedule", "paused 18:00 to 23:00");
 }

@@ -1,39 +1,33 @@
-//! `--replace NAME` makes a new board take over the name and devices of an offline member.
+//! `--replace NAME` makes a new board take over the name and the GPIO devices of an offline member.
 //!
-//! A *device* is a GPIO line, named `BOARD/LINE`, and `wait_for_device` waits for its state.
-//! `gpio wire INPUT OUTPUT --toggle` makes each press of the input flip the output. A *condition*
-//! is a problem that a board reports in `solder status`, identified by a code. `REPLACE_AFTER_5S`
-//! makes the leader give up on an offline voter after 5 s.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting, and plain `spawn` reuses its last flags.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on.
 
 use std::thread;
 use std::time::Duration;
 
 use test_support::assert_contains;
 
-use crate::joining::fixture::{LanFixture, REPLACE_AFTER_5S, Voters, log};
+use crate::joining::fixture::{LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, Voters, log};
 
 const SIMULATED_GPIO: &str = "--gpio=simulated";
 const LOG_REPLACING: &str = "to replace n2";
 
 #[test]
 fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
-    let url = lan.start_and_invite(&["--voters=3", REPLACE_AFTER_5S, SIMULATED_GPIO]);
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let url = lan.start_first_board_and_invite(&[
+        "--voters=3",
+        REPLACE_OFFLINE_VOTERS_AFTER_5S,
+        SIMULATED_GPIO,
+    ]);
     for board in [1, 2] {
         lan.spawn_with(board, &["--discovery", &url, SIMULATED_GPIO]);
     }
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
     lan.cli(0).ok("gpio set n2/GPIO17 on");
     lan.cli(0).ok("gpio set n1/GPIO5 input");
+    // Each press of the input on n1 toggles the output on n2.
     lan.cli(0).ok("gpio wire n1/GPIO5 n2/GPIO17 --toggle");
 
     // Board 3 replaces n2, and crashes halfway through: `restart` kills it.
@@ -42,12 +36,12 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
     lan.wait_for_log(3, LOG_REPLACING);
     lan.restart(3);
 
-    lan.assert_one_cluster_of(&[0, 2, 3], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 2, 3], Voters(3));
     assert_eq!(lan.member_names(0), ["n1", "n2", "n3"]);
     // The new n2 obeys the command and the wire that were stored for the old n2.
-    lan.wait_for_device("n2/GPIO17", "on");
+    lan.wait_for_device_key("n2/GPIO17", "on");
     lan.cli(0).ok("gpio press n1/GPIO5");
-    lan.wait_for_device("n2/GPIO17", "off");
+    lan.wait_for_device_key("n2/GPIO17", "off");
 
     // The old board cannot return.
     lan.spawn(1);
@@ -58,14 +52,14 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
     lan.restart(3);
     assert_eq!(lan.id(3), id);
     assert_eq!(lan.member_names(3), lan.member_names(0));
-    lan.wait_for_device("n2/GPIO17", "off");
-    lan.assert_one_cluster_of(&[0, 2, 3], Voters(3));
+    lan.wait_for_device_key("n2/GPIO17", "off");
+    lan.assert_one_healthy_cluster_of(&[0, 2, 3], Voters(3));
 }
 
 #[test]
 fn does_not_replace_a_running_or_unknown_member() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
-    let url = lan.start_and_invite(&["--voters=3", REPLACE_AFTER_5S]);
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
     lan.join(1, &url);
 
     // Older versions of `solder join` match these texts, so they must not change.
@@ -80,7 +74,7 @@ fn does_not_replace_a_running_or_unknown_member() {
     }
 
     // Both boards have joined as additional members.
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // The sorted names are `attic`, `n1`, `n2`, and `n2` with a suffix, because that name was
     // taken.
     let names = lan.member_names(0);

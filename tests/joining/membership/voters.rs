@@ -1,20 +1,11 @@
 //! How many boards vote, and when the leader promotes a learner.
 //!
-//! Every new board starts as a learner. The leader promotes learners in pairs, up to the limit that
-//! `--voters` sets. `solder member list` explains each member's role, and `wait_for_role` waits for
-//! such an explanation. `REPLACE_AFTER_5S` makes the leader replace an unreachable voter after 5 s.
-//! Test servers run their long waits three times faster, and `scaled` converts a duration to match.
+//! Every new board starts as a learner. The leader keeps the number of voters odd, so it promotes
+//! learners in pairs, up to the limit that `--voters` sets. The default is five.
+//! `solder member list` explains each member's role.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `new_discovery_url(n)` starts a discovery service on an extra machine, and returns a
-//! URL with which `n` boards form a cluster. `join` starts a board with a URL and waits until it
-//! serves reads. The `spawn` methods start a board without waiting.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter. `assert_wording`
-//! compares a message with the labelled section of this file's `.golden` file.
+//! Each board is a real server on a simulated LAN. Test servers shorten their long waits, and
+//! `scaled` converts a duration to match.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,7 +13,7 @@ use std::time::{Duration, Instant};
 use test_support::server::scaled;
 use test_support::{skip, wait};
 
-use crate::joining::fixture::{LanFixture, REPLACE_AFTER_5S, Voters, assert_wording};
+use crate::joining::fixture::{LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, Voters, assert_golden};
 
 /// How long a board must be a learner before it can be promoted.
 const STABILIZATION_TIME: Duration = Duration::from_secs(5);
@@ -33,10 +24,10 @@ fn is_learner(lan: &LanFixture, board: usize) -> bool {
 
 #[test]
 fn the_voters_setting_limits_the_number_of_voters() {
-    let Some(mut lan) = LanFixture::new(5) else { return };
-    let url = lan.start_and_invite(&["--voters=3"]);
+    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.spawn_joining(1..5, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
     // Keep checking until after the other two boards could have been promoted.
     let start = Instant::now();
@@ -50,7 +41,7 @@ fn the_voters_setting_limits_the_number_of_voters() {
     // An even limit is rounded down.
     for (limit, voters) in [(4, Voters(3)), (5, Voters(5)), (2, Voters(1))] {
         lan.cli(0).ok(format!("cluster set --voters {limit}"));
-        lan.assert_one_cluster(voters);
+        lan.assert_one_healthy_cluster(voters);
     }
 }
 
@@ -58,15 +49,15 @@ fn the_voters_setting_limits_the_number_of_voters() {
 /// must wait, or a board that joins and leaves again could cost the cluster its quorum.
 #[test]
 fn a_later_board_is_promoted_only_after_the_stabilization_time() {
-    let Some(mut lan) = LanFixture::new(5) else { return };
-    let url = lan.new_discovery_url(3);
+    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining(0..3, &url);
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
-    lan.wait_for_role(0, "voter: one of 3");
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
+    lan.wait_for_role_explanation(0, "voter: one of 3");
 
     let start = Instant::now();
     lan.spawn_joining(3..5, &url);
-    lan.assert_one_cluster(Voters(5));
+    lan.assert_one_healthy_cluster(Voters(5));
 
     assert!(start.elapsed() >= scaled(STABILIZATION_TIME), "promoted after {:?}", start.elapsed());
 }
@@ -78,8 +69,8 @@ fn a_lagging_learner_is_not_promoted() {
     const IN_FLIGHT_MAX: i64 = 11;
 
     // Two learners miss 3 MB of writes, and must then catch up over a slow link.
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = lan.start_and_invite(&["--voters=1"]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = lan.start_first_board_and_invite(&["--voters=1"]);
     lan.join(1, &url);
     lan.join(2, &url);
     lan.kill(1);
@@ -109,7 +100,7 @@ fn a_lagging_learner_is_not_promoted() {
     assert!(start.elapsed() > scaled(STABILIZATION_TIME), "the link is too fast for this test");
 
     lan.net().heal_all();
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 /// Writes 30 values of 100 kB, and returns the last revision.
@@ -126,39 +117,42 @@ fn write_incompressible_values(lan: &LanFixture) -> i64 {
 
 #[test]
 fn learners_that_cannot_reach_each_other_are_not_both_promoted() {
-    let Some(mut lan) = LanFixture::new(6) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
 
     lan.net().cut_both(3, 4);
     lan.join(3, &url);
     lan.join(4, &url);
-    lan.wait_for_role(0, "learner: learners are promoted in pairs, and the two must reach");
-    lan.assert_one_cluster_of(&[0, 1, 2, 3, 4], Voters(3));
+    lan.wait_for_role_explanation(
+        0,
+        "learner: learners are promoted in pairs, and the two must reach",
+    );
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2, 3, 4], Voters(3));
 
     // Another learner can form a pair with either of them.
     lan.join(5, &url);
-    lan.assert_one_cluster(Voters(5));
+    lan.assert_one_healthy_cluster(Voters(5));
     // Exactly one of the two boards that cannot reach each other has been promoted.
     assert_ne!(is_learner(&lan, 3), is_learner(&lan, 4));
 }
 
 #[test]
 fn a_voter_that_cannot_reach_another_voter_is_replaced() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
-    let url = lan.start_and_invite(&["--voters=3", REPLACE_AFTER_5S]);
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
 
     lan.net().cut_both(1, 2);
-    lan.wait_for_role(0, "voter: one of 3, until a learner that reaches every voter");
+    lan.wait_for_role_explanation(0, "voter: one of 3, until a learner that reaches every voter");
     lan.join(3, &url);
 
     wait::until("the new board votes", || !is_learner(&lan, 3));
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     // The leader has demoted exactly one of the two voters that cannot reach each other.
     assert_ne!(is_learner(&lan, 1), is_learner(&lan, 2));
 }
@@ -166,8 +160,8 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
 /// A replica is a board that joined with an invitation for `--role=replica`.
 #[test]
 fn replicas_are_never_promoted() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--role=replica"]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -175,9 +169,9 @@ fn replicas_are_never_promoted() {
     // Any other learner would be promoted within this time.
     thread::sleep(STABILIZATION_TIME + Duration::from_secs(2));
 
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
     let list = lan.cli(0).ok("member list");
     // The role follows a UTC time, which ends in `Z`.
     let (_, role) = list.lines().last().unwrap().split_once("Z, ").unwrap();
-    assert_wording("role", role);
+    assert_golden("role", role);
 }

@@ -1,18 +1,8 @@
-//! Members get new IP addresses, and find each other again by host name or with mDNS. "Move" means
-//! such a change of address.
+//! Members *move* to new IP addresses, and find each other again by host name or with mDNS. A
+//! member that has moved must update its own peer URL in the member list.
 //!
-//! `update_hosts_files` simulates a router's DNS: it makes all host names resolve to the
-//! current addresses. `spawn_or_resume_all` restarts the killed boards. A member that has moved
-//! must update its own peer URL in the member list, and `assert_one_cluster` checks that too.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. Their `/etc/hosts` files stand in for a router's DNS.
 
 use std::net::Ipv4Addr;
 use std::thread;
@@ -25,27 +15,27 @@ use crate::joining::fixture::{InviteUrl, LanFixture, PEER_PORT, Voters};
 
 /// Starts a cluster of three voters, whose invite URL has the host names of all boards.
 fn start_with_host_names(boards: usize) -> Option<LanFixture> {
-    let mut lan = LanFixture::new(boards)?;
+    let mut lan = LanFixture::with_boards(boards)?;
     lan.update_hosts_files();
     let hosts: Vec<_> = (0..boards).map(|board| format!("{}:{PEER_PORT}", name(board))).collect();
-    let url = InviteUrl::parse(&lan.start_and_invite(&[])).with_hosts(&hosts);
+    let url = InviteUrl::parse(&lan.start_first_board_and_invite(&[])).with_hosts(&hosts);
 
     // Restart board 0 with the URL too, so that every board knows the host names.
     lan.kill(0);
     lan.spawn_joining(0..boards, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
     Some(lan)
 }
 
 /// Returns 10.`subnet`.0.`host`. The boards start in subnet 77.
-fn address(subnet: u8, host: usize) -> Ipv4Addr {
+fn ip_in_subnet(subnet: u8, host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, subnet, 0, host.try_into().unwrap())
 }
 
 /// Moves all boards to another subnet, as a new router would.
 fn move_all_to_subnet(lan: &mut LanFixture, subnet: u8) {
     for board in lan.all() {
-        lan.move_board(board, address(subnet, 50 - board));
+        lan.move_board(board, ip_in_subnet(subnet, 50 - board));
     }
     lan.update_hosts_files();
 }
@@ -54,7 +44,7 @@ fn move_all_to_subnet(lan: &mut LanFixture, subnet: u8) {
 #[track_caller]
 fn assert_recovers(lan: &LanFixture) {
     wait::until("a board accepts a write", || (0..lan.size()).any(|board| can_write(lan, board)));
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 fn can_write(lan: &LanFixture, board: usize) -> bool {
@@ -70,7 +60,7 @@ fn a_learner_a_follower_and_the_leader_move_in_turn() {
 
     // No member can find the learner at its new address, so the learner must connect to them.
     for (board, host) in [(learner, 101), (follower, 102), (leader, 103)] {
-        lan.move_board(board, address(77, host));
+        lan.move_board(board, ip_in_subnet(77, host));
         lan.update_hosts_files();
         assert_recovers(&lan);
     }
@@ -107,18 +97,18 @@ fn all_members_move_while_powered_off_and_lose_their_name_server() {
 
 #[test]
 fn members_without_host_names_find_each_other_with_mdns() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
     // `--discovery mdns` makes the first board announce itself with mDNS.
-    lan.start_and_invite(&["--discovery", "mdns"]);
+    lan.start_first_board_and_invite(&["--discovery", "mdns"]);
     let url = lan.invite_for_mdns(0);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 
     // They move while running. Unlike `move_board`, `change_address` leaves a board without a
     // default route. Only board 1 gets a new route, so mDNS must work both with and without it.
     for board in lan.all() {
-        lan.net_mut().change_address(board, address(78, 70 - board));
+        lan.net_mut().change_address(board, ip_in_subnet(78, 70 - board));
     }
     lan.net().add_default_route(1);
     assert_recovers(&lan);
@@ -126,7 +116,7 @@ fn members_without_host_names_find_each_other_with_mdns() {
     // They move while powered off.
     lan.kill_all();
     for board in lan.all() {
-        lan.net_mut().change_address(board, address(79, 80 - board));
+        lan.net_mut().change_address(board, ip_in_subnet(79, 80 - board));
     }
     lan.spawn_or_resume_all();
     assert_recovers(&lan);
@@ -134,8 +124,8 @@ fn members_without_host_names_find_each_other_with_mdns() {
 
 #[test]
 fn random_members_move() {
-    // This runs once unless `ROUNDS` is set.
-    for _ in 0..random::rounds(1, 1) {
+    const DEFAULT_ROUNDS: u64 = 1;
+    for _ in 0..random::rounds(DEFAULT_ROUNDS, DEFAULT_ROUNDS) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
         let Some(mut lan) = start_with_host_names(4) else { return };
         let mut subnet = 77;
@@ -157,7 +147,7 @@ fn random_members_move() {
             }
             for &board in &moving {
                 // Each step has its own range of addresses, so no address is used twice.
-                lan.move_board(board, address(subnet, 20 + 10 * step + board));
+                lan.move_board(board, ip_in_subnet(subnet, 20 + 10 * step + board));
             }
             lan.update_hosts_files();
             lan.spawn_or_resume_all();
@@ -185,7 +175,7 @@ fn a_peer_url_set_by_hand_stays_until_the_member_moves() {
     }
 
     // The check at the end expects an IP address in every peer URL again.
-    lan.move_board(1, address(77, 101));
+    lan.move_board(1, ip_in_subnet(77, 101));
     lan.update_hosts_files();
     assert_recovers(&lan);
 }

@@ -2,12 +2,9 @@
 //!
 //! Each board serves the zone `solder.internal` at the addresses in `--dns`. A *service* is a named
 //! program, such as `web`, that `solder service add` registers on a board. Each registration is an
-//! *instance*. The names are `SERVICE.solder.internal` and `TAG.SERVICE.solder.internal`. A
-//! *condition* is a problem that a board reports in `solder status`, identified by a code.
+//! *instance*. The names are `SERVICE.solder.internal` and `TAG.SERVICE.solder.internal`.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `dns_query` repeats a query from the board itself until the given server
-//! responds.
+//! Each board is a real server on a simulated LAN.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -23,7 +20,7 @@ const LOCAL_SERVER: &str = "127.0.0.1:8600";
 
 #[test]
 fn serves_an_address_that_appears_later() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     lan.start_with(0, &["--dns", "172.17.0.1:53"]);
     lan.server(0).wait_for_condition("address-missing");
 
@@ -34,7 +31,7 @@ fn serves_an_address_that_appears_later() {
 
 #[test]
 fn a_wildcard_socket_responds_from_the_queried_address() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     lan.start_with(0, &["--dns", "0.0.0.0:8600,[::]:8601"]);
 
     // The query is from 127.0.0.1, so by default the kernel would also respond from 127.0.0.1.
@@ -46,7 +43,7 @@ fn a_wildcard_socket_responds_from_the_queried_address() {
 
 #[test]
 fn an_empty_tcp_frame_closes_the_connection() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     lan.start_with(0, &["--dns", LOCAL_SERVER]);
     let mut stream = lan.net().run_inside(0, || TcpStream::connect(LOCAL_SERVER)).unwrap();
 
@@ -58,7 +55,7 @@ fn an_empty_tcp_frame_closes_the_connection() {
 
 #[test]
 fn instances_on_one_board_share_an_address_record() {
-    let Some(mut lan) = LanFixture::new(1) else { return };
+    let Some(mut lan) = LanFixture::with_boards(1) else { return };
     lan.start_with(0, &["--dns", LOCAL_SERVER]);
     let answer_count = |name: &str, rtype| {
         let response = lan.dns_query(0, LOCAL_SERVER, (&format!("{name}.solder.internal"), rtype));

@@ -1,16 +1,9 @@
-//! Boards with several network interfaces, or with only IPv6.
+//! Boards with several network interfaces, or with only IPv6. An invite URL must list the addresses
+//! at which a new board can contact the members.
 //!
-//! An invite URL lists the addresses at which a new board can contact the members.
-//! `add_isolated_interface` adds an interface on a network without other machines. `switch_to_ipv6`
-//! gives board 0 the address `fd77::1`.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter.
+//! Each board is a real server on a simulated LAN. Board 0 is at 10.77.0.1, or at `fd77::1` with
+//! IPv6. An *isolated* interface is on a network without other machines. The number of voters stays
+//! odd, so two boards have one voter.
 
 use std::net::Ipv4Addr;
 
@@ -23,25 +16,25 @@ fn invite_hosts(lan: &LanFixture) -> String {
 /// The network has no router, so the boards have no default route.
 #[test]
 fn boards_join_on_an_ipv6_only_network() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     if !lan.switch_to_ipv6() {
         return;
     }
 
-    let url = lan.start_and_invite(&[]);
+    let url = lan.start_first_board_and_invite(&[]);
     assert_eq!(InviteUrl::parse(&url).hosts, "[fd77::1]:2380");
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 
     lan.kill_all();
     lan.spawn_or_resume_all();
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 /// The first board cannot know on which of its networks the other boards will be.
 #[test]
 fn the_first_invite_url_has_the_current_address_on_each_network() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     lan.net().add_isolated_interface(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
     lan.net().add_isolated_interface(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
     // The route leads to the shared LAN. A board prefers the address of its default route.
@@ -59,7 +52,7 @@ fn the_first_invite_url_has_the_current_address_on_each_network() {
 
     // Once a second board has joined, the cluster's network is known.
     lan.join(1, &url);
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
     assert_eq!(invite_hosts(&lan), "10.78.0.50:2380,10.78.0.51:2380");
 }
 
@@ -76,7 +69,7 @@ fn boards_with_many_interfaces_have_a_certificate_for_the_cluster_address() {
         }
     }
     lan.net().add_default_route(0);
-    let url = lan.start_and_invite(&[]);
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
 
     // The first access token turns on HTTPS. An access token lets a client on another machine log

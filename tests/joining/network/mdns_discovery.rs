@@ -1,18 +1,10 @@
 //! An `mdns://` invite URL has no hosts. The new board searches for members with multicast DNS.
 //!
 //! A member announces itself with mDNS while an invitation is open, or if it runs with
-//! `--discovery mdns` or an `mdns://` URL. `--no-mdns` prevents that. `for_mdns` converts an invite
-//! URL to the `mdns://` form. A *condition* is a problem that a board reports in `solder status`,
-//! identified by a code.
+//! `--discovery mdns` or an `mdns://` URL. `--no-mdns` prevents that.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five, so two boards have one voter.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. The number of voters stays odd, so two boards have one voter.
 
 use domain::base::Rtype;
 use test_support::assert_contains;
@@ -24,10 +16,10 @@ const LOG_WRONG_CLUSTER: &str = "does not belong to the URL's cluster";
 
 #[test]
 fn boards_join_with_and_without_a_default_route() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
     lan.net().add_default_route(0);
     lan.net().add_default_route(1);
-    let url = InviteUrl::parse(&lan.start_and_invite(&["--no-mdns"])).for_mdns();
+    let url = InviteUrl::parse(&lan.start_first_board_and_invite(&["--no-mdns"])).for_mdns();
 
     // A board waits as long as no member announces itself.
     lan.spawn_joining([2], &url);
@@ -36,28 +28,28 @@ fn boards_join_with_and_without_a_default_route() {
     // Board 0 restarts without `--no-mdns`, so the others can find it.
     lan.kill(0);
     lan.spawn_joining([0, 1, 3], &url);
-    lan.assert_one_cluster(Voters(3));
+    lan.assert_one_healthy_cluster(Voters(3));
 }
 
 #[test]
 fn boards_join_on_an_ipv6_only_network() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     if !lan.switch_to_ipv6() {
         return;
     }
-    lan.start_and_invite(&["--discovery", "mdns"]);
+    lan.start_first_board_and_invite(&["--discovery", "mdns"]);
 
     let url = lan.invite_for_mdns(0);
     lan.join(1, &url);
 
-    lan.assert_one_cluster(Voters(1));
+    lan.assert_one_healthy_cluster(Voters(1));
 }
 
 /// Any device can respond to an mDNS query, so a wrong response is no reason to give up.
 #[test]
 fn keeps_searching_if_another_cluster_responds() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let url = InviteUrl::parse(&lan.start_and_invite(&["--no-mdns"])).for_mdns();
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let url = InviteUrl::parse(&lan.start_first_board_and_invite(&["--no-mdns"])).for_mdns();
 
     // At first, only the neighbour's cluster announces itself.
     lan.start_with(1, &[]);
@@ -75,8 +67,8 @@ fn keeps_searching_if_another_cluster_responds() {
 /// A board without an invitation creates its own cluster, which may not be what its owner meant.
 #[test]
 fn a_new_single_board_reports_a_nearby_cluster() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    lan.start_and_invite(&["--discovery", "mdns"]);
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    lan.start_first_board_and_invite(&["--discovery", "mdns"]);
     // A member responds only after it has checked for about a second that its name is free.
     let browse = [("_solder._tcp.local", Rtype::PTR)];
     mdns::wait_for_record(&lan, 0, &browse, "_solder._tcp.local PTR n1._solder._tcp.local");

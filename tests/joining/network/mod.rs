@@ -5,6 +5,7 @@ mod address_changes;
 mod dns;
 mod interfaces;
 mod mdns_discovery;
-mod mdns_records;
+mod mdns_members;
+mod mdns_services;
 mod service_health;
 mod stale_urls;

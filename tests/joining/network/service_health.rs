@@ -5,13 +5,8 @@
 //! publishes the result in a key with a lease, which expires if the board dies. Every board serves
 //! the healthy instances as `web.solder.internal`.
 //!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads.
-//!
-//! `assert_one_cluster` waits until the boards are one healthy cluster with equal data, of which
-//! `Voters(n)` vote. The others are learners, which only replicate. By default, the leader keeps
-//! the number of voters odd and at most five.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
@@ -58,8 +53,7 @@ fn resolve(lan: &LanFixture) -> Message<Vec<u8>> {
 /// Waits until the service resolves to the addresses of exactly these boards.
 #[track_caller]
 fn wait_for_instances(lan: &LanFixture, boards: &[usize]) {
-    let expected: BTreeSet<IpAddr> =
-        boards.iter().map(|&board| lan.net().address(board, 0).ip()).collect();
+    let expected: BTreeSet<IpAddr> = boards.iter().map(|&board| lan.ip(board)).collect();
 
     wait::until_ok(wait::TIMEOUT, || {
         let response = resolve(lan);
@@ -73,11 +67,11 @@ fn wait_for_instances(lan: &LanFixture, boards: &[usize]) {
 
 #[test]
 fn dns_follows_the_health_of_instances_and_boards() {
-    let Some(mut lan) = LanFixture::new(4) else { return };
-    let url = lan.start_and_invite(&[]);
+    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
-    lan.assert_one_cluster_of(&[0, 1, 2], Voters(3));
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
 
     // Two boards run an instance. The fourth machine is not a member, and finds them with mDNS.
     let first_server = WebServer::start(&lan, 0);

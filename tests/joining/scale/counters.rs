@@ -97,11 +97,11 @@ fn cpu_time(server: &Server) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{}/stat", server.pid())).unwrap();
     // Field 2 is the program's name in parentheses, which may itself contain spaces.
     let (_, after_name) = stat.rsplit_once(") ").unwrap();
-    let fields: Vec<&str> = after_name.split(' ').collect();
+    let field = |number: usize| after_name.split(' ').nth(number - 3).unwrap();
 
-    // These are `utime` and `stime`, fields 14 and 15 in proc(5). `fields` begins at field 3.
-    let user_ticks: u32 = fields[11].parse().unwrap();
-    let system_ticks: u32 = fields[12].parse().unwrap();
+    // The fields are numbered as in proc(5).
+    let user_ticks: u32 = field(14).parse().unwrap();
+    let system_ticks: u32 = field(15).parse().unwrap();
     CPU_TICK * (user_ticks + system_ticks)
 }
 

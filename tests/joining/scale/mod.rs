@@ -71,16 +71,32 @@ fn what_a_cluster_costs() {
     println!("{}\n{}", table::HEADER, rows.join("\n"));
 }
 
+/// One entry of `CLUSTERS`, such as `3+20+house`.
+struct ClusterSpec {
+    voters: usize,
+    learners: usize,
+    has_devices: bool,
+}
+
+impl ClusterSpec {
+    fn parse(spec: &str) -> ClusterSpec {
+        let counts = spec.trim_end_matches("+house");
+        let (voters, learners) = counts.split_once('+').unwrap_or((counts, "0"));
+        ClusterSpec {
+            voters: voters.parse().unwrap(),
+            learners: learners.parse().unwrap(),
+            has_devices: spec.ends_with("+house"),
+        }
+    }
+}
+
 /// Builds and measures the cluster that one entry of `CLUSTERS` describes.
 fn measure(spec: &str) -> Row {
-    let counts = spec.trim_end_matches("+house");
-    let has_devices = counts != spec;
-    let config = if has_devices { DEVICES_CONFIG } else { "" };
-    let (voters, learners) = counts.split_once('+').unwrap_or((counts, "0"));
-    let voters = voters.parse().unwrap();
+    let ClusterSpec { voters, learners, has_devices } = ClusterSpec::parse(spec);
+    let config = if has_devices { DEVICES_CONFIG } else { loopback::EMPTY_CONFIG };
 
     let mut cluster = loopback::form_cluster(voters, config);
-    loopback::add_learners(&mut cluster, learners.parse().unwrap(), config);
+    loopback::add_learners(&mut cluster, learners, config);
     thread::sleep(SETTLING_TIME);
     let leader = cluster.leader();
     if has_devices {

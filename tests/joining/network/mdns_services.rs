@@ -1,31 +1,18 @@
-//! The mDNS and DNS-SD records that a board publishes for itself and for its services. A board
-//! publishes them through avahi if avahi is running, and otherwise responds to queries itself.
+//! A board publishes each service from `solder service add NAME` with mDNS, as `NAME.local`. It
+//! does that through avahi, the system's mDNS daemon, if avahi is running. Otherwise it responds to
+//! queries itself.
 //!
-//! A *service* is a named program, such as `web`, that `solder service add` registers on a board.
-//! Each registration is an *instance*. It is published as `NAME.local`. With `--discovery mdns`,
-//! the member itself is published under `_solder._tcp.local`. A *condition* is a problem that a
-//! board reports in `solder status`, identified by a code.
-//!
-//! `LanFixture` runs real servers (boards) on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board
-//! 1 is `n2`, and so on. `start_and_invite` starts board 0 as a new cluster, and returns a reusable
-//! invite URL. `join` starts a board with a URL and waits until it serves reads. The `spawn`
-//! methods start a board without waiting. A board started without a URL forms a new cluster.
-//! `mdns::wait_for_record` repeats a query from the last machine until the given board responds
-//! with the expected record.
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. `mdns::wait_for_record` repeats a query from the last machine until the given board
+//! responds with the expected record.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
-use test_support::assert_contains;
 
-use crate::joining::fixture::mdns::{self, Question};
+use crate::joining::fixture::mdns;
 use crate::joining::fixture::{Avahi, LanFixture};
 
-const BROWSE_MEMBERS: Question<'_> = ("_solder._tcp.local", Rtype::PTR);
-const BROWSE_SERVICE_TYPES: Question<'_> = ("_services._dns-sd._udp.local", Rtype::PTR);
-const SERVICE_TYPE_RECORD: &str = "_services._dns-sd._udp.local PTR _solder._tcp.local";
-
-const LOG_MEMBER_PUBLISHED: &str = "as \"n1\" through avahi";
 const LOG_SERVICE_PUBLISHED: &str = "on this network as";
 const LOG_NAME_USED_BY_NEIGHBOUR: &str = "shop.local for the service shop: 10.77.0.2 already has";
 const LOG_NAME_USED_BY_HOST: &str = "n1.local already resolves";
@@ -34,6 +21,21 @@ const LOG_NAME_USED_BY_HOST: &str = "n1.local already resolves";
 enum Responder {
     BuiltIn,
     Avahi,
+}
+
+/// Keeps avahi running, if the responder needs it.
+struct RunningResponder {
+    _avahi: Option<Avahi>,
+}
+
+impl Responder {
+    /// Prepares board 0, which has not started yet. Returns `None` if the test must be skipped.
+    fn start(self, lan: &mut LanFixture) -> Option<RunningResponder> {
+        match self {
+            Responder::BuiltIn => Some(RunningResponder { _avahi: None }),
+            Responder::Avahi => Some(RunningResponder { _avahi: Some(Avahi::start(lan, 0)?) }),
+        }
+    }
 }
 
 fn add_service(lan: &LanFixture, board: usize, name: &str) {
@@ -47,63 +49,8 @@ fn wait_for_address(lan: &LanFixture, board: usize, name: &str, address: &str) -
 }
 
 #[test]
-fn the_built_in_responder_publishes_the_member_but_no_host_name() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
-    // The member on the host n1 has the name of another host.
-    lan.start_and_invite(&["--discovery", "mdns", "--name", "n2"]);
-
-    let pointer = "_solder._tcp.local PTR n2._solder._tcp.local";
-    let response = mdns::wait_for_record(&lan, 0, &[BROWSE_MEMBERS], pointer);
-
-    // A response to a one-shot query must repeat the query's ID and question (RFC 6762, 6.7).
-    assert_eq!(response.id, mdns::QUERY_ID);
-    assert_eq!(response.questions, ["_solder._tcp.local"]);
-    // The host name belongs to the system, so the member uses a name that it derives from its ID.
-    let host = format!("solder-{:016x}.local", lan.id(0));
-    let srv = format!("n2._solder._tcp.local SRV {host} 2380");
-    assert!(response.records.contains(&srv), "{response:?}");
-    assert!(response.records.contains(&format!("{host} A 10.77.0.1")), "{response:?}");
-
-    // The last question makes the board respond, which shows that it ignores the first two.
-    let questions = [("n1.local", Rtype::A), ("n2.local", Rtype::A), BROWSE_SERVICE_TYPES];
-    let response = mdns::wait_for_record(&lan, 0, &questions, SERVICE_TYPE_RECORD);
-    assert_eq!(response.records, [SERVICE_TYPE_RECORD]);
-}
-
-#[test]
-fn avahi_publishes_the_member_and_keeps_its_name() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
-    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
-    lan.start_and_invite(&["--discovery", "mdns"]);
-    lan.wait_for_log(0, LOG_MEMBER_PUBLISHED);
-
-    // A neighbour without avahi has the same member name, and must publish another one.
-    lan.spawn_with(1, &["--discovery", "mdns", "--name", "n1"]);
-    let condition = lan.server(1).wait_for_condition("other-cluster-nearby");
-    assert_contains(condition["details"].as_str().unwrap(), "10.77.0.1:2380");
-    let renamed = "_solder._tcp.local PTR n1 (2)._solder._tcp.local";
-    mdns::wait_for_record(&lan, 1, &[BROWSE_MEMBERS], renamed);
-
-    // Only avahi responds for the host name.
-    let questions = [("n1.local", Rtype::A), BROWSE_SERVICE_TYPES];
-    let response = mdns::wait_for_record(&lan, 1, &questions, SERVICE_TYPE_RECORD);
-    assert_eq!(response.records, [SERVICE_TYPE_RECORD]);
-    wait_for_address(&lan, 0, "n1.local", "10.77.0.1");
-
-    // A second socket on the mDNS port would take unicast packets away from avahi.
-    assert_eq!(mdns::socket_count(&lan, 0), 1);
-
-    // The member publishes itself again after avahi restarts, and new boards find it.
-    avahi.restart();
-    mdns::wait_for_record(&lan, 0, &[BROWSE_MEMBERS], "n1._solder._tcp.local SRV n1.local 2380");
-    let url = lan.invite_for_mdns(0);
-    lan.kill(1);
-    lan.join(2, &url);
-}
-
-#[test]
 fn avahi_publishes_service_names_that_are_not_taken() {
-    let Some(mut lan) = LanFixture::new(3) else { return };
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
     let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
     lan.start_with(0, &[]);
     lan.start_with(1, &[]);
@@ -126,13 +73,13 @@ fn avahi_publishes_service_names_that_are_not_taken() {
 
 #[test]
 fn the_built_in_responder_publishes_a_service_of_another_machine() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     check_external_service(&mut lan);
 }
 
 #[test]
 fn avahi_publishes_a_service_of_another_machine() {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
     check_external_service(&mut lan);
 }
@@ -160,15 +107,11 @@ fn avahi_publishes_a_service_over_ipv6() {
 }
 
 fn check_ipv6_service(responder: Responder) {
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     if !lan.switch_to_ipv6() {
         return;
     }
-    let _avahi;
-    if responder == Responder::Avahi {
-        let Some(avahi) = Avahi::start(&mut lan, 0) else { return };
-        _avahi = avahi;
-    }
+    let Some(_running) = responder.start(&mut lan) else { return };
     lan.start_with(0, &[]);
 
     add_service(&lan, 0, "web");
@@ -193,14 +136,10 @@ fn check_two_networks(responder: Responder) {
     const BOARD_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
     const CLIENT_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 9);
 
-    let Some(mut lan) = LanFixture::new(2) else { return };
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
     lan.net().link_directly([0, 1], "wlan0", [BOARD_ON_WIFI, CLIENT_ON_WIFI]);
     lan.net().add_default_route(0);
-    let _avahi;
-    if responder == Responder::Avahi {
-        let Some(avahi) = Avahi::start(&mut lan, 0) else { return };
-        _avahi = avahi;
-    }
+    let Some(_running) = responder.start(&mut lan) else { return };
     // Test servers normally divide their long waits by three, which shortens a lease too. On a busy
     // machine that lease can expire, so that the board loses all the names and starts over.
     // `use_real_time` restores the normal durations.
