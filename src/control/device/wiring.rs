@@ -62,7 +62,7 @@ pub enum WiringError {
     Unsupported { board: String, feature: Feature },
     #[error(
         "{board} needs its location for sunrise and sunset. Add for example location = \
-         \"52.52, 13.40\" to its config file, and restart it"
+         \"52.52, 13.40\" to its config file, and run `sudo solder reload` there"
     )]
     NoLocation { board: String },
 }
