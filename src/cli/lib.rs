@@ -138,6 +138,8 @@ enum Command {
     ///
     /// If another client changes one of the keys, or the connection fails, the import stops and
     /// lists what it has applied. Run it again to apply the rest.
+    ///
+    /// The keys under the file's prefix must fit in memory.
     Import(ImportArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::LoginArgs),

@@ -49,7 +49,7 @@ pub(crate) enum ClientCommand {
     ///
     /// If COMMAND fails, the watch ends, unless you pass --now or --retry. Retries start after 1
     /// second, and the delay doubles up to 5 minutes. The watch handles other keys during the
-    /// delay.
+    /// delay. A command that cannot be started always ends the watch.
     ///
     /// With --now, the watch starts from the board's local copy if there is no quorum. After a
     /// restore, or an outage longer than the store's history, it reads the keys again. It then
@@ -65,9 +65,9 @@ pub(crate) enum ClientCommand {
     /// command, Solder exits with the command's exit status. Without a command, Solder prints the
     /// lock's key and fencing revision.
     ///
-    /// Solder forwards SIGTERM and SIGHUP to the command, and releases the lock when the command
-    /// exits. The exit status is 255 if a signal killed the command, and 1 if the lock was lost or
-    /// --wait expired.
+    /// If Solder receives SIGTERM or SIGHUP, it sends SIGTERM to the command, and releases the lock
+    /// when the command exits. The exit status is 255 if a signal killed the command, and 1 if the
+    /// lock was lost or --wait expired.
     Lock(lock::LockArgs),
     /// Campaign in an election and lead until interrupted.
     Elect(elect::ElectArgs),

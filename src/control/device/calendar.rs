@@ -2,10 +2,6 @@
 //!
 //! A *span* is one occurrence of a window, in Unix time. A board's [`Calendar`] has the time zone
 //! and the location that turn windows into spans.
-//!
-//! Under the midnight sun, windows from sunset or to sunrise do not open, and `sunrise to sunset`
-//! is always open. In the polar night, windows from sunrise or to sunset do not open. In other
-//! windows both events then mean solar noon, so `sunset to sunrise` is always open.
 
 use jiff::civil::Date;
 use jiff::tz::{AmbiguousOffset, TimeZone};

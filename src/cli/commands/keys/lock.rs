@@ -32,7 +32,8 @@ pub(crate) struct LockArgs {
     /// Time until the lock expires if this process or its machine fails.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
-    /// Maximum time to wait for the lock, including any time without a leader [default: no limit].
+    /// Maximum time to wait for the lock. If the cluster has no leader, Solder first waits up to
+    /// this long for a leader [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
     /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and

@@ -63,8 +63,9 @@ pub(crate) enum GpioCommand {
     /// Other devices keep running. Each device setting of the config file is a flag. Run this
     /// command with sudo, on the board that has the device.
     ///
-    /// The reload also applies any other edits of the config files. If the reload fails, the
-    /// command undoes its change. If the service is stopped, the command only writes the file.
+    /// The reload also applies any other edits of the config files. If the server rejects the
+    /// reload, the command undoes its change. If the service is stopped, the command only writes
+    /// the file.
     Add(define::add::AddArgs),
     /// Remove a device from this board
     ///
@@ -136,10 +137,10 @@ pub(crate) enum GpioCommand {
     /// seconds of the first one's end. A short press is neither, so its wire acts 0.4 seconds after
     /// the release. Use short-press if the button also has a long-press or double-press wire.
     ///
-    /// A new threshold starts with the output off. Between its two values, a threshold keeps
-    /// requesting the same level, even after a restart. --min-off also applies after a restart, a
-    /// failsafe or a limit. A condition or an unknown sensor switches the output off without
-    /// waiting for --min-on.
+    /// Between its two values, a threshold keeps requesting the same level, even after a restart.
+    /// A new threshold requests off there. --min-off also applies after a restart, a failsafe or a
+    /// limit. A condition or an unknown sensor switches the output off without waiting for
+    /// --min-on.
     ///
     /// Pausing or removing a follow wire leaves the level alone. That does not apply if the
     /// wire has --if-unknown or --while, or if the output has safety settings, a limit, or the mode
@@ -154,13 +155,18 @@ pub(crate) enum GpioCommand {
     /// apply to all of them. A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset.
     /// Sunrise and sunset can have an offset of up to 6 hours.
     ///
-    /// A window such as '22:00 to 06:00', 'sunset to 02:00' or '23:00 to sunrise' ends on the next
-    /// day. So does a window from sunrise to a time before 04:00, unless that time is still ahead
-    /// when the window starts. Other windows with sunrise or sunset end on the same day. For
-    /// example, 'sunset to 21:00' does not open if the sun sets after 21:00.
+    /// A window such as '22:00 to 06:00', 'sunset to 02:00', '23:00 to sunrise' or 'sunset to
+    /// sunrise' ends on the next day. So does a window from sunrise to a time before 04:00, unless
+    /// that time is still ahead when the window starts. Other windows with sunrise or sunset end on
+    /// the same day. For example, 'sunset to 21:00' does not open if the sun sets after 21:00.
     ///
-    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change.
-    /// When the clocks go back, a time that occurs twice counts only the first time.
+    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change. A
+    /// window that lies wholly in that hour does not open. When the clocks go back, a time that
+    /// occurs twice counts only the first time.
+    ///
+    /// Under the midnight sun, windows from sunset or to sunrise do not open, and 'sunrise to
+    /// sunset' is always open. In the polar night, windows from sunrise or to sunset do not open.
+    /// In other windows, both events then mean solar noon, so 'sunset to sunrise' is always open.
     Schedule(schedule::ScheduleArgs),
     /// Keep an output off unless conditions are true
     ///
@@ -202,8 +208,9 @@ pub(crate) enum GpioCommand {
     },
     /// Press a simulated button
     ///
-    /// A press connects the line to ground, so the line needs a pull-up. For a free line, first run
-    /// `solder gpio set BOARD/GPIO5 'input pull-up'`.
+    /// A press gives the line the opposite of its idle voltage. So a line with a pull-up goes low,
+    /// and its input goes off unless it is active-low. For a free line, first run
+    /// `solder gpio set BOARD/GPIO5 input`.
     Press {
         /// The input, as BOARD/NAME.
         device: String,

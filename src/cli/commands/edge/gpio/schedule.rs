@@ -22,7 +22,7 @@ pub(crate) struct ScheduleArgs {
     /// End of the window. It may be on the next day.
     #[arg(long, value_name = "TIME", requires = "from", value_parser = TimeOfDay::parse)]
     to: Option<TimeOfDay>,
-    /// Days on which the window starts, for example mon-fri or sat,sun [default: daily].
+    /// Days on which the window starts, for example mon-fri, sat,sun or weekends [default: daily].
     #[arg(long, requires = "from", value_parser = Days::parse)]
     days: Option<Days>,
     #[command(flatten)]

@@ -64,7 +64,7 @@ pub(crate) enum ServiceCommand {
     /// Stop sending clients to a service or a whole board
     ///
     /// The service keeps running. The drain lasts until 'service undrain', even across reboots. It
-    /// survives a repeated 'service add', but ends when the instance is removed.
+    /// survives a repeated 'service add' or 'service run', but 'service remove' ends it.
     ///
     /// A board's drain also covers instances that are added later. Ending it does not end the
     /// drains of single instances.
@@ -84,7 +84,7 @@ pub(crate) enum ServiceCommand {
     ///
     /// If the board does not respond or already has the service, the command runs anyway, and
     /// Solder retries every 5 seconds. If 'service run' itself is killed, the service becomes
-    /// unhealthy after 15 seconds, and stays listed until you remove it.
+    /// unhealthy after 15 seconds, and stays listed until you remove it or Solder restarts.
     Run {
         #[command(flatten)]
         description: ServiceArgs,

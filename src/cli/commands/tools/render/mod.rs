@@ -78,8 +78,8 @@ struct ReloadArgs {
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
     /// Run this shell command to make the program read the new file. If the command starts a
-    /// daemon, redirect the daemon's output, which Solder closes when the command exits. The
-    /// command cannot run 'solder render' for a file in the same directory.
+    /// daemon, redirect the daemon's output, because writes to that output fail once the command
+    /// has exited. The command cannot run 'solder render' for a file in the same directory.
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
     /// Minimum time between two reloads. The default stays within systemd's limit of five starts in

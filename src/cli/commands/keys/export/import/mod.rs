@@ -41,8 +41,8 @@ pub(crate) struct ImportArgs {
     /// keys that 'solder export' leaves out.
     #[arg(long)]
     prune: bool,
-    /// Allow the import to remove or weaken the limits of outputs. Any change to a window's days or
-    /// sun times counts as weakening.
+    /// Allow the import to remove or weaken the limits of outputs. Any change to a window's days,
+    /// or to a window with sunrise or sunset, counts as weakening.
     #[arg(long)]
     remove_limits: bool,
     /// Allow rules, limits and labels for devices that do not exist yet.
