@@ -167,14 +167,27 @@ impl Replica {
 
     /// Processes an event. Returns everything that must be done now.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
+        self.handle_batch([event])
+    }
+
+    /// Like `handle`, for several events for which `Event::is_proposal` is true. Their entries
+    /// share one WAL write and one message to each follower, which acknowledges them together.
+    pub fn handle_proposals(&mut self, proposals: Vec<Event>) -> Vec<Effect> {
+        debug_assert!(proposals.iter().all(Event::is_proposal));
+        self.handle_batch(proposals)
+    }
+
+    fn handle_batch(&mut self, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
         let mut effects = Vec::new();
         let could_submit = self.can_submit();
-        self.dispatch(event, &mut effects);
+        for event in events {
+            self.dispatch(event, &mut effects);
 
-        if self.node.leader() != self.last_leader {
-            self.last_leader = self.node.leader();
-            self.submit_queued(&mut effects);
-            self.retry_reads();
+            if self.node.leader() != self.last_leader {
+                self.last_leader = self.node.leader();
+                self.submit_queued(&mut effects);
+                self.retry_reads();
+            }
         }
         self.drain_ready(&mut effects);
 

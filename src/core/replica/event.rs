@@ -13,7 +13,7 @@
 use solder_base::types::{Bytes, Index, MembershipChange, NodeId, Outcome, ProposalId};
 
 use super::{PeerMessage, TransferDone};
-use crate::raft::{PeerMemory, WriteTicket};
+use crate::raft::{Message, PeerMemory, WriteTicket};
 
 /// Identifies a client's request until `Effect::Respond`. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,4 +66,17 @@ pub enum Event {
     /// Whether this member's data differs from the majority's. If so, it does not relay entries to
     /// learners.
     Corrupt(bool),
+}
+
+impl Event {
+    /// Returns whether this is a command from a local client, or one that a follower has forwarded.
+    pub fn is_proposal(&self) -> bool {
+        match self {
+            Event::Propose { .. } => true,
+            Event::Received(PeerMessage::Raft(envelope)) => {
+                matches!(envelope.message, Message::Propose { .. })
+            }
+            _ => false,
+        }
+    }
 }

@@ -258,6 +258,7 @@ impl Core {
 
         self.drive_leases();
         self.drive_watches();
+        self.step_batched_proposals();
         self.send_durable_index();
         Ok(())
     }
@@ -304,13 +305,36 @@ impl Core {
         self.outbox.events.push_back(EngineEvent::Tick(now));
     }
 
-    /// Feeds one event to the replica, executes its effects, and records a change of leader.
+    /// Feeds one event to the replica, and executes its effects.
+    ///
+    /// A proposal waits until the next other event or the end of the turn, so that consecutive
+    /// proposals are replicated together. The order of events does not change.
     pub(super) fn step(&mut self, event: Event) {
-        // Slow request warnings and traces attribute waiting time to the event that ends the wait.
+        if event.is_proposal() {
+            self.requests.batched_proposals.push(event);
+            return;
+        }
+        self.step_batched_proposals();
+
         let stage = Stage::ended_by(&event);
+        let effects = self.replica.handle(event);
+        self.finish_step(stage, effects);
+    }
+
+    fn step_batched_proposals(&mut self) {
+        let proposals = mem::take(&mut self.requests.batched_proposals);
+        let Some(last) = proposals.last() else { return };
+
+        let stage = Stage::ended_by(last);
+        let effects = self.replica.handle_proposals(proposals);
+        self.finish_step(stage, effects);
+    }
+
+    /// Executes the effects of an event, and records a change of leader. Slow request warnings and
+    /// traces attribute waiting time to `stage`, which the event has ended.
+    fn finish_step(&mut self, stage: Stage, effects: Vec<Effect>) {
         self.requests.timings.event_stage = stage;
 
-        let effects = self.replica.handle(event);
         for trace in &self.requests.traces {
             trace.borrow_mut().observe(self, &effects, stage);
         }
@@ -388,6 +412,9 @@ impl Core {
 
         let durable = self.replica.node().durable();
         self.storage.progress.durable_sent = durable;
+        if let Some(last) = entries.last() {
+            self.storage.progress.apply_sent = last.index();
+        }
         self.outbox.to_store.push(StoreJob::Apply { entries, durable, queued_at: Instant::now() });
     }
 

@@ -42,6 +42,8 @@ pub(super) enum RequestWaiter {
 pub(super) struct Requests {
     pub(super) waiting: HashMap<RequestId, RequestWaiter>,
     pub(super) last_id: u64,
+    /// The proposals of this turn that the replica has not seen yet. See `Core::step`.
+    pub(super) batched_proposals: Vec<Event>,
     /// Proposals that are waiting until the store can accept more pending changes.
     pub(super) deferred: VecDeque<EngineRequest>,
     /// Keeps the history that the current batch of outcomes refers to readable despite a

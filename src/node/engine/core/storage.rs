@@ -64,6 +64,8 @@ pub(crate) struct LogProgress {
     pub(crate) flushed: Index,
     /// The last synced index of the WAL that was reported to the store thread.
     pub(super) durable_sent: Index,
+    /// The last entry that was passed to the store thread.
+    pub(super) apply_sent: Index,
 }
 
 impl StorageState {
@@ -75,6 +77,7 @@ impl StorageState {
                 applied: store.applied().index,
                 flushed: store.flushed().index,
                 durable_sent: Index(0),
+                apply_sent: Index(0),
             },
             quota: Quota::new(quota_bytes, store.usage().used_bytes, store.pending_bytes()),
             store_has_space: true,
@@ -271,8 +274,14 @@ impl Core {
     /// Tells the store thread how far the WAL is durable. The store flushes only entries that this
     /// board's WAL has.
     pub(super) fn send_durable_index(&mut self) {
+        let LogProgress { applied, durable_sent, apply_sent, .. } = self.storage.progress;
         let durable = self.replica.node().durable();
-        if durable != self.storage.progress.durable_sent {
+
+        // Usually the store may already flush all its entries, and waking it would be wasted. The
+        // next entries to apply come with the durable index. `applied` is the later index after a
+        // restart or a transfer.
+        let store_is_waiting = durable_sent < apply_sent.max(applied);
+        if store_is_waiting && durable != durable_sent {
             self.storage.progress.durable_sent = durable;
             self.outbox.to_store.push(StoreJob::Durable(durable));
         }

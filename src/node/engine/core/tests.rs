@@ -3,14 +3,18 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
-use solder_base::types::{Entry, Forming, Index, MemberRow, Revision};
+use solder_base::types::{
+    Command, Entry, EntryId, Forming, Index, MemberRow, ProposalId, PutRequest, Revision,
+};
 use solder_core::raft::{Envelope, Message};
 
 use super::*;
 use crate::board::options::{Bootstrap, Formation};
+use crate::engine::Proposer;
 use crate::engine::opened::OpenedMember;
 use crate::peer::PeerReachability;
 use crate::startup::open::open;
+use crate::threads::oneshot::Slot;
 use crate::threads::reports::AppliedReport;
 use crate::threads::watch_feed::EventBatch;
 
@@ -96,6 +100,85 @@ fn elect(core: &mut Core) {
             }
         }
     }
+}
+
+/// Elects this member, and lets both followers accept its first entry. Returns the term.
+fn elect_and_replicate(core: &mut Core, followers: [NodeId; 2]) -> Term {
+    elect(core);
+    let EntryId { term, index } = core.replica.node().last();
+    for follower in followers {
+        receive(core, follower, term, Message::AppendAccepted { matched: index });
+    }
+
+    core.outbox = Outbox::default();
+    term
+}
+
+fn propose(key: &str) -> EngineRequest {
+    let put = Command::Put(PutRequest { key: key.into(), ..PutRequest::default() });
+    EngineRequest::Propose(put.encode(), Proposer::new("put", Slot::new()))
+}
+
+/// The number of entries in each Append that the core has queued for `follower`.
+fn append_sizes(core: &Core, follower: NodeId) -> Vec<usize> {
+    let mut sizes = Vec::new();
+    for message in &core.outbox.to_peers {
+        if let PeerMessage::Raft(envelope) = message
+            && let Message::Append { entries, .. } = &envelope.message
+            && envelope.to == follower
+        {
+            sizes.push(entries.len());
+        }
+    }
+    sizes
+}
+
+#[test]
+fn local_and_forwarded_proposals_of_one_turn_share_an_append() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut core, followers) = one_of_three(dir.path());
+    let term = elect_and_replicate(&mut core, followers);
+
+    let id = ProposalId { origin: followers[0], ..ProposalId::default() };
+    let forwarded = Message::Propose { id, data: Command::Put(PutRequest::default()).encode() };
+    receive(&mut core, followers[0], term, forwarded);
+    core.turn(false, vec![propose("a"), propose("b")]).unwrap();
+
+    for follower in followers {
+        assert_eq!(append_sizes(&core, follower), [3]);
+    }
+}
+
+#[test]
+fn the_store_is_not_woken_for_the_sync_of_entries_that_it_does_not_have() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut core, followers) = one_of_three(dir.path());
+    let term = elect_and_replicate(&mut core, followers);
+    let sync_wal = |core: &mut Core| {
+        for job in mem::take(&mut core.outbox.to_wal) {
+            if let WalJob::Append(append) = job {
+                core.step(Event::Persisted(append.ticket));
+            }
+        }
+        core.outbox.to_store.clear();
+        core.turn(false, Vec::new()).unwrap();
+    };
+    let is_store_told =
+        |core: &Core| core.outbox.to_store.iter().any(|job| matches!(job, StoreJob::Durable(_)));
+
+    // The leader syncs an entry before any follower has it.
+    core.turn(false, vec![propose("a")]).unwrap();
+    sync_wal(&mut core);
+    assert!(!is_store_told(&core));
+
+    // The followers commit the next entry first, so the store applies it before it is synced here.
+    core.turn(false, vec![propose("b")]).unwrap();
+    let matched = core.replica.node().last().index;
+    for follower in followers {
+        receive(&mut core, follower, term, Message::AppendAccepted { matched });
+    }
+    sync_wal(&mut core);
+    assert!(is_store_told(&core));
 }
 
 /// Takes the link reports and test requests that the core has sent. Returns the recipient of each,
