@@ -139,9 +139,18 @@ enum Command {
     /// If another client changes one of the keys, or the connection fails, the import stops and
     /// lists what it has applied. Run it again to apply the rest.
     ///
+    /// The check covers the server's size limits, your permissions, and the changed automations.
     /// The keys under the file's prefix must fit in memory.
+    ///
+    /// If an import needs several transactions, it tries to keep together the changes of outputs
+    /// that read each other. A new limit is never written after the rules that it guards.
     Import(ImportArgs),
-    /// Log in to a cluster using a URL from 'solder access new'.
+    /// Log in to a cluster using a URL from 'solder access new'
+    ///
+    /// The command checks the CA's fingerprint in the URL, and saves the boards' addresses and
+    /// public keys. Later commands update that list, and send the token's secret only to those
+    /// boards. They try the next board if one is unreachable, and find boards with new addresses by
+    /// name. None of this depends on the boards' clocks.
     Login(login::LoginArgs),
     /// Delete the credentials that 'solder login' saved.
     Logout,
@@ -150,6 +159,9 @@ enum Command {
     /// Also shows where each value comes from. Warns about missing hardware and programs, and about
     /// devices that share a line. These warnings do not change the exit status, because the server
     /// starts anyway. The command switches nothing.
+    ///
+    /// If you pass flags or environment variables, the command checks the settings that 'solder
+    /// serve' would use, instead of those of the systemd service.
     CheckConfig(check_config::CheckConfigArgs),
     /// Apply the edited config files to the running service
     ///

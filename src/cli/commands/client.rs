@@ -17,6 +17,16 @@ pub(crate) enum ClientCommand {
     ///
     /// Each problem has a severity, a code in brackets and a fix. The exit status is 1 if there is
     /// an error or a warning.
+    ///
+    /// The JSON output has `isHealthy`, `conditions` and `boards`. Each condition has a code,
+    /// severity, subject, details and fix. `isPartial` is true if you may not read all devices,
+    /// services, singletons and failed tasks. `isHealthy` and the exit status then cover only what
+    /// you may read.
+    ///
+    /// A board's `addresses` are the hosts at which the other boards reach it. `diskFreeBytes` and
+    /// `diskSizeBytes` describe the file system of its data directory. An offline board has only
+    /// its name, role, addresses and URLs, and its other fields are null. If no server is running,
+    /// `boards` is empty, and the only condition is `server-down`.
     Status,
     /// Get a key or a range of keys.
     Get(Traceable<get::GetArgs>),
@@ -55,6 +65,9 @@ pub(crate) enum ClientCommand {
     /// restore, or an outage longer than the store's history, it reads the keys again. It then
     /// reports each key that may have changed or was deleted. For this, it keeps the names of all
     /// keys in memory.
+    ///
+    /// The command does not run for a key that does not exist yet. Without --now, a restore ends
+    /// the watch.
     Watch(watch::WatchArgs),
     /// Manage leases, which delete their keys when they expire.
     #[command(subcommand)]
@@ -77,14 +90,16 @@ pub(crate) enum ClientCommand {
     /// Render a file from a template and keys, and keep it up to date
     ///
     /// The check and the reload run only if the output has changed. If either fails, Solder
-    /// restores the old file. It retries after 1 second, and doubles the delay up to 5 minutes. A
-    /// new output is tried without that delay.
+    /// restores the old file, and after a failed reload also reloads that file. It retries after 1
+    /// second, and doubles the delay up to 5 minutes. A new output is tried without that delay.
     ///
     /// Solder notices a changed key or template within 2 seconds, and overwrites an edited output
     /// file within a minute.
     ///
     /// `solder render @FILE` reads the arguments from a file. Variables and '~' are not expanded
     /// there. The file may also hold a whole command that starts with 'solder' or 'sudo solder'.
+    ///
+    /// A template may read 16 MiB from the store in 2000 requests, and produce 16 MiB of output.
     Render(render::RenderArgs),
     /// Copy keys from another Solder or etcd cluster
     ///
@@ -94,11 +109,22 @@ pub(crate) enum ClientCommand {
     /// On a slow link, a request may take --command-timeout plus one second for each 16 KiB. After
     /// a timeout, the mirror reads fewer keys at a time. A mirror that refuses to start exits with
     /// status 1.
+    ///
+    /// A source transaction is copied atomically if it has at most 127 keys and fits into one
+    /// request. A mirror that is more than 10000 revisions behind skips values that are immediately
+    /// overwritten. A value within 16 KiB of the request size limit may be written twice.
     #[command(verbatim_doc_comment)]
     Mirror(mirror::MirrorArgs),
     /// Delete the history of keys before a revision.
     Compaction(admin::CompactionArgs),
-    /// Return unused database space to the file system.
+    /// Return unused database space to the file system
+    ///
+    /// Reads and writes continue. The server first removes the old values that a compaction has
+    /// discarded, unless a client or another board is still reading them. If the command times out,
+    /// the server continues and logs the result.
+    ///
+    /// With --data-dir, the command removes no history. To remove it, run 'solder compaction
+    /// --physical REVISION' before you stop the server.
     Defrag(endpoint::DefragArgs),
     /// Show the health and status of endpoints.
     Endpoint(endpoint::EndpointArgs),

@@ -7,6 +7,9 @@
 //! 3. Discard the retired devices that have no successor.
 //! 4. Load rules and limits, now that all devices that they may read exist.
 //!
+//! A redefined or renamed sensor loses its value, so a limit that reads it trips until the next
+//! read.
+//!
 //! `bugs` enables deliberate faults for tests.
 
 use std::collections::{BTreeMap, BTreeSet};

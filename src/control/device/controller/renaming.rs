@@ -3,6 +3,8 @@
 //! The caller moves the keys in the cluster, but that needs a quorum. Until then, the controller
 //! works as if they had moved: a renamed output keeps its limit and its rules, and the rules that
 //! read a renamed input keep reading it.
+//!
+//! The board publishes nothing until the keys have moved.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -7,6 +7,9 @@
 //!    and sensors start no read. Inputs and counters keep working.
 //! 2. That state is saved, so that a power cut cannot restore an old "on" to new hardware.
 //! 3. The caller commits the new config and calls `reconfigure`, or it cancels the retirement.
+//!
+//! Two kinds of broken output do not block a retirement, so that a typo can be corrected: a line
+//! that has never been opened, and a program that was never sent or restored to another level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -99,6 +99,10 @@ pub(crate) enum GpioCommand {
     ///
     /// If you list several outputs and a name is wrong, nothing is switched. If one output fails,
     /// the others are still switched, and the exit status is 1.
+    ///
+    /// In JSON output, `pending` means that the command waits for an offline board, so there is no
+    /// `state`. `until` is the event that ends an override. `until_time` is its latest time, or
+    /// null until the board has checked its clock.
     #[command(override_usage = "solder gpio set [OPTIONS] <DEVICE>... <VALUE>")]
     Set(set::SetArgs),
     /// Explain why an output has its level
