@@ -1,7 +1,6 @@
-//! Small constructors for the parts of an OpenAPI document: schemas, responses and parameters. An
-//! empty description is left out.
+//! Constructors for the JSON objects of an OpenAPI document: schemas, responses and parameters.
 //!
-//! The other modules in this directory use them to generate `docs/openapi.json`.
+//! For example, `integer().doc("A port.")` is a schema with a description.
 
 use serde_json::{Value, json};
 
@@ -9,11 +8,35 @@ pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain";
 pub(super) const BINARY: &str = "application/octet-stream";
 
-pub(super) fn described(mut schema: Value, description: &str) -> Value {
-    if !description.is_empty() {
-        schema["description"] = description.into();
+/// Sets the optional fields of an OpenAPI object.
+pub(super) trait Annotate {
+    /// Sets the description, unless it is empty.
+    fn doc(self, description: &str) -> Value;
+
+    /// Names the properties that an object must have.
+    fn required(self, properties: &[&str]) -> Value;
+
+    /// Allows a query parameter without a value, as in `?prefix`.
+    fn allow_empty(self) -> Value;
+}
+
+impl Annotate for Value {
+    fn doc(mut self, description: &str) -> Value {
+        if !description.is_empty() {
+            self["description"] = description.into();
+        }
+        self
     }
-    schema
+
+    fn required(mut self, properties: &[&str]) -> Value {
+        self["required"] = json!(properties);
+        self
+    }
+
+    fn allow_empty(mut self) -> Value {
+        self["allowEmptyValue"] = true.into();
+        self
+    }
 }
 
 /// Refers to an item in a section of `components`.
@@ -27,41 +50,42 @@ pub(super) fn schema_ref(name: &str) -> Value {
 
 // Schemas.
 
-pub(super) fn string(description: &str) -> Value {
-    described(json!({"type": "string"}), description)
+pub(super) fn string() -> Value {
+    json!({"type": "string"})
 }
 
-pub(super) fn nullable_string(description: &str) -> Value {
-    described(json!({"anyOf": [string(""), {"type": "null"}]}), description)
+pub(super) fn nullable_string() -> Value {
+    json!({"anyOf": [string(), {"type": "null"}]})
 }
 
-pub(super) fn boolean(description: &str) -> Value {
-    described(json!({"type": "boolean"}), description)
+pub(super) fn boolean() -> Value {
+    json!({"type": "boolean"})
 }
 
-pub(super) fn integer(description: &str) -> Value {
-    described(json!({"type": "integer", "format": "int64"}), description)
+pub(super) fn integer() -> Value {
+    json!({"type": "integer", "format": "int64"})
 }
 
 pub(super) fn base64() -> Value {
     json!({"type": "string", "format": "byte", "contentEncoding": "base64"})
 }
 
-pub(super) fn enumeration(names: &[&str], description: &str) -> Value {
-    described(json!({"type": "string", "enum": names}), description)
+pub(super) fn string_enum(names: &[&str]) -> Value {
+    json!({"type": "string", "enum": names})
 }
 
-pub(super) fn list(item: Value, description: &str) -> Value {
-    described(json!({"type": "array", "items": item}), description)
+pub(super) fn array_of(item: Value) -> Value {
+    json!({"type": "array", "items": item})
 }
 
 /// An object with arbitrary field names, whose values all have one schema.
-pub(super) fn map(value: Value, description: &str) -> Value {
-    described(json!({"type": "object", "additionalProperties": value}), description)
+pub(super) fn map_of(value: Value) -> Value {
+    json!({"type": "object", "additionalProperties": value})
 }
 
-pub(super) fn object(required: &[&str], properties: Value) -> Value {
-    json!({"type": "object", "required": required, "properties": properties})
+/// An object whose properties are all optional, until [`Annotate::required`] names some.
+pub(super) fn object(properties: Value) -> Value {
+    json!({"type": "object", "required": [], "properties": properties})
 }
 
 // Responses.
@@ -71,40 +95,30 @@ pub(super) fn response(description: &str, content_type: &str, schema: Value) -> 
 }
 
 pub(super) fn text_response(description: &str) -> Value {
-    response(description, TEXT, json!({"type": "string"}))
+    response(description, TEXT, string())
 }
 
 // Parameters.
 
-pub(super) fn parameter(location: &str, name: &str, schema: Value, description: &str) -> Value {
-    json!({"name": name, "in": location, "schema": schema, "description": description})
+pub(super) fn query_parameter(name: &str, schema: Value) -> Value {
+    json!({"name": name, "in": "query", "schema": schema})
 }
 
-pub(super) fn query(name: &str, description: &str) -> Value {
-    parameter("query", name, string(""), description)
+/// A boolean query parameter that is also true without a value.
+pub(super) fn query_flag(name: &str) -> Value {
+    query_parameter(name, boolean()).allow_empty()
 }
 
-/// A boolean parameter that is also true without a value, as in `?prefix`.
-pub(super) fn flag(name: &str, description: &str) -> Value {
-    let mut flag = parameter("query", name, boolean(""), description);
-    flag["allowEmptyValue"] = true.into();
-    flag
+pub(super) fn header_parameter(name: &str) -> Value {
+    json!({"name": name, "in": "header", "schema": string()})
 }
 
-pub(super) fn header(name: &str, description: &str) -> Value {
-    parameter("header", name, string(""), description)
+pub(super) fn path_parameter(name: &str) -> Value {
+    json!({"name": name, "in": "path", "schema": string(), "required": true})
 }
 
-/// A parameter in the path, such as `{name}`.
-pub(super) fn segment(name: &str, description: &str) -> Value {
-    let mut segment = parameter("path", name, string(""), description);
-    segment["required"] = true.into();
-    segment
-}
-
-/// A parameter in the path that may contain slashes.
-pub(super) fn multi_segment(name: &str, description: &str) -> Value {
-    let mut segment = segment(name, description);
-    segment["x-multi-segment"] = true.into();
-    segment
+pub(super) fn path_parameter_with_slashes(name: &str) -> Value {
+    let mut parameter = path_parameter(name);
+    parameter["x-multi-segment"] = true.into();
+    parameter
 }

@@ -1,16 +1,15 @@
-//! Describes the `/v3/` calls. They come from the server's call table, and their texts from the doc
-//! comments of the request and response types.
+//! Builds the part of `docs/openapi.json` that describes the `/v3/` calls, which are etcd's gRPC
+//! methods served as JSON.
 //!
-//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses. The `/v3/` calls are etcd's
-//! gRPC methods, served as JSON.
+//! The calls come from the server's own table. Each request and response type has a `Schema` that
+//! lists its fields and doc comments, and this file converts that to JSON Schema.
 
 use serde_json::{Map, Value, json};
 use solder_client::rpc::Kind;
 use solder_client::rpc::schema::{ObjectSchema, Schema};
 use solder_server::api::{self, CallInfo};
 
-use super::builders::{JSON, base64, described, reference, response, schema_ref};
+use super::builders::{Annotate as _, JSON, base64, reference, response, schema_ref};
 use super::errors::{ErrorFormat, error_responses};
 
 /// Adds each call that has an HTTP path to `paths`, and its message types to `schemas`.
@@ -151,8 +150,7 @@ pub(super) fn message_schema(message: ObjectSchema, schemas: &mut Value) -> Valu
         match (field.schema)() {
             Schema::Inline(oneof) => properties.extend(oneof_properties(oneof, schemas)),
             rust_type => {
-                let schema =
-                    described(json_schema(rust_type, schemas), &first_paragraph(field.doc));
+                let schema = json_schema(rust_type, schemas).doc(&first_paragraph(field.doc));
                 properties.insert(field.name.into(), schema);
             }
         }
@@ -162,7 +160,7 @@ pub(super) fn message_schema(message: ObjectSchema, schemas: &mut Value) -> Valu
     if message.is_oneof {
         object["maxProperties"] = 1.into();
     }
-    described(object, &first_paragraph(message.doc))
+    object.doc(&first_paragraph(message.doc))
 }
 
 /// In JSON, each variant of a protobuf `oneof` is a field of the enclosing message.
@@ -174,7 +172,7 @@ fn oneof_properties(oneof: ObjectSchema, schemas: &mut Value) -> Map<String, Val
     let mut properties = Map::new();
     for variant in oneof.fields {
         let schema = json_schema((variant.schema)(), schemas);
-        properties.insert(variant.name.into(), described(schema, description.trim_start()));
+        properties.insert(variant.name.into(), schema.doc(description.trim_start()));
     }
     properties
 }

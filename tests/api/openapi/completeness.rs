@@ -76,16 +76,18 @@ fn every_v3_call_is_described() {
 /// Returns the query parameters that the description has for any path with this prefix.
 fn described_parameters(prefix: &str) -> Vec<&'static str> {
     let mut names = Vec::new();
-    for (_, item) in described_paths().iter().filter(|(path, _)| path.starts_with(prefix)) {
-        for operation in item.as_object().unwrap().values() {
-            for parameter in operation["parameters"].as_array().into_iter().flatten() {
-                if parameter["in"] == "query" {
-                    names.push(parameter["name"].as_str().unwrap());
-                }
-            }
+    for (path, operations) in described_paths() {
+        if path.starts_with(prefix) {
+            names.extend(operations.as_object().unwrap().values().flat_map(query_parameter_names));
         }
     }
     names
+}
+
+fn query_parameter_names(operation: &Value) -> Vec<&str> {
+    let Some(parameters) = operation["parameters"].as_array() else { return Vec::new() };
+    let in_query = parameters.iter().filter(|parameter| parameter["in"] == "query");
+    in_query.map(|parameter| parameter["name"].as_str().unwrap()).collect()
 }
 
 /// Returns the names in all calls like `parse_strict(query, &["a", "b"])`.

@@ -1,14 +1,14 @@
-//! Describes the error responses that many operations share. Each is a component whose name is its
-//! format and status, such as `Json404`.
-//!
-//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses.
+//! Builds the error responses of `docs/openapi.json`. Many operations share them, so each is
+//! defined once under a name such as `Json404`: its format and its status. Operations refer to
+//! these names.
 
 use serde_json::{Value, json};
 use solder_client::rpc;
 use solder_client::rpc::schema::Schema;
 
-use super::builders::{JSON, TEXT, reference, response, schema_ref, string, text_response};
+use super::builders::{
+    Annotate as _, JSON, TEXT, reference, response, schema_ref, string, text_response,
+};
 use super::calls::message_schema;
 
 /// The error statuses of request handlers.
@@ -59,22 +59,32 @@ pub(super) enum ErrorFormat {
 
 /// Returns the errors that any operation with a handler can return.
 pub(super) fn error_responses(format: ErrorFormat) -> Value {
-    let mut responses = text_errors(&[]);
+    let mut responses = protocol_errors();
     for (status, _) in HANDLER_ERRORS {
-        responses[status.to_string()] = reference("responses", &format!("{format:?}{status}"));
+        responses[status.to_string()] = error_reference(format, status);
     }
     responses
 }
 
 /// Returns these errors and the protocol errors, all as text.
 pub(super) fn text_errors(statuses: &[u16]) -> Value {
-    let protocol_statuses = PROTOCOL_ERRORS.map(|(status, _)| status);
-
-    let mut responses = json!({});
-    for status in statuses.iter().chain(&protocol_statuses) {
-        responses[status.to_string()] = reference("responses", &format!("Text{status}"));
+    let mut responses = protocol_errors();
+    for &status in statuses {
+        responses[status.to_string()] = error_reference(ErrorFormat::Text, status);
     }
     responses
+}
+
+fn protocol_errors() -> Value {
+    let mut responses = json!({});
+    for (status, _) in PROTOCOL_ERRORS {
+        responses[status.to_string()] = error_reference(ErrorFormat::Text, status);
+    }
+    responses
+}
+
+fn error_reference(format: ErrorFormat, status: u16) -> Value {
+    reference("responses", &format!("{format:?}{status}"))
 }
 
 /// Returns `components.responses`, which the operations refer to.
@@ -103,7 +113,7 @@ pub(super) fn shared_responses() -> Value {
 fn json_error(status: u16, description: &str, body: Value) -> Value {
     let mut error = response(description, JSON, body);
     if MAY_BE_TEXT.contains(&status) {
-        error["content"][TEXT] = json!({"schema": string("")});
+        error["content"][TEXT] = json!({"schema": string()});
     }
     error
 }
@@ -117,7 +127,7 @@ pub(super) fn add_schemas(schemas: &mut Value) {
     error["required"] = json!(["code"]);
     // The server appends this field to the message.
     error["properties"]["explanation"] =
-        string("The cause and the fix, for people. The wording may change.");
+        string().doc("The cause and the fix, for people. The wording may change.");
 
     schemas["Error"] = error;
     schemas["StreamError"] = json!({

@@ -1,5 +1,5 @@
-//! The tests' HTTP client panics if a response contradicts `docs/openapi.json`. These tests check
-//! that check, with a mock server that sends one fixed response.
+//! The tests' HTTP client panics if a response contradicts `docs/openapi.json`. These tests send it
+//! valid and invalid responses from a mock server, and check when it panics.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -8,7 +8,7 @@ use std::thread;
 use test_support::http::{Connection, Request, Stream};
 use test_support::{golden, openapi, skip};
 
-const RANGE: &str = "POST /v3/kv/range";
+const RANGE_REQUEST: &str = "POST /v3/kv/range";
 
 // The status and the headers of mock responses.
 const JSON_OK: &str = "200 OK\r\nContent-Type: application/json";
@@ -25,7 +25,11 @@ fn require_response_check() -> bool {
 
 /// Runs `client` against the mock server, which responds with `head` (the status and the headers)
 /// and `body`. If the client panics, returns the start of the message.
-fn client_panic(head: &str, body: &str, client: impl FnOnce(Connection) + Send) -> Option<String> {
+fn panic_message_of_client(
+    head: &str,
+    body: &str,
+    client: impl FnOnce(Connection) + Send,
+) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let connection = Connection::open(listener.local_addr().unwrap()).unwrap();
     let (mut socket, _) = listener.accept().unwrap();
@@ -47,10 +51,10 @@ fn client_panic(head: &str, body: &str, client: impl FnOnce(Connection) + Send) 
     first_line.split(", which does not match").next().map(str::to_owned)
 }
 
-/// Sends a request such as `GET /version`, and returns the client's objection to the response.
-fn objection(request: &str, head: &str, body: &str) -> Option<String> {
+/// Sends a request such as `GET /version`, and returns why the client rejects the response.
+fn validation_error(request: &str, head: &str, body: &str) -> Option<String> {
     let (method, path) = request.split_once(' ').unwrap();
-    client_panic(head, body, |mut connection| {
+    panic_message_of_client(head, body, |mut connection| {
         connection.send(method, path, &[], b"");
     })
 }
@@ -63,8 +67,11 @@ fn accepts_responses_that_match_the_description() {
 
     // In this API, keys are base64 and 64-bit integers are strings.
     let keys = r#"{"kvs":[{"key":"YQ==","version":"1"}],"count":"1"}"#;
-    assert_eq!(objection(RANGE, JSON_OK, keys), None);
-    assert_eq!(objection(RANGE, JSON_ERROR, r#"{"code":3,"message":"no key"}"#), None);
+    assert_eq!(validation_error(RANGE_REQUEST, JSON_OK, keys), None);
+    assert_eq!(
+        validation_error(RANGE_REQUEST, JSON_ERROR, r#"{"code":3,"message":"no key"}"#),
+        None
+    );
 }
 
 #[test]
@@ -76,8 +83,8 @@ fn ignores_etcd_and_undescribed_paths() {
     // Only etcd sends a `Date` header.
     // The client does not check etcd's responses, so it accepts the unknown field `colour`.
     let from_etcd = format!("{JSON_OK}\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT");
-    assert_eq!(objection(RANGE, &from_etcd, r#"{"colour":"red"}"#), None);
-    assert_eq!(objection("GET /undescribed", "418 Teapot", ""), None);
+    assert_eq!(validation_error(RANGE_REQUEST, &from_etcd, r#"{"colour":"red"}"#), None);
+    assert_eq!(validation_error("GET /undescribed", "418 Teapot", ""), None);
 }
 
 #[test]
@@ -87,11 +94,11 @@ fn rejects_json_that_contradicts_its_schema() {
     }
 
     for (mistake, request, body) in [
-        ("unknown field", RANGE, r#"{"kvs":[{"colour":"red"}]}"#),
-        ("int64 as a number", RANGE, r#"{"count":1}"#),
-        ("int64 as a word", RANGE, r#"{"count":"many"}"#),
-        ("invalid base64", RANGE, r#"{"kvs":[{"key":"a b!"}]}"#),
-        ("invalid JSON", RANGE, "{"),
+        ("unknown field", RANGE_REQUEST, r#"{"kvs":[{"colour":"red"}]}"#),
+        ("int64 as a number", RANGE_REQUEST, r#"{"count":1}"#),
+        ("int64 as a word", RANGE_REQUEST, r#"{"count":"many"}"#),
+        ("invalid base64", RANGE_REQUEST, r#"{"kvs":[{"key":"a b!"}]}"#),
+        ("invalid JSON", RANGE_REQUEST, "{"),
         (
             "two variants",
             "POST /v3/kv/txn",
@@ -101,7 +108,7 @@ fn rejects_json_that_contradicts_its_schema() {
         ("missing field", "GET /devices/hall/lamp", "{}"),
         ("list in a map", "GET /services/web", r#"{"hall":[]}"#),
     ] {
-        golden::assert_message(mistake, &objection(request, JSON_OK, body).expect(mistake));
+        golden::assert_message(mistake, &validation_error(request, JSON_OK, body).expect(mistake));
     }
 }
 
@@ -114,14 +121,14 @@ fn rejects_wrong_statuses_headers_errors_and_lines() {
     // The second line lacks the required field `rev`.
     let lines = "{\"key\":\"a\",\"rev\":1}\n{\"key\":\"b\"}\n";
     for (mistake, request, head, body) in [
-        ("unknown status", RANGE, "418 Teapot", ""),
-        ("wrong content type", RANGE, "200 OK\r\nContent-Type: text/html", ""),
-        ("error without a code", RANGE, JSON_ERROR, r#"{"message":"no key"}"#),
+        ("unknown status", RANGE_REQUEST, "418 Teapot", ""),
+        ("wrong content type", RANGE_REQUEST, "200 OK\r\nContent-Type: text/html", ""),
+        ("error without a code", RANGE_REQUEST, JSON_ERROR, r#"{"message":"no key"}"#),
         // A successful PUT must have an `ETag`.
         ("missing header", "PUT /kv/a/b", "200 OK", ""),
         ("invalid second line", "GET /kv/?prefix", JSON_LINES_OK, lines),
     ] {
-        golden::assert_message(mistake, &objection(request, head, body).expect(mistake));
+        golden::assert_message(mistake, &validation_error(request, head, body).expect(mistake));
     }
 }
 
@@ -132,7 +139,7 @@ fn checks_every_message_of_a_stream() {
     }
     let messages = "{\"result\":{\"created\":true}}\n{\"result\":{\"created\":1}}\n";
 
-    let panic = client_panic(JSON_OK, messages, |connection| {
+    let panic = panic_message_of_client(JSON_OK, messages, |connection| {
         let mut stream = Stream::open(connection, &Request::post("/v3/watch", b"")).unwrap();
         while stream.message().unwrap().is_some() {}
     });

@@ -1,67 +1,71 @@
-//! Describes `/self`, which tells a program about the board that it runs on.
-//!
-//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
-//! such as `string` is the description, and `object` takes the required fields first.
+//! Builds the part of `docs/openapi.json` that describes `/self`, which tells a program about the
+//! board that it runs on.
 
 use serde_json::{Value, json};
 
-use super::text_operation;
+use super::operation::Operation;
 use crate::api::openapi::builders::{
-    JSON, TEXT, boolean, integer, list, map, multi_segment, object, parameter, response,
-    schema_ref, string,
+    Annotate as _, JSON, TEXT, array_of, boolean, integer, map_of, object,
+    path_parameter_with_slashes, query_parameter, response, schema_ref, string,
 };
 
 pub(super) fn add_paths(paths: &mut Value) {
-    let formats = "JSON. With `Accept: text/plain`, one `PATH=VALUE` line for each value.";
-    let success = json_or_text(formats, schema_ref("Board"));
-    let summary = "Returns this board's details and settings";
-    let get = text_operation("Self_Get", summary, json!([wait_parameter()]), success);
-    paths["/self"] = json!({"get": get});
+    paths["/self"] = json!({"get": get_board()});
 
+    let field = path_parameter_with_slashes("field")
+        .doc("A path in the response of `/self`, such as `board` or `settings/interval`.");
+    paths["/self/{field}"] = json!({"parameters": [field], "get": get_field()});
+}
+
+fn get_board() -> Value {
+    let formats = "JSON. With `Accept: text/plain`, one `PATH=VALUE` line for each value.";
+    Operation::new("Self_Get", "Returns this board's details and settings")
+        .parameters([wait_parameter()])
+        .response(200, json_or_text_response(formats, schema_ref("Board")))
+        .build()
+}
+
+fn get_field() -> Value {
     let formats = "A string is returned as plain text. Other values have the same formats as \
         `/self`.";
-    let success = json_or_text(formats, json!({}));
-    let summary = "Returns one part of `/self`";
-    let get = text_operation("Self_GetField", summary, json!([wait_parameter()]), success);
-    let field = multi_segment(
-        "field",
-        "A path in the response of `/self`, such as `board` or `settings/interval`.",
-    );
-    paths["/self/{field}"] = json!({"parameters": [field], "get": get});
+    let any_value = json!({});
+    Operation::new("Self_GetField", "Returns one part of `/self`")
+        .parameters([wait_parameter()])
+        .response(200, json_or_text_response(formats, any_value))
+        .build()
 }
 
 fn wait_parameter() -> Value {
     let description = "Responds when something has changed after this revision. Without a value, \
         waits for the next change.";
-    let mut wait = parameter("query", "wait", integer(""), description);
-    wait["allowEmptyValue"] = true.into();
-    wait
+    query_parameter("wait", integer()).allow_empty().doc(description)
 }
 
-/// The responses of an operation whose result is JSON with this schema, or plain text.
-fn json_or_text(description: &str, schema: Value) -> Value {
-    let mut success = response(description, JSON, schema);
-    success["content"][TEXT] = json!({"schema": string("")});
-    json!({"200": success})
+fn json_or_text_response(description: &str, json_schema: Value) -> Value {
+    let mut success = response(description, JSON, json_schema);
+    success["content"][TEXT] = json!({"schema": string()});
+    success
 }
 
 /// The schema of the response of `/self`.
-pub(super) fn board() -> Value {
+pub(super) fn board_schema() -> Value {
     let properties = json!({
-        "board": string("The board's name."),
-        "member": string("The member ID in hexadecimal."),
-        "addresses": list(string(""), "The board's IP addresses."),
-        "hasLeader": boolean(""),
-        "services": map(schema_ref("ServiceInstance"), "This board's instances by ID."),
-        "settings": map(
-            string(""),
-            "The keys under `settings/BOARD/`, with defaults from `settings/all/`."
-        ),
-        "revision": integer("The value for `wait` in the next request."),
+        "board": string().doc("The board's name."),
+        "member": string().doc("The member ID in hexadecimal."),
+        "addresses": array_of(string()).doc("The board's IP addresses."),
+        "hasLeader": boolean(),
+        "services": map_of(schema_ref("ServiceInstance")).doc("This board's instances by ID."),
+        "settings": map_of(string())
+            .doc("The keys under `settings/BOARD/`, with defaults from `settings/all/`."),
+        "revision": integer().doc("The value for `wait` in the next request."),
     });
-    object(
-        &["board", "member", "addresses", "hasLeader", "services", "settings", "revision"],
-        properties,
-    )
+    object(properties).required(&[
+        "board",
+        "member",
+        "addresses",
+        "hasLeader",
+        "services",
+        "settings",
+        "revision",
+    ])
 }

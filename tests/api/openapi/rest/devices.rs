@@ -1,205 +1,214 @@
-//! Describes `/devices`, which lists inputs, outputs and sensors, and sends commands to them.
+//! Builds the part of `docs/openapi.json` that describes `/devices`. These routes list a board's
+//! inputs, outputs and sensors, and send commands to them.
 //!
-//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
-//! such as `string` is the description, and `object` takes the required fields first.
-//!
-//! A *wire* makes one device switch an output. Wires and schedules are an output's *rules* or
-//! *automations*. A command can *override* them, and a *limit* keeps the output off unless its
-//! conditions hold. A *momentary* output only sends pulses.
+//! A *wire* makes one device switch an output. Wires and schedules are an output's *rules*, also
+//! called automations.
 
 use serde_json::{Value, json};
 
-use super::{json_success, operation};
+use super::operation::Operation;
 use crate::api::openapi::builders::{
-    TEXT, boolean, described, enumeration, flag, integer, list, map, multi_segment, object,
-    parameter, query, schema_ref, string,
+    Annotate as _, array_of, boolean, integer, map_of, object, path_parameter_with_slashes,
+    query_flag, query_parameter, schema_ref, string, string_enum,
 };
 use crate::api::openapi::errors::{ErrorFormat, error_responses};
 
 pub(super) fn add_paths(paths: &mut Value) {
-    let list =
-        device_operation("Devices_List", "Lists all devices and boards", schema_ref("DeviceList"));
-    paths["/devices"] = json!({"get": list});
+    paths["/devices"] = json!({"get": list_devices()});
 
-    let cancelled = object(&["device"], json!({"device": string("`BOARD/NAME`.")}));
+    let device = path_parameter_with_slashes("device").doc("`BOARD/NAME`, such as `kitchen/lamp`.");
     paths["/devices/{device}"] = json!({
-        "parameters": [multi_segment("device", "`BOARD/NAME`, such as `kitchen/lamp`.")],
-        "get": device_operation("Devices_Get", "Returns a device", schema_ref("Device")),
+        "parameters": [device],
+        "get": get_device(),
         "put": send_command(),
-        "delete": device_operation("Devices_Cancel", "Cancels a pending command", cancelled),
+        "delete": cancel_command(),
     });
 }
 
-/// Describes an operation without parameters, whose result and errors are JSON.
-fn device_operation(id: &str, summary: &str, result: Value) -> Value {
-    operation(id, summary, json!([]), error_responses(ErrorFormat::Json), json_success(result))
+fn operation_with_json_errors(id: &str, summary: &str) -> Operation {
+    Operation::with_errors(id, summary, error_responses(ErrorFormat::Json))
+}
+
+fn list_devices() -> Value {
+    operation_with_json_errors("Devices_List", "Lists all devices and boards")
+        .returns_json(schema_ref("DeviceList"))
+        .build()
+}
+
+fn get_device() -> Value {
+    operation_with_json_errors("Devices_Get", "Returns a device")
+        .returns_json(schema_ref("Device"))
+        .build()
 }
 
 fn send_command() -> Value {
     let summary = "Sends a command and waits until the device has executed it";
-    let mut put = device_operation("Devices_Command", summary, schema_ref("CommandResult"));
-
-    put["parameters"] = json!([
-        query("command", "The command, for clients that cannot send a body."),
-        query("for", "Switches the output off again after this time, such as `10min`."),
-        flag("keep", "Holds the level against the output's rules until the next command."),
-        parameter(
-            "query",
-            "when",
-            enumeration(&["now", "back"], ""),
-            "With `back`, an offline board executes the command when it is online again."
-        ),
-        query(
-            "as",
-            "The name to record as the cause. It is ignored if the client has a credential."
-        ),
-    ]);
-
+    let parameters = [
+        query_parameter("command", string())
+            .doc("The command, for clients that cannot send a body."),
+        query_parameter("for", string())
+            .doc("Switches the output off again after this time, such as `10min`."),
+        query_flag("keep")
+            .doc("Holds the level against the output's rules until the next command."),
+        query_parameter("when", string_enum(&["now", "back"]))
+            .doc("With `back`, an offline board executes the command when it is online again."),
+        query_parameter("as", string())
+            .doc("The name to record as the cause. It is ignored if the client has a credential."),
+    ];
     let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min`, \
         `off keep`, `auto` or `input pull-up`.";
-    put["requestBody"] =
-        json!({"description": commands, "content": {TEXT: {"schema": string("")}}});
-    put
+
+    operation_with_json_errors("Devices_Command", summary)
+        .parameters(parameters)
+        .text_request_body(commands)
+        .returns_json(schema_ref("CommandResult"))
+        .build()
+}
+
+fn cancel_command() -> Value {
+    let properties = json!({"device": string().doc("`BOARD/NAME`.")});
+    operation_with_json_errors("Devices_Cancel", "Cancels a pending command")
+        .returns_json(object(properties).required(&["device"]))
+        .build()
 }
 
 // The schemas of the responses.
 
-pub(super) fn device() -> Value {
+pub(super) fn device_schema() -> Value {
     let properties = json!({
-        "kind": enumeration(&["input", "output", "sensor"], ""),
-        "dims": boolean("The output has levels between off and on."),
-        "momentary": boolean("The output only pulses."),
-        "throttled": boolean("The device changes so often that its reports or wires are delayed."),
-        "counter": boolean("The sensor counts pulses."),
-        "class": string("The class in Home Assistant, such as `light` or `door`."),
-        "line": string("The GPIO line or other hardware."),
-        "state": string("`on`, `off`, a percentage, a sensor's number, or `unknown`."),
-        "unit": string("The unit of a sensor's number."),
-        "health": enumeration(
-            &["healthy", "failed", "away"],
-            "`away` means that the board is offline."
-        ),
-        "reason": string("Why the device has failed or is offline, or another problem."),
-        "wanted": described(wanted_level(), "A requested level that the output does not have yet."),
-        "since": string("When the state last changed, in UTC."),
-        "by": string("The access token, user, wire, rule or program that changed the state."),
-        "label": label(),
-        "wires": map(string(""), "The wires and thresholds that switch this output, by input."),
-        "schedule": string("The output's schedule."),
-        "progress": map(rule_progress(), "The status of each rule."),
-        "virtual": boolean("The output has no hardware."),
-        "limit": string("The conditions without which the output stays off."),
-        "combine": string("How the output merges its rules: `any`, `all` or `latest`."),
+        "kind": string_enum(&["input", "output", "sensor"]),
+        "dims": boolean().doc("The output has levels between off and on."),
+        "momentary": boolean().doc("The output only pulses."),
+        "throttled": boolean()
+            .doc("The device changes so often that its reports or wires are delayed."),
+        "counter": boolean().doc("The sensor counts pulses."),
+        "class": string().doc("The class in Home Assistant, such as `light` or `door`."),
+        "line": string().doc("The GPIO line or other hardware."),
+        "state": string().doc("`on`, `off`, a percentage, a sensor's number, or `unknown`."),
+        "unit": string().doc("The unit of a sensor's number."),
+        "health": string_enum(&["healthy", "failed", "away"])
+            .doc("`away` means that the board is offline."),
+        "reason": string().doc("Why the device has failed or is offline, or another problem."),
+        "wanted": wanted_level_schema().doc("A requested level that the output does not have yet."),
+        "since": string().doc("When the state last changed, in UTC."),
+        "by": string().doc("The access token, user, wire, rule or program that changed the state."),
+        "label": label_schema(),
+        "wires": map_of(string())
+            .doc("The wires and thresholds that switch this output, by input."),
+        "schedule": string().doc("The output's schedule."),
+        "progress": map_of(rule_progress_schema()).doc("The status of each rule."),
+        "virtual": boolean().doc("The output has no hardware."),
+        "limit": string().doc("The conditions without which the output stays off."),
+        "combine": string().doc("How the output merges its rules: `any`, `all` or `latest`."),
         "control": schema_ref("OutputControl"),
     });
-    object(&["kind", "line", "state", "health"], properties)
+    object(properties).required(&["kind", "line", "state", "health"])
 }
 
-fn wanted_level() -> Value {
+fn wanted_level_schema() -> Value {
     let properties = json!({
-        "level": string(""),
-        "by": string("What requested the level."),
-        "why": string("Why the hardware does not have the level yet."),
-        "waits": boolean("The board has not seen the command, so it can still be cancelled."),
+        "level": string(),
+        "by": string().doc("What requested the level."),
+        "why": string().doc("Why the hardware does not have the level yet."),
+        "waits": boolean().doc("The board has not seen the command, so it can still be cancelled."),
     });
-    object(&["level", "why"], properties)
+    object(properties).required(&["level", "why"])
 }
 
-fn label() -> Value {
+fn label_schema() -> Value {
     let properties = json!({
-        "name": string("The display name."),
-        "room": string(""),
-        "picture": string("The type of device, such as `lamp` or `fan`."),
-        "favourite": boolean("The web UI shows the device first."),
+        "name": string().doc("The display name."),
+        "room": string(),
+        "picture": string().doc("The type of device, such as `lamp` or `fan`."),
+        "favourite": boolean().doc("The web UI shows the device first."),
     });
-    object(&[], properties)
+    object(properties)
 }
 
-fn rule_progress() -> Value {
+fn rule_progress_schema() -> Value {
     let properties = json!({
-        "wants": string("The level that the automation requests."),
-        "until": string("The time or sensor value of its next change."),
-        "note": string("Why it cannot work, or why the output has another level."),
+        "wants": string().doc("The level that the automation requests."),
+        "until": string().doc("The time or sensor value of its next change."),
+        "note": string().doc("Why it cannot work, or why the output has another level."),
     });
-    object(&["wants", "until", "note"], properties)
+    object(properties).required(&["wants", "until", "note"])
 }
 
-pub(super) fn output_control() -> Value {
+/// Why an output has its level. Five sources can request a level, and the one with the highest
+/// priority decides. A *limit* keeps the output off unless its conditions hold.
+pub(super) fn output_control_schema() -> Value {
     let priorities = ["safety", "limit", "override", "rules", "command"];
     let row = json!({
-        "priority": enumeration(&priorities, ""),
-        "level": string("The level that this priority wants, if any."),
-        "reason": string(""),
-        "until": string("The event that ends this row, such as `the next command`."),
-        "until_time": string("When this row ends at the latest, in RFC 3339 format."),
+        "priority": string_enum(&priorities),
+        "level": string().doc("The level that this priority wants, if any."),
+        "reason": string(),
+        "until": string().doc("The event that ends this row, such as `the next command`."),
+        "until_time": string().doc("When this row ends at the latest, in RFC 3339 format."),
     });
     let condition = json!({
-        "condition": string(""),
-        "holds": boolean("The condition is true. Missing if that is unknown."),
+        "condition": string(),
+        "holds": boolean().doc("The condition is true. Missing if that is unknown."),
     });
     let properties = json!({
-        "level": string("The decided level. The hardware may not have it yet."),
-        "decided_by": enumeration(&priorities, "The priority that decides."),
-        "rows": list(object(&["priority"], row), "What each priority wants."),
-        "limit": string("The limit that the board enforces and has saved."),
-        "limits": list(object(&["condition"], condition), "The conditions of the limit."),
-        "blocked": string("Why the output needs a person before it can come on."),
-        "needs_clock": boolean("A time window is waiting for the board's clock to be set."),
+        "level": string().doc("The decided level. The hardware may not have it yet."),
+        "decided_by": string_enum(&priorities).doc("The priority that decides."),
+        "rows": array_of(object(row).required(&["priority"])).doc("What each priority wants."),
+        "limit": string().doc("The limit that the board enforces and has saved."),
+        "limits": array_of(object(condition).required(&["condition"]))
+            .doc("The conditions of the limit."),
+        "blocked": string().doc("Why the output needs a person before it can come on."),
+        "needs_clock": boolean().doc("A time window is waiting for the board's clock to be set."),
     });
-    object(&["decided_by"], properties)
+    object(properties).required(&["decided_by"])
 }
 
-pub(super) fn device_list() -> Value {
+pub(super) fn device_list_schema() -> Value {
     let line = json!({
-        "name": string("For example `GPIO17`."),
-        "place": string("The chip's label and the offset, such as `pinctrl-bcm2711:17`."),
-        "direction": string(""),
-        "user": string("The program that holds the line. Empty if the line is free."),
+        "name": string().doc("For example `GPIO17`."),
+        "place": string().doc("The chip's label and the offset, such as `pinctrl-bcm2711:17`."),
+        "direction": string(),
+        "user": string().doc("The program that holds the line. Empty if the line is free."),
     });
     let board = json!({
-        "host": string("The board's hostname, if the host was renamed."),
-        "lines": list(object(&["name", "place", "direction", "user"], line), "The GPIO lines."),
-        "protocol": integer("The version of the board's device protocol."),
-        "located": boolean("The board has the setting `location`."),
-        "sensors": list(string(""), "The sensors that the board's kernel provides."),
+        "host": string().doc("The board's hostname, if the host was renamed."),
+        "lines": array_of(object(line).required(&["name", "place", "direction", "user"]))
+            .doc("The GPIO lines."),
+        "protocol": integer().doc("The version of the board's device protocol."),
+        "located": boolean().doc("The board has the setting `location`."),
+        "sensors": array_of(string()).doc("The sensors that the board's kernel provides."),
     });
+    // An orphan is a rule or limit whose output no longer exists.
     let orphan = json!({
-        "output": string("`BOARD/NAME`."),
-        "source": string("The input of a wire, `schedule` or `limit`."),
-        "value": string(""),
+        "output": string().doc("`BOARD/NAME`."),
+        "source": string().doc("The input of a wire, `schedule` or `limit`."),
+        "value": string(),
     });
     let properties = json!({
-        "protocol": integer("The version of the responding board's device protocol."),
-        "orphans": list(
-            object(&["output", "source", "value"], orphan),
-            "The rules and limits of removed outputs."
-        ),
-        "devices": map(schema_ref("Device"), "The devices by `BOARD/NAME`."),
-        "boards": map(object(&["lines", "protocol"], board), "The boards by name."),
-        "notes": notes(),
+        "protocol": integer().doc("The version of the responding board's device protocol."),
+        "orphans": array_of(object(orphan).required(&["output", "source", "value"]))
+            .doc("The rules and limits of removed outputs."),
+        "devices": map_of(schema_ref("Device")).doc("The devices by `BOARD/NAME`."),
+        "boards": map_of(object(board).required(&["lines", "protocol"])).doc("The boards by name."),
+        "notes": notes_schema(),
     });
-    object(&["devices", "boards"], properties)
+    object(properties).required(&["devices", "boards"])
 }
 
-pub(super) fn command_result() -> Value {
+pub(super) fn command_result_schema() -> Value {
     let properties = json!({
-        "device": string("`BOARD/NAME`."),
-        "state": string("The state after the command."),
-        "shared": boolean(
-            "The cluster has the new state. Otherwise only the device's board has it."
-        ),
-        "quorum": boolean("The responding board receives the cluster's changes."),
-        "pulsed": boolean("The output is momentary, and the command triggered it."),
+        "device": string().doc("`BOARD/NAME`."),
+        "state": string().doc("The state after the command."),
+        "shared": boolean()
+            .doc("The cluster has the new state. Otherwise only the device's board has it."),
+        "quorum": boolean().doc("The responding board receives the cluster's changes."),
+        "pulsed": boolean().doc("The output is momentary, and the command triggered it."),
         "control": schema_ref("OutputControl"),
-        "notes": notes(),
+        "notes": notes_schema(),
     });
-    object(&["device", "state", "shared", "quorum", "pulsed", "notes"], properties)
+    object(properties).required(&["device", "state", "shared", "quorum", "pulsed", "notes"])
 }
 
-fn notes() -> Value {
-    list(
-        string(""),
-        "Warnings about wires and access tokens that refer to a missing board or device.",
-    )
+fn notes_schema() -> Value {
+    array_of(string())
+        .doc("Warnings about wires and access tokens that refer to a missing board or device.")
 }

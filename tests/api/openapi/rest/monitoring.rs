@@ -1,89 +1,114 @@
-//! Describes the monitoring routes that Solder shares with etcd: `/version`, `/metrics`, `/health`,
-//! and the probes `/livez` and `/readyz`.
-//!
-//! This file has no tests. It builds a part of `docs/openapi.json`, the OpenAPI description of the
-//! HTTP API, against which the tests' HTTP client checks responses. The last argument of a builder
-//! such as `string` is the description, and `object` takes the required fields first.
+//! Builds the part of `docs/openapi.json` that describes the monitoring routes that Solder shares
+//! with etcd: `/version`, `/metrics`, `/health`, and the probes `/livez` and `/readyz`.
 
 use serde_json::{Value, json};
 
-use super::operation;
+use super::operation::Operation;
 use crate::api::openapi::builders::{
-    JSON, TEXT, boolean, enumeration, list, object, parameter, query, response, string,
-    text_response,
+    Annotate as _, JSON, TEXT, array_of, boolean, object, query_parameter, response, string,
+    string_enum, text_response,
 };
 use crate::api::openapi::errors::text_errors;
 
+/// A route that runs several health checks. Each check also has its own route below it.
+struct Probe {
+    name: &'static str,
+    summary: &'static str,
+    checks: &'static [&'static str],
+}
+
+const PROBES: [Probe; 2] = [
+    Probe {
+        name: "livez",
+        summary: "Checks that the process is working",
+        checks: &["serializable_read"],
+    },
+    Probe {
+        name: "readyz",
+        summary: "Checks that the board can serve requests",
+        checks: &["data_corruption", "serializable_read", "linearizable_read", "non_learner"],
+    },
+];
+
+/// The error statuses that a monitoring route can return.
+const ERROR_STATUSES: [u16; 5] = [400, 401, 403, 429, 503];
+
 pub(super) fn add_paths(paths: &mut Value) {
-    paths["/version"] = version();
-    paths["/metrics"] = metrics();
-    paths["/health"] = health();
-
-    add_probe(paths, "livez", "Checks that the process is working", &["serializable_read"]);
-    let checks = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
-    add_probe(paths, "readyz", "Checks that the board can serve requests", &checks);
+    paths["/version"] = json!({"get": get_version()});
+    paths["/metrics"] = json!({"get": get_metrics()});
+    paths["/health"] = json!({"get": get_health()});
+    for probe in PROBES {
+        add_probe(paths, probe);
+    }
 }
 
-/// Describes a path that has only the method GET.
-fn get_only(name: &str, summary: &str, parameters: Value, responses: Value) -> Value {
-    let id = format!("Monitoring_{name}");
-    let errors = text_errors(&[400, 401, 403, 429, 503]);
-    json!({"get": operation(&id, summary, parameters, errors, responses)})
+fn monitoring_operation(name: &str, summary: &str) -> Operation {
+    Operation::with_errors(&format!("Monitoring_{name}"), summary, text_errors(&ERROR_STATUSES))
 }
 
-fn exclude(description: &str) -> Value {
-    parameter("query", "exclude", list(string(""), ""), description)
-}
-
-fn version() -> Value {
-    let versions = json!({
-        "etcdserver": string("The etcd version whose API Solder implements."),
-        "etcdcluster": string("etcd's cluster version, or `not_decided`."),
+fn get_version() -> Value {
+    let properties = json!({
+        "etcdserver": string().doc("The etcd version whose API Solder implements."),
+        "etcdcluster": string().doc("etcd's cluster version, or `not_decided`."),
     });
-    let mut success = response("Success.", JSON, object(&["etcdserver", "etcdcluster"], versions));
+    let versions = object(properties).required(&["etcdserver", "etcdcluster"]);
+
+    let mut success = response("Success.", JSON, versions);
     success["headers"]["Solder-Version"] =
-        json!({"description": "Solder's own version.", "required": true, "schema": string("")});
-    get_only("Version", "Returns the versions", json!([]), json!({"200": success}))
+        json!({"description": "Solder's own version.", "required": true, "schema": string()});
+
+    monitoring_operation("Version", "Returns the versions").response(200, success).build()
 }
 
-fn metrics() -> Value {
-    let success = text_response("The metrics in the Prometheus text format.");
-    get_only("Metrics", "Returns the metrics", json!([]), json!({"200": success}))
+fn get_metrics() -> Value {
+    monitoring_operation("Metrics", "Returns the metrics")
+        .response(200, text_response("The metrics in the Prometheus text format."))
+        .build()
 }
 
-fn health() -> Value {
-    let properties = json!({"health": enumeration(&["true"], ""), "reason": string("")});
-    let content = object(&["health", "reason"], properties);
-    let body = json!({"type": "string", "contentMediaType": JSON, "contentSchema": content});
+fn get_health() -> Value {
+    let serializable = query_parameter("serializable", boolean())
+        .doc("Checks only this member, so that no leader is needed.");
+    let exclude = query_parameter("exclude", array_of(string()))
+        .doc("Alarms to ignore: `NOSPACE` or `CORRUPT`.");
+
+    let properties = json!({"health": string_enum(&["true"]), "reason": string()});
+    let result = object(properties).required(&["health", "reason"]);
+    let json_as_text = json!({"type": "string", "contentMediaType": JSON, "contentSchema": result});
+
     let healthy = "The member is healthy. As in etcd, the body is JSON despite its content type.";
     let unhealthy = "The member is unhealthy. The body is JSON in which `health` is `\"false\"`, \
         unless there are too many connections.";
-    let responses = json!({"200": response(healthy, TEXT, body), "503": text_response(unhealthy)});
 
-    let serializable = "Checks only this member, so that no leader is needed.";
-    let parameters = json!([
-        parameter("query", "serializable", boolean(""), serializable),
-        exclude("Alarms to ignore: `NOSPACE` or `CORRUPT`."),
-    ]);
-    get_only("Health", "Runs etcd's health check", parameters, responses)
+    monitoring_operation("Health", "Runs etcd's health check")
+        .parameters([serializable, exclude])
+        .response(200, response(healthy, TEXT, json_as_text))
+        .response(503, text_response(unhealthy))
+        .build()
 }
 
-/// Adds `/PROBE`, which runs all checks, and `/PROBE/CHECK` for each check.
-fn add_probe(paths: &mut Value, probe: &str, summary: &str, checks: &[&str]) {
-    let mut verbose = query("verbose", "If present, lists the checks even if all pass.");
-    verbose["allowEmptyValue"] = true.into();
-    let responses = json!({
-        "200": text_response("`ok`."),
-        "503": text_response("The results of the checks, with the reason for each failure."),
-    });
+fn add_probe(paths: &mut Value, Probe { name, summary, checks }: Probe) {
+    let exclude = query_parameter("exclude", array_of(string())).doc("Checks to skip.");
+    let all_checks = probe_operation(name, summary).parameters([verbose(), exclude]).build();
+    paths[format!("/{name}")] = json!({"get": all_checks});
 
-    let parameters = json!([verbose, exclude("Checks to skip.")]);
-    paths[format!("/{probe}")] = get_only(probe, summary, parameters, responses.clone());
-
-    let summary = format!("Runs one check of `/{probe}`");
     for check in checks {
-        let name = format!("{probe}_{check}");
-        paths[format!("/{probe}/{check}")] =
-            get_only(&name, &summary, json!([verbose]), responses.clone());
+        let summary = format!("Runs one check of `/{name}`");
+        let one_check =
+            probe_operation(&format!("{name}_{check}"), &summary).parameters([verbose()]).build();
+        paths[format!("/{name}/{check}")] = json!({"get": one_check});
     }
+}
+
+fn probe_operation(name: &str, summary: &str) -> Operation {
+    let failure = "The results of the checks, with the reason for each failure.";
+    monitoring_operation(name, summary)
+        .response(200, text_response("`ok`."))
+        .response(503, text_response(failure))
+}
+
+fn verbose() -> Value {
+    query_parameter("verbose", string())
+        .allow_empty()
+        .doc("If present, lists the checks even if all pass.")
 }

@@ -1,0 +1,26 @@
+//! Builds the part of `docs/openapi.json` that describes `/singletons`. A singleton is a systemd
+//! unit that runs only on the board that holds its lock.
+
+use serde_json::{Value, json};
+
+use super::operation::Operation;
+use crate::api::openapi::builders::{
+    Annotate as _, array_of, boolean, map_of, nullable_string, object, string,
+};
+
+pub(super) fn add_paths(paths: &mut Value) {
+    let list = Operation::new("Services_Singletons", "Lists all singletons")
+        .returns_json(array_of(singleton_schema()))
+        .build();
+    paths["/singletons"] = json!({"get": list});
+}
+
+fn singleton_schema() -> Value {
+    let properties = json!({
+        "unit": string().doc("The systemd unit."),
+        "holder": nullable_string().doc("The board that holds the lock, if it is known."),
+        "is_running": boolean(),
+        "boards": map_of(string()).doc("The boards that can run the unit, with their last errors."),
+    });
+    object(properties).required(&["unit", "is_running"])
+}
