@@ -1,23 +1,15 @@
-//! Compares a JSON response with the recorded one.
+//! Compares a JSON response with the one that was recorded from etcd.
 //!
 //! The order of fields does not matter, and a missing field equals one with its proto3 default.
-//! Everything else matters, including the type: a 64-bit number must be a string.
+//! Everything else matters, including the type: a 64-bit number must be a string. The recorded
+//! value may contain these patterns:
 //!
-//! A case can relax the comparison:
-//!
-//! | In the case | Meaning |
+//! | Pattern | Matches |
 //! |---|---|
-//! | `"ignore": [PATH]` in a step | Skips these values |
-//! | `"approx": {PATH: N}` in a step | Lets a number differ by up to `N` |
-//! | `"{{u64}}"`, `"{{u32}}"`, `"{{text}}"` | Matches any value of this type |
-//! | `"{{any}}"`, `"{{opt}}"` | Matches any value. With `opt`, it may also be missing |
-//! | `{"$unordered": LIST}` | Matches these items in any order |
-//! | `{"$contains": LIST}` | Also allows other items |
-//!
-//! A path looks like `kvs[0].lease`, and `*` matches any field name or index.
-//!
-//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
-//! requests and responses were recorded from etcd.
+//! | `"{{u64}}"`, `"{{u32}}"`, `"{{text}}"` | Any value of this type |
+//! | `"{{any}}"`, `"{{opt}}"` | Any value. With `opt`, it may also be missing |
+//! | `{"$unordered": LIST}` | These items in any order |
+//! | `{"$contains": LIST}` | These items in any order, and any others |
 
 use std::fmt::{self, Display};
 
@@ -26,38 +18,56 @@ use serde_json::{Map, Value, json};
 /// The names of enum values that are zero.
 const DEFAULT_ENUM_NAMES: [&str; 3] = ["PUT", "READ", "NONE"];
 
-/// Describes each difference between the values, with the `ignore` and `approx` options of `step`.
-pub(super) fn differences(step: &Value, expected: &Value, actual: &Value) -> Vec<String> {
-    let mut comparison = Comparison::default();
-    for path in step["ignore"].as_array().into_iter().flatten() {
-        comparison.ignored.push(parse_path(path.as_str().unwrap()));
-    }
-    for (path, tolerance) in step["approx"].as_object().into_iter().flatten() {
-        comparison.tolerances.push((parse_path(path), tolerance.as_i64().unwrap().into()));
+/// Exceptions from an exact comparison. Each has a path such as `kvs[0].lease`, in which `*`
+/// matches any field name or index.
+#[derive(Default)]
+pub(super) struct Leniency {
+    ignored: Vec<Path>,
+    /// The paths of numbers, each with the largest allowed difference.
+    tolerances: Vec<(Path, i128)>,
+}
+
+impl Leniency {
+    pub(super) fn ignore(&mut self, path: &str) {
+        self.ignored.push(parse_path(path));
     }
 
+    pub(super) fn allow_difference(&mut self, path: &str, tolerance: i64) {
+        self.tolerances.push((parse_path(path), tolerance.into()));
+    }
+
+    fn ignores(&self, path: &Path) -> bool {
+        self.ignored.iter().any(|pattern| path_matches(pattern, path))
+    }
+
+    fn tolerance_at(&self, path: &Path) -> Option<i128> {
+        let (_, tolerance) =
+            self.tolerances.iter().find(|(pattern, _)| path_matches(pattern, path))?;
+        Some(*tolerance)
+    }
+}
+
+/// Describes each difference between the values.
+pub(super) fn differences(leniency: &Leniency, expected: &Value, actual: &Value) -> Vec<String> {
+    let mut comparison = Comparison { leniency, path: Path::new(), differences: Vec::new() };
     comparison.compare(expected, actual);
     comparison.differences
 }
 
 /// A recursive walk over two values.
-#[derive(Default)]
-struct Comparison {
-    /// The patterns in the step's `ignore`.
-    ignored: Vec<Path>,
-    /// The patterns in the step's `approx`, each with the largest allowed difference.
-    tolerances: Vec<(Path, i128)>,
+struct Comparison<'a> {
+    leniency: &'a Leniency,
     /// The position of the values that are being compared.
     path: Path,
     differences: Vec<String>,
 }
 
-impl Comparison {
+impl Comparison<'_> {
     fn compare(&mut self, expected: &Value, actual: &Value) {
-        if self.ignored.iter().any(|pattern| self.is_at(pattern)) {
+        if self.leniency.ignores(&self.path) {
             return;
         }
-        if let Some(&(_, tolerance)) = self.tolerances.iter().find(|(path, _)| self.is_at(path)) {
+        if let Some(tolerance) = self.leniency.tolerance_at(&self.path) {
             return self.compare_approximately(expected, actual, tolerance);
         }
         if let Some(items) = expected["$contains"].as_array() {
@@ -128,9 +138,9 @@ impl Comparison {
             Value::Array(items) => items.clone(),
             other => vec![other.clone()],
         };
+        let exact = Leniency::default();
         for expected in expected_items {
-            // The null step means that `ignore` and `approx` do not apply inside these items.
-            let is_equal = |item: &Value| differences(&Value::Null, expected, item).is_empty();
+            let is_equal = |item: &Value| differences(&exact, expected, item).is_empty();
             if let Some(index) = unmatched.iter().position(is_equal) {
                 unmatched.remove(index);
             } else {
@@ -138,12 +148,6 @@ impl Comparison {
             }
         }
         unmatched
-    }
-
-    /// Returns whether the current path matches the pattern.
-    fn is_at(&self, pattern: &Path) -> bool {
-        pattern.len() == self.path.len()
-            && pattern.iter().zip(&self.path).all(|(a, b)| *a == Segment::Wildcard || a == b)
     }
 
     fn report(&mut self, expected: impl Display, actual: &Value) {
@@ -215,15 +219,24 @@ impl Display for Segment {
 
 /// Parses a path such as `kvs[0].lease` or `[*].msg.result`.
 fn parse_path(text: &str) -> Path {
-    let mut path = Vec::new();
-    for part in text.split(['.', '[']).filter(|part| !part.is_empty()) {
-        path.push(match part.strip_suffix(']') {
-            _ if part == "*" || part == "*]" => Segment::Wildcard,
-            Some(index) => Segment::Index(index.parse().unwrap()),
-            None => Segment::Field(part.to_owned()),
-        });
+    text.split(['.', '[']).filter(|part| !part.is_empty()).map(parse_segment).collect()
+}
+
+/// Parses a field name, or an index with its closing bracket.
+fn parse_segment(text: &str) -> Segment {
+    if text == "*" || text == "*]" {
+        Segment::Wildcard
+    } else if let Some(index) = text.strip_suffix(']') {
+        Segment::Index(index.parse().unwrap())
+    } else {
+        Segment::Field(text.to_owned())
     }
-    path
+}
+
+fn path_matches(pattern: &Path, path: &Path) -> bool {
+    let segment_matches =
+        |(wanted, actual): (&Segment, &Segment)| *wanted == Segment::Wildcard || wanted == actual;
+    pattern.len() == path.len() && pattern.iter().zip(path).all(segment_matches)
 }
 
 /// Returns the value at a path without wildcards, or null if there is none.
@@ -238,16 +251,6 @@ pub(super) fn value_at<'a>(mut value: &'a Value, path: &str) -> &'a Value {
     value
 }
 
-/// Reduces an error response to the fields that are compared.
-pub(super) fn code_and_message(error: &Value) -> Value {
-    let (Some(code), Some(message)) = (error.get("code"), error.get("message")) else {
-        return error.clone();
-    };
-    // Go's protobuf library randomly uses a non-breaking space in its errors.
-    let message = message.as_str().map(|text| text.replace('\u{a0}', " "));
-    json!({"code": code, "message": message})
-}
-
 /// Shortens a text for a failure message.
 pub(super) fn truncate(text: &str) -> String {
     match text.char_indices().nth(300) {
@@ -259,10 +262,12 @@ pub(super) fn truncate(text: &str) -> String {
 mod tests {
     use serde_json::{Value, json};
 
+    use crate::api::conformance::step::Step;
+
     /// Compares with a step that ignores `a[*].x` and `*.y`, and lets `ttl` differ by 2.
     fn count_differences(expected: Value, actual: Value) -> usize {
-        let step = json!({"ignore": ["a[*].x", "*.y"], "approx": {"ttl": 2}});
-        super::differences(&step, &expected, &actual).len()
+        let step = Step::new(json!({"ignore": ["a[*].x", "*.y"], "approx": {"ttl": 2}}));
+        super::differences(&step.leniency(), &expected, &actual).len()
     }
 
     #[test]

@@ -1,15 +1,18 @@
 //! Replays requests that were recorded from etcd 3.5.30's HTTP/JSON gateway, and compares Solder's
 //! responses with the recorded ones.
 //!
-//! Each file in `cases/` is a case: a list of steps, which `runner` describes. The first word of
+//! Each file in `cases/` is a case: a list of steps, which `step` describes. The first word of
 //! its name is its group, such as `kv` or `lease`. Each group is one test against a single server.
 //! Two more tests run the cases against the leader and against a follower of three members.
 //!
 //! `CASE=kv_put_basic` runs only that case.
 
 mod compare;
+mod expectation;
 mod placeholders;
+mod request;
 mod runner;
+mod step;
 mod stream;
 
 use std::collections::BTreeSet;
@@ -23,6 +26,7 @@ use test_support::program::is_etcd;
 use test_support::{Cluster, Server, repo_path};
 
 use self::runner::{Failure, run_steps};
+use self::step::Step;
 
 /// The groups and cases whose recorded member list or alarms are those of a single member.
 const SINGLE_MEMBER_ONLY: [&str; 3] = ["cluster", "maintenance_corrupt", "maintenance_nospace"];
@@ -40,9 +44,9 @@ const TIMEOUT_ADVICE: &str = "notes: expected null, got [\"the timeouts are too 
 
 struct Case {
     name: String,
-    steps: Vec<Value>,
+    steps: Vec<Step>,
     /// Whether the case needs a new, empty store. The other cases share one.
-    needs_fresh: bool,
+    needs_empty_store: bool,
 }
 
 impl Case {
@@ -51,8 +55,8 @@ impl Case {
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         Case {
             name: path.file_stem().unwrap().to_string_lossy().into_owned(),
-            steps: json["steps"].as_array().unwrap().clone(),
-            needs_fresh: json["needs_fresh"] == true,
+            steps: json["steps"].as_array().unwrap().iter().cloned().map(Step::new).collect(),
+            needs_empty_store: json["needs_fresh"] == true,
         }
     }
 
@@ -113,7 +117,7 @@ fn run_group(group: &str) {
         if case.group() != group || !case.is_selected() {
             continue;
         }
-        let server = if case.needs_fresh {
+        let server = if case.needs_empty_store {
             &Server::new().args(flags).started()
         } else {
             &*shared_server.get_or_insert_with(|| Server::new().started())
@@ -160,27 +164,35 @@ fn run_cases_in_cluster(cases: impl Iterator<Item = Case>, role: Role) {
         if !case.can_run_in_cluster() || !case.is_selected() {
             continue;
         }
-        let cluster = if case.needs_fresh {
+        let cluster = if case.needs_empty_store {
             &Cluster::with_voters(3)
         } else {
             &*shared_cluster.get_or_insert_with(|| Cluster::with_voters(3))
         };
 
-        let mut case_failures = run_case_at(cluster, role, &case);
-        for _ in 0..2 {
-            if !case_failures.is_empty() && TIMING_SENSITIVE.contains(&case.name.as_str()) {
-                case_failures = run_case_at(cluster, role, &case);
-            }
-        }
-        failures.extend(case_failures);
+        failures.extend(run_case_with_retries(cluster, role, &case));
     }
     assert_no_failures(&failures);
+}
+
+/// Returns the failures of the last attempt.
+fn run_case_with_retries(cluster: &Cluster, role: Role, case: &Case) -> Vec<Failure> {
+    let attempts_max = if TIMING_SENSITIVE.contains(&case.name.as_str()) { 3 } else { 1 };
+
+    let mut failures = Vec::new();
+    for _ in 0..attempts_max {
+        failures = run_case_at(cluster, role, case);
+        if failures.is_empty() {
+            break;
+        }
+    }
+    failures
 }
 
 fn run_case_at(cluster: &Cluster, role: Role, case: &Case) -> Vec<Failure> {
     let mut steps = case.steps.clone();
     if role == Role::Follower {
-        steps.retain(|step| step["path"] != LEADER_ONLY_PATH);
+        steps.retain(|step| step.path() != LEADER_ONLY_PATH);
     }
     let member = match role {
         Role::Leader => cluster.leader(),

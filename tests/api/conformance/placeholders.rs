@@ -1,4 +1,5 @@
-//! Expands the placeholders in a recorded case, so that it can run on a store that is not empty.
+//! Expands the placeholders in a conformance case, a JSON file of requests and responses that were
+//! recorded from etcd. The placeholders let a case run on a store that is not empty.
 //!
 //! | Placeholder | Expands to |
 //! |---|---|
@@ -13,14 +14,18 @@
 //! | `{"$rep": [TEXT, COUNT]}` | The repeated text, in base64 |
 //!
 //! Wildcards such as `{{any}}` are left for `compare`.
-//!
-//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
-//! requests and responses were recorded from etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde_json::{Map, Value};
 use test_support::client::{b64, prefix_end};
+
+/// These IDs all have 19 decimal and 16 hexadecimal digits, so they sort alike as numbers and as
+/// text.
+const LEASE_IDS: Range<i64> = 0x1000_0000_0000_0000..0x2000_0000_0000_0000;
+
+const LEASES_PER_CASE_MAX: i64 = 1000;
 
 /// The values of one case's placeholders.
 pub(super) struct Placeholders {
@@ -37,11 +42,9 @@ pub(super) struct Placeholders {
 impl Placeholders {
     pub(super) fn new(start_revision: i64) -> Placeholders {
         Placeholders {
-            key_prefix: format!("q{:07x}/", fastrand::u32(..1 << 28)),
+            key_prefix: format!("q{:07x}/", fastrand::u32(..0x1000_0000)),
             start_revision,
-            // IDs in this range all have 19 decimal and 16 hexadecimal digits, so they sort alike
-            // as numbers and as text. Subtracting 1000 leaves space for the N that `{{LN}}` adds.
-            lease_id_base: fastrand::i64(1 << 60..(1 << 61) - 1000),
+            lease_id_base: fastrand::i64(LEASE_IDS.start..LEASE_IDS.end - LEASES_PER_CASE_MAX),
             used_lease_ids: BTreeSet::new(),
             captured: BTreeMap::new(),
         }

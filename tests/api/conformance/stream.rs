@@ -1,10 +1,8 @@
-//! A streaming response, such as a watch, that stays open across the steps of a case.
+//! A streaming response, such as a watch, that stays open across the steps of a conformance case.
 //!
-//! Servers may group watch events into messages differently, so a case expects *items*. Each event
-//! is an item `{"watch_id": ID, "event": EVENT}`. Any other message is an item `{"msg": MESSAGE}`.
-//!
-//! The conformance tests replay *cases*: JSON files in `cases/`, each with a list of steps whose
-//! requests and responses were recorded from etcd.
+//! Servers may group watch events into messages differently, so the stream is compared as a list of
+//! *items*. An event is the item `{"watch_id": ID, "event": EVENT}`. Any other message is the item
+//! `{"msg": MESSAGE}`.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -17,15 +15,22 @@ use test_support::client::number;
 use test_support::http::{self, Connection, Stream};
 
 use super::compare::truncate;
-use super::runner::OwnedRequest;
+use super::request::OwnedRequest;
 
 /// Longer than any case leaves a stream idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// How a message with watch events becomes items.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Grouping {
+    /// Each event is an item.
+    ByEvent,
+    /// The whole message is one item.
+    ByMessage,
+}
+
 /// A stream that another thread reads, so that a step can wait for messages with a timeout.
 pub(super) struct BackgroundStream {
-    /// If set, a message with events is one item too.
-    pub(super) keeps_messages_whole: bool,
     /// A second handle to the reading thread's socket, with which `close` interrupts that thread.
     socket: TcpStream,
     /// The messages from the reading thread. An error is the last one.
@@ -54,7 +59,6 @@ impl BackgroundStream {
         });
 
         Ok(BackgroundStream {
-            keeps_messages_whole: false,
             socket,
             lines,
             has_ended: false,
@@ -82,12 +86,17 @@ impl BackgroundStream {
     }
 
     /// Waits for `count` items. Returns those that arrive in time, and any problems with them.
-    pub(super) fn receive(&mut self, count: usize, timeout: Duration) -> (Vec<Value>, Vec<String>) {
+    pub(super) fn receive(
+        &mut self,
+        count: usize,
+        grouping: Grouping,
+        timeout: Duration,
+    ) -> (Vec<Value>, Vec<String>) {
         let deadline = Instant::now() + timeout;
         let mut problems = Vec::new();
         while self.items.len() < count {
             match self.next_line(deadline.saturating_duration_since(Instant::now())) {
-                Some(Ok(line)) => problems.extend(self.add_message(&line)),
+                Some(Ok(line)) => problems.extend(self.add_message(&line, grouping)),
                 Some(Err(error)) => problems.push(format!("the stream ended: {error}")),
                 None => break,
             }
@@ -116,14 +125,14 @@ impl BackgroundStream {
     }
 
     /// Splits a message into items. Returns a problem if the message is invalid.
-    fn add_message(&mut self, line: &str) -> Option<String> {
+    fn add_message(&mut self, line: &str, grouping: Grouping) -> Option<String> {
         let message: Value = match serde_json::from_str(line) {
             Ok(message) => message,
             Err(error) => return Some(format!("{error}: {}", truncate(line))),
         };
         let result = &message["result"];
         let events = result["events"].as_array().cloned().unwrap_or_default();
-        if self.keeps_messages_whole || events.is_empty() {
+        if grouping == Grouping::ByMessage || events.is_empty() {
             self.items.push(json!({"msg": message}));
             return None;
         }
@@ -137,13 +146,10 @@ impl BackgroundStream {
         self.check_revisions(watch_id, result, &revisions)
     }
 
-    /// Checks what the grouping of events must guarantee. `revisions` are those of the events in
-    /// `result`, oldest first, and there is at least one.
+    /// Checks that the events of one revision are not spread over two messages, unless the first
+    /// was marked as a fragment. Also checks that no event is newer than its message's header.
     ///
-    /// A transaction gives all its events the same revision, and a watch must get them in one
-    /// message. The exception is a watch that has asked for `fragment`: the server may then split a
-    /// large message, and marks each part except the last as a fragment. Also, no event may be
-    /// newer than the revision in its message's header.
+    /// `revisions` are those of the events in `result`, oldest first. There is at least one.
     fn check_revisions(
         &mut self,
         watch_id: &str,
