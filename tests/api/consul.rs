@@ -1,12 +1,8 @@
-//! Consul's service discovery API under `/v1`. `tests/clients/consul` also compares the responses
-//! with those of a real Consul.
+//! Consul's service discovery API under `/v1`. A Consul *node* is a board.
 //!
 //! Each response has an index. A *blocking query* sends it back as `?index=N`, and the server then
-//! waits until the result has changed.
-//!
-//! Solder stores a service's instance in the key `services/NAME/BOARD`, so a test can also add an
-//! instance by writing its address there. A Consul *node* is a board. `skip_on_etcd` skips a test
-//! if the suite is running against etcd.
+//! waits until the result has changed. Some tests add an instance of a service directly, by writing
+//! its address to the key `services/NAME/BOARD`.
 
 use std::net::TcpListener;
 
@@ -42,7 +38,7 @@ fn get(server: &Server, path: &str) -> Value {
     send(server, "GET", path, "").ok_json()
 }
 
-fn index(response: &Response) -> u64 {
+fn consul_index(response: &Response) -> u64 {
     response.header("x-consul-index").unwrap().parse().unwrap()
 }
 
@@ -57,7 +53,7 @@ fn wait_for_count(server: &Server, path: &str, count: usize) {
 /// Starts a blocking query. Returns its connection and the current index.
 fn start_blocking_query(server: &Server, path: &str) -> (Connection, u64) {
     let mut connection = connect(server);
-    let current = index(&connection.send("GET", path, &[], b""));
+    let current = consul_index(&connection.send("GET", path, &[], b""));
 
     connection.request("GET", &format!("{path}?index={current}"), &[], b"");
     (connection, current)
@@ -108,15 +104,15 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
     put(&server, "/v1/agent/check/pass/service:job", "");
     let passed = checks.receive();
     assert_eq!(passed.ok_json()[0]["Status"], "passing");
-    assert!(index(&passed) > first_index);
+    assert!(consul_index(&passed) > first_index);
 
     // The query for names has ignored both writes, and wakes only for a new service.
     put(&server, REGISTER, r#"{"Name": "web"}"#);
     assert_eq!(names.receive().ok_json(), json!({"job": [], "web": []}));
 
     // Without a change, a query times out and returns the same index.
-    let expiring = format!("/v1/health/checks/job?index={}&wait=10ms", index(&passed));
-    assert_eq!(index(&send(&server, "GET", &expiring, "")), index(&passed));
+    let expiring = format!("/v1/health/checks/job?index={}&wait=10ms", consul_index(&passed));
+    assert_eq!(consul_index(&send(&server, "GET", &expiring, "")), consul_index(&passed));
 }
 
 #[test]
@@ -132,7 +128,7 @@ fn removing_the_last_instance_raises_the_index() {
 
     let response = waiter.receive();
     assert_eq!(response.ok_json(), json!([]));
-    assert!(index(&response) > first_index);
+    assert!(consul_index(&response) > first_index);
 }
 
 /// After a restore, a client may send an index that is newer than the store. It must not block.

@@ -1,10 +1,7 @@
-//! Decides whether the responses of etcd and Solder are equivalent.
+//! Decides whether the responses of etcd and Solder to the same random request are equivalent.
 //!
 //! These may differ: cluster and member IDs, the Raft term, the order of unordered lists, the
 //! remaining time of a lease, and the wording of JSON parse errors.
-//!
-//! This file is part of the differential test, which sends the same random requests to etcd and to
-//! Solder, and compares their responses.
 
 use std::fmt;
 
@@ -119,12 +116,16 @@ pub(super) fn difference(
     }
     if !etcd.is_success() {
         let are_parse_errors = etcd.is_parse_error() && solder.is_parse_error();
-        return (!are_parse_errors && etcd.body != solder.body).then_some("the error differs");
+        let is_same_error = are_parse_errors || etcd.body == solder.body;
+        return if is_same_error { None } else { Some("the error differs") };
     }
     if etcd.had_cluster_fields != solder.had_cluster_fields {
         return Some("the header lacks a field");
     }
-    (stable_body(call, etcd) != stable_body(call, solder)).then_some("the body differs")
+    if stable_body(call, etcd) != stable_body(call, solder) {
+        return Some("the body differs");
+    }
+    None
 }
 
 /// Returns the body with unordered lists sorted, and without values that depend on the time.
@@ -134,9 +135,10 @@ fn stable_body(call: &Call, response: &NormalizedResponse) -> Value {
 
     if call.path.ends_with("/lease/timetolive") {
         sort_list(&mut body, "keys");
-        // Keep only whether the lease is missing, which a TTL of -1 means.
+        // The remaining time varies, so keep only whether the lease exists.
         if let Some(ttl) = body.get_mut("TTL") {
-            *ttl = Value::Bool(ttl == "-1");
+            let is_lease_missing = ttl == "-1";
+            *ttl = Value::Bool(is_lease_missing);
         }
     }
     body

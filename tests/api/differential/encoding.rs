@@ -1,19 +1,17 @@
-//! Encodes a request as JSON, with a random choice among the forms that protobuf's JSON mapping
-//! allows: camelCase names, numbers as strings, URL-safe base64, and so on.
+//! Encodes the requests of the differential test, which sends them to both etcd and Solder.
 //!
-//! One request in ten is also fuzzed, so that it may have wrong types or broken syntax.
-//!
-//! This file is part of the differential test, which sends the same random requests to etcd and to
-//! Solder, and compares their responses.
+//! The encoder chooses randomly among the forms that protobuf's JSON mapping allows: camelCase
+//! names, numbers as strings, URL-safe base64, and so on. One request in ten is also fuzzed, so
+//! that it may have wrong types or broken syntax.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use fastrand::Rng;
 
 /// A protobuf value, before it is encoded.
-pub(super) enum Proto {
+pub(super) enum ProtoValue {
     Message(Vec<Field>),
-    List(Vec<Proto>),
+    List(Vec<ProtoValue>),
     Number(i64),
     Bytes(Vec<u8>),
     Bool(bool),
@@ -22,7 +20,7 @@ pub(super) enum Proto {
 }
 
 /// The name and the value of a message's field.
-pub(super) type Field = (&'static str, Proto);
+pub(super) type Field = (&'static str, ProtoValue);
 
 /// JSON values that are invalid for most fields.
 const FUZZ_VALUES: [&str; 24] = [
@@ -62,8 +60,12 @@ const UNKNOWN_FIELDS: [&str; 6] = [
     "\"\\u006bez\":\"\"",
 ];
 
+/// Some parsers read a number with a point or an exponent as a float. A 64-bit float holds
+/// integers exactly up to 2^53, and this limit is safely below that.
+const EXACT_FLOAT_LIMIT: u64 = 1 << 50;
+
 /// Encodes a message in a random form, which may be invalid.
-pub(super) fn encode_randomly(message: &Proto, rng: &mut Rng) -> String {
+pub(super) fn encode_randomly(message: &ProtoValue, rng: &mut Rng) -> String {
     let is_fuzzed = rng.u32(..10) == 0;
     let mut json = Encoder { rng, is_fuzzed }.value(message);
     if is_fuzzed {
@@ -73,7 +75,7 @@ pub(super) fn encode_randomly(message: &Proto, rng: &mut Rng) -> String {
 }
 
 /// Encodes a message in a valid form, which is the same on every call.
-pub(super) fn encode_valid(message: &Proto) -> String {
+pub(super) fn encode_valid(message: &ProtoValue) -> String {
     Encoder { rng: &mut Rng::with_seed(0), is_fuzzed: false }.value(message)
 }
 
@@ -110,17 +112,17 @@ impl Encoder<'_> {
         if self.one_in(20) { " \n" } else { "" }
     }
 
-    fn value(&mut self, value: &Proto) -> String {
+    fn value(&mut self, value: &ProtoValue) -> String {
         if self.is_fuzzed && self.one_in(12) {
             return self.pick(&FUZZ_VALUES).to_owned();
         }
         match value {
-            Proto::Message(fields) => self.message(fields),
-            Proto::List(items) => self.list(items),
-            Proto::Number(number) => self.number(*number),
-            Proto::Bytes(bytes) => self.bytes(bytes),
-            Proto::Bool(value) => value.to_string(),
-            Proto::Enum(name, number) => self.enum_value(name, *number),
+            ProtoValue::Message(fields) => self.message(fields),
+            ProtoValue::List(items) => self.list(items),
+            ProtoValue::Number(number) => self.number(*number),
+            ProtoValue::Bytes(bytes) => self.bytes(bytes),
+            ProtoValue::Bool(value) => value.to_string(),
+            ProtoValue::Enum(name, number) => self.enum_value(name, *number),
         }
     }
 
@@ -150,7 +152,7 @@ impl Encoder<'_> {
         format!("{whitespace}\"{name}\":{}", self.value(value))
     }
 
-    fn list(&mut self, items: &[Proto]) -> String {
+    fn list(&mut self, items: &[ProtoValue]) -> String {
         let mut encoded = Vec::new();
         for item in items {
             encoded.push(format!("{}{}", self.whitespace(), self.value(item)));
@@ -159,13 +161,10 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, number: i64) -> String {
-        // With a point or an exponent, some parsers read a float, which would round a large number.
-        // A 64-bit float holds integers exactly up to 2^53, and 2^50 is safely below that.
-        let fits_float = number.unsigned_abs() < 1 << 50;
+        let fits_float = number.unsigned_abs() < EXACT_FLOAT_LIMIT;
         match self.rng.u32(..12) {
             0 if fits_float => format!("{number}.0"),
-            // Ten times the number, with the exponent -1. For zero, that would be the invalid
-            // `00e-1`.
+            // 7 becomes `70e-1`. Zero would become the invalid `00e-1`.
             1 if fits_float && number != 0 => format!("{number}0e-1"),
             2 if fits_float => format!("\"{number}.00\""),
             3 if fits_float => format!("\"{number}e0\""),

@@ -1,22 +1,18 @@
-//! Generates random KV, lease and watch requests from a seed.
+//! Generates the random KV, lease and watch requests that the differential test sends to both etcd
+//! and Solder.
 //!
 //! The generator tracks the store's current and compacted revisions, so that requests often hit
 //! those boundaries. It avoids the requests that Solder deliberately rejects: keys over 1 KiB, and
-//! transactions nested more than 16 deep.
-//!
-//! This file is part of the differential test, which sends the same random requests to etcd and to
-//! Solder, and compares their responses.
-//!
-//! A request is built as a `Proto` value, with the field names of etcd's API. `encoding` then turns
-//! it into JSON. The numbers in `one_in` and in the `match` ranges are only probabilities.
+//! transactions nested more than 16 deep. Where a `match` chooses by a random number, the width of
+//! each range is the weight of that choice.
 
 use std::fmt;
 
 use fastrand::Rng;
 
 use super::compare::NormalizedResponse;
-use super::encoding::Proto::{Bool, Bytes, Enum, List, Message, Number};
-use super::encoding::{Field, Proto, encode_randomly, encode_valid};
+use super::encoding::ProtoValue::{Bool, Bytes, Enum, List, Message, Number};
+use super::encoding::{Field, ProtoValue, encode_randomly, encode_valid};
 
 /// There are few keys, so that requests overlap. With more than 12, etcd's sort is not stable, and
 /// the order of equal rows would be undefined.
@@ -34,24 +30,29 @@ const VALUES: [&[u8]; 7] =
 
 const LEASE_IDS: [i64; 5] = [7, 8, 9, -5, i64::MAX];
 
+const NO_LEASE: i64 = 0;
 const UNKNOWN_LEASE_ID: i64 = 12345;
 
-// The names and numbers of enum values. `BOGUS` is invalid.
-const SORT_ORDERS: [(&str, i64); 5] =
+/// The name and the number of a protobuf enum's value. The name `BOGUS` is invalid.
+type EnumValue = (&'static str, i64);
+
+const SORT_ORDERS: [EnumValue; 5] =
     [("NONE", 0), ("ASCEND", 1), ("DESCEND", 2), ("BOGUS", 7), ("BOGUS", -1)];
 /// Here only the name is invalid, because an invalid number makes etcd panic.
-const SORT_TARGETS: [(&str, i64); 6] =
+const SORT_TARGETS: [EnumValue; 6] =
     [("KEY", 0), ("VERSION", 1), ("CREATE", 2), ("MOD", 3), ("VALUE", 4), ("BOGUS", 0)];
-const COMPARE_RESULTS: [(&str, i64); 5] =
+const COMPARE_RESULTS: [EnumValue; 5] =
     [("EQUAL", 0), ("GREATER", 1), ("LESS", 2), ("NOT_EQUAL", 3), ("BOGUS", 4)];
-const COMPARE_TARGETS: [(&str, i64); 5] =
+const COMPARE_TARGETS: [EnumValue; 5] =
     [("VERSION", 0), ("CREATE", 1), ("MOD", 2), ("VALUE", 3), ("LEASE", 4)];
-const WATCH_FILTERS: [(&str, i64); 2] = [("NOPUT", 0), ("NODELETE", 1)];
+const WATCH_FILTERS: [EnumValue; 2] = [("NOPUT", 0), ("NODELETE", 1)];
 
 /// The field that holds the operand of a comparison, by the number of its target.
 const COMPARE_OPERANDS: [&str; 5] =
     ["version", "create_revision", "mod_revision", "value", "lease"];
 
+/// The depth of a transaction that is not nested in another.
+const TOP_LEVEL: u32 = 0;
 const TXN_DEPTH_MAX: u32 = 3;
 
 /// An encoded request.
@@ -91,8 +92,7 @@ impl Generator {
             0..22 => ("/v3/kv/put", self.put()),
             22..52 => ("/v3/kv/range", self.range()),
             52..62 => ("/v3/kv/deleterange", self.delete()),
-            // 0 is the nesting depth.
-            62..86 => ("/v3/kv/txn", self.txn(0)),
+            62..86 => ("/v3/kv/txn", self.txn(TOP_LEVEL)),
             86..88 => ("/v3/kv/compaction", self.compaction()),
             _ => self.lease_call(),
         };
@@ -111,12 +111,13 @@ impl Generator {
     /// Returns the body of a watch that starts at a revision of the history, or at the newest
     /// revision that is no longer available after compaction.
     pub(super) fn next_watch(&mut self) -> String {
-        // After a compaction at revision C, a watch can start at C, but not at C - 1. Before any
-        // compaction, the range starts at 0, which means "only future events".
-        let start_revision = self.rng.i64(self.compacted_revision.max(1) - 1..=self.revision);
+        // Before any compaction, the range starts at 0, which means "only future events".
+        let oldest_available = self.compacted_revision.max(1);
+        let start_revision = self.rng.i64(oldest_available - 1..=self.revision);
+
         let mut fields = vec![("start_revision", Number(start_revision))];
         fields.extend(self.key_range());
-        fields.extend(self.optional_bool("prev_kv", 2));
+        fields.extend(self.true_one_in(2, "prev_kv"));
         if self.one_in(3) {
             fields.push(("filters", List(vec![self.pick_enum(&WATCH_FILTERS)])));
         }
@@ -129,25 +130,25 @@ impl Generator {
 
 /// Requests.
 impl Generator {
-    fn put(&mut self) -> Proto {
+    fn put(&mut self) -> ProtoValue {
         let mut fields = vec![("key", self.key())];
-        if !self.one_in(8) {
+        if self.all_but_one_in(8) {
             fields.push(("value", self.pick_bytes(&VALUES)));
         }
         if self.one_in(4) {
             fields.push(("lease", self.lease_id()));
         }
-        fields.extend(self.optional_bool("prev_kv", 2));
+        fields.extend(self.true_one_in(2, "prev_kv"));
         if self.one_in(6) {
             // `ignore_value` keeps the stored value, and is an error together with a value.
             fields.retain(|(name, _)| *name != "value");
             fields.push(("ignore_value", Bool(true)));
         }
-        fields.extend(self.optional_bool("ignore_lease", 8));
+        fields.extend(self.true_one_in(8, "ignore_lease"));
         Message(fields)
     }
 
-    fn range(&mut self) -> Proto {
+    fn range(&mut self) -> ProtoValue {
         let mut fields = self.key_range();
         if self.one_in(3) {
             fields.push(("limit", Number(self.pick(&[-1, 0, 1, 2, 3, 5, i64::MAX, i64::MIN]))));
@@ -162,9 +163,9 @@ impl Generator {
             fields.push(("sort_target", self.pick_enum(&SORT_TARGETS)));
         }
 
-        fields.extend(self.optional_bool("serializable", 6));
-        fields.extend(self.optional_bool("keys_only", 5));
-        fields.extend(self.optional_bool("count_only", 6));
+        fields.extend(self.true_one_in(6, "serializable"));
+        fields.extend(self.true_one_in(5, "keys_only"));
+        fields.extend(self.true_one_in(6, "count_only"));
         for filter in
             ["min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"]
         {
@@ -175,39 +176,40 @@ impl Generator {
         Message(fields)
     }
 
-    fn delete(&mut self) -> Proto {
+    fn delete(&mut self) -> ProtoValue {
         let mut fields = self.key_range();
         // Often delete only one key. Otherwise the store would be empty most of the time.
         if self.one_in(2) {
             fields.retain(|(name, _)| *name != "range_end");
         }
-        fields.extend(self.optional_bool("prev_kv", 2));
+        fields.extend(self.true_one_in(2, "prev_kv"));
         Message(fields)
     }
 
-    fn txn(&mut self, depth: u32) -> Proto {
+    fn txn(&mut self, depth: u32) -> ProtoValue {
         let mut fields = Vec::new();
-        if !self.one_in(4) {
+        if self.all_but_one_in(4) {
             let count = self.rng.u32(..3);
-            fields.push(("compare", List((0..count).map(|_| self.comparison()).collect())));
+            let comparisons = (0..count).map(|_| self.comparison()).collect();
+            fields.push(("compare", List(comparisons)));
         }
         for branch in ["success", "failure"] {
-            if !self.one_in(5) {
+            if self.all_but_one_in(5) {
                 let count = self.rng.u32(..4);
-                fields
-                    .push((branch, List((0..count).map(|_| self.txn_operation(depth)).collect())));
+                let operations = (0..count).map(|_| self.txn_operation(depth)).collect();
+                fields.push((branch, List(operations)));
             }
         }
         Message(fields)
     }
 
-    fn comparison(&mut self) -> Proto {
+    fn comparison(&mut self) -> ProtoValue {
         let (result_name, result_number) = self.pick(&COMPARE_RESULTS);
         let (target_name, target_number) = self.pick(&COMPARE_TARGETS);
 
         let mut fields = vec![("key", self.key())];
         // A missing `result` means `EQUAL`. An invalid result is always sent.
-        if !self.one_in(5) || result_name == "BOGUS" {
+        if self.all_but_one_in(5) || result_name == "BOGUS" {
             fields.push(("result", Enum(result_name, result_number)));
         }
         fields.push(("target", Enum(target_name, target_number)));
@@ -217,14 +219,8 @@ impl Generator {
         if self.one_in(12) {
             operand = self.pick(&COMPARE_OPERANDS);
         }
-        if !self.one_in(12) {
-            let value = match operand {
-                "value" => self.pick_bytes(&VALUES),
-                "lease" => self.lease_id(),
-                "version" => Number(self.rng.i64(0..4)),
-                _ => Number(self.any_revision()),
-            };
-            fields.push((operand, value));
+        if self.all_but_one_in(12) {
+            fields.push((operand, self.operand_value(operand)));
         }
 
         if self.one_in(4) {
@@ -233,7 +229,16 @@ impl Generator {
         Message(fields)
     }
 
-    fn txn_operation(&mut self, depth: u32) -> Proto {
+    fn operand_value(&mut self, operand: &str) -> ProtoValue {
+        match operand {
+            "value" => self.pick_bytes(&VALUES),
+            "lease" => self.lease_id(),
+            "version" => Number(self.rng.i64(0..4)),
+            _ => Number(self.any_revision()),
+        }
+    }
+
+    fn txn_operation(&mut self, depth: u32) -> ProtoValue {
         let field = match self.rng.u32(..40) {
             // An operation without a request, which is invalid.
             0 => return Message(Vec::new()),
@@ -246,19 +251,19 @@ impl Generator {
         Message(vec![field])
     }
 
-    fn compaction(&mut self) -> Proto {
+    fn compaction(&mut self) -> ProtoValue {
         let kept_revisions = self.pick(&[0, 1, 5, 20]);
         let revision =
             if self.one_in(3) { self.any_revision() } else { self.revision - kept_revisions };
         self.pending_compaction = revision;
 
         let mut fields = vec![("revision", Number(revision))];
-        fields.extend(self.optional_bool("physical", 2));
+        fields.extend(self.true_one_in(2, "physical"));
         Message(fields)
     }
 
     /// Returns the path and the request of one of the lease calls.
-    fn lease_call(&mut self) -> (&'static str, Proto) {
+    fn lease_call(&mut self) -> (&'static str, ProtoValue) {
         let id = ("ID", self.lease_id());
         let (path, fields) = match self.rng.u32(..12) {
             0..6 => {
@@ -275,7 +280,7 @@ impl Generator {
             10 => ("/v3/kv/lease/timetolive", vec![id, ("keys", Bool(true))]),
             _ => {
                 let mut fields = vec![id];
-                fields.extend(self.optional_bool("keys", 2));
+                fields.extend(self.true_one_in(2, "keys"));
                 ("/v3/lease/timetolive", fields)
             }
         };
@@ -290,22 +295,26 @@ impl Generator {
         self.rng.u32(..n) == 0
     }
 
+    fn all_but_one_in(&mut self, n: u32) -> bool {
+        !self.one_in(n)
+    }
+
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.rng.usize(..choices.len())]
     }
 
-    fn pick_bytes(&mut self, choices: &[&[u8]]) -> Proto {
+    fn pick_bytes(&mut self, choices: &[&[u8]]) -> ProtoValue {
         Bytes(self.pick(choices).to_vec())
     }
 
-    fn pick_enum(&mut self, choices: &[(&'static str, i64)]) -> Proto {
+    fn pick_enum(&mut self, choices: &[EnumValue]) -> ProtoValue {
         let (name, number) = self.pick(choices);
         Enum(name, number)
     }
 
     /// Returns a field that is true 1 in `n` times. Otherwise it is usually absent, but sometimes
     /// explicitly false.
-    fn optional_bool(&mut self, name: &'static str, n: u32) -> Option<Field> {
+    fn true_one_in(&mut self, n: u32, name: &'static str) -> Option<Field> {
         // Of 4n equally likely numbers, four give true and one gives false.
         match self.rng.u32(..n * 4) {
             0..4 => Some((name, Bool(true))),
@@ -315,13 +324,13 @@ impl Generator {
     }
 
     /// Returns a key. Rarely it is empty, which is invalid.
-    fn key(&mut self) -> Proto {
+    fn key(&mut self) -> ProtoValue {
         if self.one_in(60) { Bytes(Vec::new()) } else { self.pick_bytes(&KEYS) }
     }
 
     fn key_range(&mut self) -> Vec<Field> {
         let mut fields = vec![("key", self.key())];
-        if !self.one_in(3) {
+        if self.all_but_one_in(3) {
             fields.push(("range_end", self.pick_bytes(&RANGE_ENDS)));
         }
         fields
@@ -343,13 +352,16 @@ impl Generator {
             6 => 0,
             7 => current,
             8 => self.pick(&[i64::MAX, i64::MIN]),
-            _ => self.rng.i64(compacted.max(1)..=current.max(compacted).max(1)),
+            _ => {
+                let oldest = compacted.max(1);
+                self.rng.i64(oldest..=current.max(oldest))
+            }
         }
     }
 
-    fn lease_id(&mut self) -> Proto {
+    fn lease_id(&mut self) -> ProtoValue {
         Number(match self.rng.u32(..12) {
-            0 => 0,
+            0 => NO_LEASE,
             1 => UNKNOWN_LEASE_ID,
             _ => self.pick(&LEASE_IDS),
         })

@@ -1,7 +1,6 @@
-//! Compares the events that etcd and Solder send for a watch that starts at an old revision.
-//!
-//! This file is part of the differential test, which sends the same random requests to etcd and to
-//! Solder, and compares their responses.
+//! Opens the same watch on etcd and on Solder, starting at an old revision, and compares the past
+//! events that they send. Each stream is turned into a *transcript*: one line for the HTTP status,
+//! and one for each event.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,23 +13,24 @@ const SILENCE: Duration = Duration::from_millis(250);
 
 /// Sends the watch request to both servers. Describes their output if it differs.
 pub(super) fn difference(etcd: SocketAddr, solder: SocketAddr, request: &str) -> Option<String> {
-    let mut lines_min = 0;
+    let mut awaited_lines = 0;
     loop {
-        let expected = with_created_first(replay(etcd, request, lines_min));
-        let actual = replay(solder, request, lines_min);
+        let expected = with_created_first(transcript(etcd, request, awaited_lines));
+        let actual = transcript(solder, request, awaited_lines);
         if expected == actual {
             return None;
         }
 
-        // A busy server may only have paused. Try again, and wait for as many lines as the other
-        // server has sent. A server that still sends fewer lines has really omitted some: `longest`
-        // then equals `lines_min`, which ends the loop.
+        // The server with the shorter transcript may only have paused on a busy machine. Unless
+        // this attempt has already waited for all the lines of the other server, try again.
         let longest = expected.len().max(actual.len());
-        if expected.len() != actual.len() && longest > lines_min {
-            lines_min = longest;
-            continue;
+        let may_be_incomplete = expected.len() != actual.len() && longest > awaited_lines;
+        if !may_be_incomplete {
+            return Some(format!(
+                "watch {request}\n  etcd:   {expected:#?}\n  solder: {actual:#?}"
+            ));
         }
-        return Some(format!("watch {request}\n  etcd:   {expected:#?}\n  solder: {actual:#?}"));
+        awaited_lines = longest;
     }
 }
 
@@ -44,16 +44,16 @@ fn with_created_first(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
-/// Runs the watch until it falls silent. Returns lines with the HTTP status and with each event.
-/// For the first `lines_min` lines, it waits much longer than [`SILENCE`].
-fn replay(address: SocketAddr, request: &str, lines_min: usize) -> Vec<String> {
+/// Runs the watch until it falls silent. For the first `awaited_lines` lines, it waits much longer
+/// than [`SILENCE`].
+fn transcript(address: SocketAddr, request: &str, awaited_lines: usize) -> Vec<String> {
     let connection = Connection::open(address).unwrap();
     let request = Request::post("/v3/watch", request.as_bytes());
     let mut stream = Stream::open(connection, &request).unwrap();
 
     let mut lines = vec![stream.status().to_string()];
     loop {
-        let timeout = if lines.len() < lines_min { RESPONSE_TIMEOUT } else { SILENCE };
+        let timeout = if lines.len() < awaited_lines { RESPONSE_TIMEOUT } else { SILENCE };
         stream.set_timeout(timeout).unwrap();
 
         let Ok(Some(message)) = stream.message() else { return lines };

@@ -1,11 +1,8 @@
 //! Hundreds of clients that use large values at the same time, with the memory of a small board.
 //! The server must queue their requests and serve them all.
 //!
-//! `benches/figures` copies the measurements that these tests print into the manual.
-//!
-//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
-//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
-//! makes the overload tests run one at a time.
+//! During each test, a `Monitor` measures the server's peak memory and the latency of a normal
+//! client. `benches/figures` copies the printed measurements into the manual.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;
@@ -22,7 +19,7 @@ use test_support::watch::ResumingWatch;
 use test_support::{Server, skip};
 
 use super::monitor::Monitor;
-use super::{connect, exclusive, post_without_reading, prefix_range};
+use super::{connect, lock_out_other_overload_tests, post_without_reading, prefix_range};
 
 const CLIENTS: usize = 256;
 /// Just below the default request limit of 1.5 MiB.
@@ -45,7 +42,7 @@ const SERVER_QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn serves_many_readers() {
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
     let address = limited.server.address();
     for index in 0..3 {
@@ -56,9 +53,9 @@ fn serves_many_readers() {
     // Each client reads one value. More would take minutes in an unoptimized build.
     let range = json!({"key": b64(b"r/1")}).to_string();
     run_clients(CLIENTS, |index| match index % 4 {
-        0 => send(address, "GET /kv/r/1", &[]).assert_ok(VALUE_BYTES),
-        1 => send(address, "GET /kv/r/2?prefix", &[]).assert_ok(VALUE_BYTES),
-        _ => send(address, "POST /v3/kv/range", &[&range]).assert_ok(VALUE_BASE64.len()),
+        0 => get(address, "/kv/r/1").assert_ok_with_min_bytes(VALUE_BYTES),
+        1 => get(address, "/kv/r/2?prefix").assert_ok_with_min_bytes(VALUE_BYTES),
+        _ => post(address, "/v3/kv/range", &[&range]).assert_ok_with_min_bytes(VALUE_BASE64.len()),
     });
 
     limited.check_memory(monitor, "256 clients read values of 1.4 MB");
@@ -66,7 +63,7 @@ fn serves_many_readers() {
 
 #[test]
 fn serves_many_writers() {
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
     let address = limited.server.address();
     let monitor = Monitor::start(&limited.server);
@@ -78,7 +75,7 @@ fn serves_many_writers() {
 
 #[test]
 fn stalled_watchers_do_not_block_other_clients() {
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
     let address = limited.server.address();
     let first_revision = limited.server.client().put(b"l/0", b"").unwrap();
@@ -96,7 +93,7 @@ fn stalled_watchers_do_not_block_other_clients() {
         put_large_value(address, &format!("l/{index}"));
     }
     run_clients(32, |index| match index % 2 {
-        0 => send(address, "GET /kv/l/1", &[]).assert_ok(VALUE_BYTES),
+        0 => get(address, "/kv/l/1").assert_ok_with_min_bytes(VALUE_BYTES),
         _ => put_large_value(address, &format!("other/{index}")),
     });
 
@@ -133,7 +130,7 @@ impl LimitedServer {
 
     /// Stops the monitor. Checks the server's peak memory, alone and with its socket buffers.
     fn check_memory(&self, monitor: Monitor, workload: &str) {
-        let process_bytes = monitor.finish(workload, PROCESS_LIMIT_BYTES);
+        let process_bytes = monitor.assert_memory_and_latency(workload, PROCESS_LIMIT_BYTES);
 
         if let Some(socket_bytes) = self.cgroup.as_ref().and_then(MemoryLimit::peak_socket_bytes) {
             println!("{workload}: {} KB in buffers of sockets", socket_bytes / 1024);
@@ -164,11 +161,19 @@ struct ResponseSummary {
 }
 
 impl ResponseSummary {
-    /// Asserts status 200, and a response of at least `bytes_min` bytes.
     #[track_caller]
-    fn assert_ok(&self, bytes_min: usize) {
+    fn assert_ok_with_min_bytes(&self, bytes_min: usize) {
         assert!(self.status_line.contains(" 200 ") && self.bytes >= bytes_min, "{self:?}");
     }
+}
+
+fn get(address: SocketAddr, path: &str) -> ResponseSummary {
+    send(address, &format!("GET {path}"), &[])
+}
+
+/// The body is given in parts, so that the large value is never copied.
+fn post(address: SocketAddr, path: &str, body_parts: &[&str]) -> ResponseSummary {
+    send(address, &format!("POST {path}"), body_parts)
 }
 
 /// Sends a request on a new connection, and reads the response to its end.
@@ -196,12 +201,12 @@ fn put_large_value(address: SocketAddr, key: &str) {
 
     loop {
         let sent_at = Instant::now();
-        let response = send(address, "POST /v3/kv/put", &[&body_start, &VALUE_BASE64, "\"}"]);
+        let response = post(address, "/v3/kv/put", &[&body_start, &VALUE_BASE64, "\"}"]);
 
         let has_timed_out =
             response.status_line.contains(" 503 ") && sent_at.elapsed() >= SERVER_QUEUE_TIMEOUT;
         if !has_timed_out || Instant::now() >= deadline {
-            return response.assert_ok(1);
+            return response.assert_ok_with_min_bytes(1);
         }
     }
 }

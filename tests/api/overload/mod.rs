@@ -20,7 +20,7 @@ use test_support::http::{Connection, Request};
 const BASE_MEMORY_BYTES: u64 = 12 << 20;
 
 /// Makes the overload tests run one at a time. In parallel, they would starve each other of CPU.
-fn exclusive() -> MutexGuard<'static, ()> {
+fn lock_out_other_overload_tests() -> MutexGuard<'static, ()> {
     static LOCK: Mutex<()> = Mutex::new(());
     LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -43,7 +43,7 @@ impl Monitor {
     }
 
     /// Stops measuring, and checks the memory and the latency. Returns the peak memory in bytes.
-    pub(super) fn finish(self, workload: &str, limit_bytes: u64) -> u64 {
+    pub(super) fn assert_memory_and_latency(self, workload: &str, limit_bytes: u64) -> u64 {
         self.should_stop.set();
         let peak_bytes = self.memory_thread.join().expect("the server has exited");
         let mut latencies = self.client_thread.join().expect("the normal client has failed");

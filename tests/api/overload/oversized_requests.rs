@@ -1,9 +1,8 @@
 //! Requests that are far too large or too deeply nested. The server must reject them without
 //! buffering them or overflowing its stack.
 //!
-//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
-//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
-//! makes the overload tests run one at a time.
+//! During each test, a `Monitor` measures the server's peak memory and the latency of a normal
+//! client.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -13,7 +12,7 @@ use test_support::program::is_etcd;
 use test_support::{Server, skip};
 
 use super::monitor::Monitor;
-use super::{BASE_MEMORY_BYTES, connect, exclusive};
+use super::{BASE_MEMORY_BYTES, connect, lock_out_other_overload_tests};
 
 /// The memory for one request: `--max-request-bytes` (1.5 MiB) with some margin, once as bytes and
 /// once as parsed values.
@@ -24,15 +23,16 @@ const GIB: usize = 1 << 30;
 
 #[test]
 fn rejects_bodies_of_a_gigabyte() {
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let server = Server::new().started();
     let monitor = Monitor::start(&server);
 
+    // Each framing is a header, and one megabyte of the body in that encoding.
     let spaces = vec![b' '; MIB];
-    let chunk = [format!("{MIB:x}\r\n").as_bytes(), &spaces, b"\r\n"].concat();
+    let chunk_of_spaces = [format!("{MIB:x}\r\n").as_bytes(), &spaces, b"\r\n"].concat();
     let framings = [
         (format!("Content-Length: {GIB}"), spaces),
-        ("Transfer-Encoding: chunked".to_owned(), chunk),
+        ("Transfer-Encoding: chunked".to_owned(), chunk_of_spaces),
     ];
     let mut paths = vec!["/v3/kv/put"];
     // etcd reads the body of a stream to its end, however long it is.
@@ -53,7 +53,8 @@ fn rejects_bodies_of_a_gigabyte() {
         }
     }
 
-    monitor.finish("bodies of 1 GB", BASE_MEMORY_BYTES + 2 * REQUEST_MEMORY_BYTES);
+    monitor
+        .assert_memory_and_latency("bodies of 1 GB", BASE_MEMORY_BYTES + 2 * REQUEST_MEMORY_BYTES);
 }
 
 /// Writes `bytes` up to `count` times, and stops early if the server closes the connection.
@@ -83,41 +84,45 @@ const TXN_DEPTH: usize = 30_000;
 
 #[test]
 fn survives_deeply_nested_json() {
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     if is_etcd() {
         return skip::unsupported("etcd exits on such a document");
     }
     let server = Server::new().started();
     let monitor = Monitor::start(&server);
 
-    let malformed_bodies = [
-        nest("[", "", "]", JSON_DEPTH),
-        nest("[", "", "", JSON_DEPTH),
-        nest(r#"{"a":"#, "1", "", JSON_DEPTH),
-        with_unknown_field(&nest("[", "", "", JSON_DEPTH)),
-    ];
+    let closed_arrays = nest("[", "", "]", JSON_DEPTH);
+    let unclosed_arrays = "[".repeat(JSON_DEPTH);
+    let unclosed_objects = r#"{"a":"#.repeat(JSON_DEPTH) + "1";
+    let unclosed_unknown_field = with_unknown_field(&unclosed_arrays);
+    let malformed_bodies =
+        [&closed_arrays, &unclosed_arrays, &unclosed_objects, &unclosed_unknown_field];
     for path in
         ["/v3/kv/range", "/v3/kv/txn", "/v3/lease/grant", "/v3/watch", "/v3/lease/keepalive"]
     {
-        for body in &malformed_bodies {
+        for body in malformed_bodies {
             assert_status(&server, path, body, &[400]);
         }
     }
 
-    for transaction in [
-        nest(r#"{"success":[{"request_txn":"#, "{}", "}]}", TXN_DEPTH),
-        nest(r#"{"success":[{"requestTxn":"#, "", "", TXN_DEPTH),
-        nest(r#"{"success":[{"request_txn":"#, r#"{"compare":[{"key":["#, "]}]}}]}", TXN_DEPTH),
-    ] {
+    let nested_txn = r#"{"success":[{"request_txn":"#;
+    let closed_txns = nest(nested_txn, "{}", "}]}", TXN_DEPTH);
+    let unclosed_txns = r#"{"success":[{"requestTxn":"#.repeat(TXN_DEPTH);
+    let mismatched_txns = nest(nested_txn, r#"{"compare":[{"key":["#, "]}]}}]}", TXN_DEPTH);
+    for transaction in [closed_txns, unclosed_txns, mismatched_txns] {
         assert_status(&server, "/v3/kv/txn", &transaction, &[400]);
     }
 
     // The server may skip an unknown field that is well-formed.
-    for value in [nest("[", "", "]", JSON_DEPTH), nest(r#"{"x":"#, "{}", "}", JSON_DEPTH)] {
+    let closed_objects = nest(r#"{"x":"#, "{}", "}", JSON_DEPTH);
+    for value in [closed_arrays, closed_objects] {
         assert_status(&server, "/v3/kv/range", &with_unknown_field(&value), &[200, 400]);
     }
 
-    monitor.finish("JSON nested 100 000 deep", BASE_MEMORY_BYTES + REQUEST_MEMORY_BYTES);
+    monitor.assert_memory_and_latency(
+        "JSON nested 100 000 deep",
+        BASE_MEMORY_BYTES + REQUEST_MEMORY_BYTES,
+    );
 }
 
 fn nest(open: &str, inner: &str, close: &str, depth: usize) -> String {

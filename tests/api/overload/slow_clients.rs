@@ -1,10 +1,8 @@
 //! Clients that send their requests slowly, or do not read their responses. The server may keep
 //! only a small, fixed amount of memory for each of them.
 //!
-//! A `Monitor` samples the server's memory and acts as a normal client. Its `finish` fails the test
-//! if the peak memory has exceeded the given limit, or if that client was not served. `exclusive`
-//! makes the overload tests run one at a time. `BASE_MEMORY_BYTES` is the allowance for a server
-//! with a few clients.
+//! During each test, a `Monitor` measures the server's peak memory and the latency of a normal
+//! client. The memory limit is a base amount plus the allowances below.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -20,13 +18,15 @@ use test_support::watch::ResumingWatch;
 use test_support::{Client, Server};
 
 use super::monitor::Monitor;
-use super::{BASE_MEMORY_BYTES, connect, exclusive, post_without_reading, prefix_range};
+use super::{
+    BASE_MEMORY_BYTES, connect, lock_out_other_overload_tests, post_without_reading, prefix_range,
+};
 
 /// The buffer for a request's headers. An idle connection needs far less.
-const CONNECTION_BYTES: u64 = 16 << 10;
+const BYTES_PER_CONNECTION: u64 = 16 << 10;
 
 /// A connection with a watch (6 KiB), and the rest of a message that its client has not read.
-const WATCHER_BYTES: u64 = (6 + 4) << 10;
+const BYTES_PER_WATCHER: u64 = (6 + 4) << 10;
 
 /// The unread responses of all clients together. Above 4 MiB, the server delays responses and
 /// starts to disconnect stalled clients, and above 8 MiB it disconnects them ten times sooner. This
@@ -35,7 +35,7 @@ const UNREAD_RESPONSES_BYTES: u64 = 24 << 20;
 
 /// A range is streamed in slices of about 64 KiB. This covers the slice being sent and the slice
 /// being read, with a margin. It is far below the 20 MB of the whole response.
-const RANGE_READER_BYTES: u64 = 512 << 10;
+const BYTES_PER_RANGE_READER: u64 = 512 << 10;
 
 #[test]
 fn incomplete_requests_use_bounded_memory() {
@@ -44,7 +44,7 @@ fn incomplete_requests_use_bounded_memory() {
     const INCOMPLETE_REQUEST: &[u8] =
         b"POST /v3/kv/put HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 900\r\n\r\n{\"key\":";
 
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let server = Server::new().started();
     let monitor = Monitor::start(&server);
 
@@ -53,7 +53,8 @@ fn incomplete_requests_use_bounded_memory() {
     let mut stalled = Vec::new();
     for index in 0..STALLED_CLIENTS {
         let mut socket = connect(server.address(), RESPONSE_TIMEOUT);
-        socket.write_all(&INCOMPLETE_REQUEST[..stall_offsets[index % 4]]).unwrap();
+        let sent_bytes = stall_offsets[index % stall_offsets.len()];
+        socket.write_all(&INCOMPLETE_REQUEST[..sent_bytes]).unwrap();
         stalled.push(socket);
     }
 
@@ -68,8 +69,11 @@ fn incomplete_requests_use_bounded_memory() {
         thread::sleep(Duration::from_secs(1));
     }
 
-    let limit = BASE_MEMORY_BYTES + (STALLED_CLIENTS + SLOW_CLIENTS) as u64 * CONNECTION_BYTES;
-    monitor.finish("500 half-open connections, 100 that send a byte a second", limit);
+    let limit = BASE_MEMORY_BYTES + (STALLED_CLIENTS + SLOW_CLIENTS) as u64 * BYTES_PER_CONNECTION;
+    monitor.assert_memory_and_latency(
+        "500 half-open connections, 100 that send a byte a second",
+        limit,
+    );
 }
 
 #[test]
@@ -77,16 +81,16 @@ fn many_stalled_watchers_use_bounded_memory() {
     // With 10 000 watchers, an unoptimized server delays other clients for many seconds.
     let watchers = if is_etcd() || cfg!(debug_assertions) { 1_000 } else { 10_000 };
 
-    WatchLoad { watchers, puts: 40, value_bytes: 4 << 10 }.run();
+    StalledWatchers { watchers, puts: 40, value_bytes: 4 << 10 }.assert_bounded_memory();
 }
 
 #[test]
 fn stalled_watchers_of_large_values_use_bounded_memory() {
-    WatchLoad { watchers: 100, puts: 20, value_bytes: 1 << 20 }.run();
+    StalledWatchers { watchers: 100, puts: 20, value_bytes: 1 << 20 }.assert_bounded_memory();
 }
 
 /// Writes to a prefix whose watchers never read their events.
-struct WatchLoad {
+struct StalledWatchers {
     /// How many stalled watchers to open, if the limit of open files allows it.
     watchers: u64,
     /// How many values of `value_bytes` to write. Each is an event for every watcher.
@@ -94,9 +98,9 @@ struct WatchLoad {
     value_bytes: usize,
 }
 
-impl WatchLoad {
-    fn run(self) {
-        let _lock = exclusive();
+impl StalledWatchers {
+    fn assert_bounded_memory(self) {
+        let _lock = lock_out_other_overload_tests();
         let watchers = allowed_connections(self.watchers);
         let mut server = Server::new();
         if !is_etcd() {
@@ -123,9 +127,12 @@ impl WatchLoad {
         // A value is in the write-ahead log, the store, the queue of watch events and a response at
         // the same time, as bytes and as base64. The factor 12 is the allowance for these copies.
         let value_copies = 12 * self.value_bytes as u64;
-        monitor.finish(
+        monitor.assert_memory_and_latency(
             &format!("{watchers} stalled watchers of {} bytes", self.value_bytes),
-            BASE_MEMORY_BYTES + UNREAD_RESPONSES_BYTES + value_copies + watchers * WATCHER_BYTES,
+            BASE_MEMORY_BYTES
+                + UNREAD_RESPONSES_BYTES
+                + value_copies
+                + watchers * BYTES_PER_WATCHER,
         );
     }
 }
@@ -161,7 +168,7 @@ fn slow_readers_of_a_large_range_use_bounded_memory() {
     const KEYS: usize = 20_000;
     const READERS: u64 = 50;
 
-    let _lock = exclusive();
+    let _lock = lock_out_other_overload_tests();
     let server = Server::new().started();
     let mut client = server.client();
     put_keys(&mut client, "r/", KEYS);
@@ -183,8 +190,8 @@ fn slow_readers_of_a_large_range_use_bounded_memory() {
     assert_eq!(range.count, KEYS as i64);
     assert_eq!(range.kvs.len(), KEYS);
 
-    let limit = BASE_MEMORY_BYTES + READERS * RANGE_READER_BYTES;
-    monitor.finish("50 slow readers of a range of 20 MB", limit);
+    let limit = BASE_MEMORY_BYTES + READERS * BYTES_PER_RANGE_READER;
+    monitor.assert_memory_and_latency("50 slow readers of a range of 20 MB", limit);
 }
 
 /// Writes `count` keys with values of 1000 bytes, in transactions of 100 keys.

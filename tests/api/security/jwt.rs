@@ -1,9 +1,7 @@
 //! Login tokens with `--auth-token=jwt`: the formats of the signing key, and the checks on a token.
-//! In flags, `DIR` stands for the test's directory.
+//! A JSON Web Token (JWT) is `HEADER.CLAIMS.SIGNATURE`, each in base64.
 //!
-//! `Pki` serves only as that temporary directory here. A JSON Web Token (JWT) is
-//! `HEADER.CLAIMS.SIGNATURE`, each in base64. Its claim `nbf` ("not before") is the Unix time from
-//! which it is valid.
+//! In flags, `DIR` is the test's temporary directory.
 
 use std::net::TcpStream;
 
@@ -11,20 +9,22 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use rcgen::KeyPair;
 use ring::hmac;
-use serde_json::json;
+use serde_json::{Value, json};
 use solder_base::tls::pem;
 use test_support::Cluster;
 
 use super::pki::{Pki, leaf_params};
-use super::requests::get_status;
+use super::requests::Outcome::Status;
+use super::requests::get_with_token;
+
+const SHARED_SECRET: &str = "shared";
 
 /// Starts a member with authentication, and returns it with a token for root.
 fn start_with_jwt(pki: &Pki, options: &str) -> (Cluster, String) {
     let flags = pki.flags(&format!("--auth-token=jwt,{options}"));
     let mut cluster = Cluster::named(&["a"]);
-    // This is the first start of member 0, with only itself in the member list. The lowest bcrypt
-    // cost keeps password hashing fast.
-    cluster.spawn_with_members(0, &[0], &[&flags[0], "--bcrypt-cost=4"]);
+    // The lowest bcrypt cost keeps password hashing fast.
+    cluster.spawn_with_members(0, &cluster.all(), &[&flags[0], "--bcrypt-cost=4"]);
     cluster.wait_until_serving(0);
 
     let root = json!({"name": "root", "password": "secret"});
@@ -39,10 +39,10 @@ fn start_with_jwt(pki: &Pki, options: &str) -> (Cluster, String) {
 /// Reads a missing key with the token. Status 404 shows that the request was authenticated.
 fn accepts(cluster: &Cluster, token: &str) -> bool {
     let stream = TcpStream::connect(cluster.address(0)).unwrap();
-    match get_status(stream, "/kv/missing", &format!("Authorization: {token}\r\n")) {
-        Some(404) => true,
-        Some(401) => false,
-        status => panic!("unexpected status {status:?}"),
+    match get_with_token(stream, "/kv/missing", token) {
+        Status(404) => true,
+        Status(401) => false,
+        outcome => panic!("unexpected outcome {outcome:?}"),
     }
 }
 
@@ -54,7 +54,7 @@ fn reads_sec1_and_ed25519_keys_and_certificates() {
         ("ES384", &rcgen::PKCS_ECDSA_P384_SHA384, "EC PRIVATE KEY", 27),
         ("EdDSA", &rcgen::PKCS_ED25519, "PRIVATE KEY", 0),
     ] {
-        let pki = Pki::new(&[]);
+        let pki = Pki::new();
         let key = KeyPair::generate_for(algorithm).unwrap();
         pki.write("jwt.key", pem(label, &key.serialized_der()[header_bytes..]));
         pki.write("jwt.crt", leaf_params("jwt").self_signed(&key).unwrap().pem());
@@ -67,30 +67,34 @@ fn reads_sec1_and_ed25519_keys_and_certificates() {
 
 #[test]
 fn checks_the_algorithm_and_the_start_time() {
+    const YEAR_1970: u64 = 1;
     const YEAR_2100: u64 = 4_102_444_800;
 
-    let pki = Pki::new(&[]);
-    pki.write("secret", "shared");
+    let pki = Pki::new();
+    pki.write("secret", SHARED_SECRET);
     let (cluster, real_token) = start_with_jwt(&pki, "sign-method=HS256,priv-key=DIR/secret");
 
     // Reuse the claims of a real token, and sign variants of it with the same secret.
     let claims = BASE64.decode(real_token.split('.').nth(1).unwrap()).unwrap();
-    let mut claims: serde_json::Value = serde_json::from_slice(&claims).unwrap();
+    let mut claims: Value = serde_json::from_slice(&claims).unwrap();
 
-    // A token is valid only if it names the configured algorithm, and its start time has passed.
-    for (header, not_before, is_valid) in [
-        (r#"{"alg":"HS256"}"#, 1, true),
-        (r#"{"alg":"HS256"}"#, YEAR_2100, false),
-        (r#"{"alg":"HS512"}"#, 1, false),
-        (r#"{"alg":"none"}"#, 1, false),
-        ("{}", 1, false),
-    ] {
+    // The claim `nbf` ("not before") is the Unix time from which a token is valid.
+    let mut accepts_variant = |header: &str, not_before: u64| {
         claims["nbf"] = not_before.into();
-        let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
-        let signature =
-            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"shared"), message.as_bytes());
+        accepts(&cluster, &sign_token(header, &claims))
+    };
 
-        let token = format!("{message}.{}", BASE64.encode(signature));
-        assert_eq!(accepts(&cluster, &token), is_valid, "{header} {not_before}");
+    assert!(accepts_variant(r#"{"alg":"HS256"}"#, YEAR_1970));
+    assert!(!accepts_variant(r#"{"alg":"HS256"}"#, YEAR_2100));
+    for wrong_algorithm in [r#"{"alg":"HS512"}"#, r#"{"alg":"none"}"#, "{}"] {
+        assert!(!accepts_variant(wrong_algorithm, YEAR_1970), "{wrong_algorithm}");
     }
+}
+
+/// Signs a token with HS256, whatever algorithm its header names.
+fn sign_token(header: &str, claims: &Value) -> String {
+    let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
+    let key = hmac::Key::new(hmac::HMAC_SHA256, SHARED_SECRET.as_bytes());
+    let signature = hmac::sign(&key, message.as_bytes());
+    format!("{message}.{}", BASE64.encode(signature))
 }

@@ -8,6 +8,7 @@ mod peers;
 mod pki;
 mod requests;
 mod settings;
+mod tls_versions;
 mod unix_sockets;
 
 use test_support::{Cli, Process};

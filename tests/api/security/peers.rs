@@ -1,11 +1,7 @@
-//! Which certificates the members of a cluster accept from each other. In flags, `DIR` stands for
-//! the directory with the test's certificates.
+//! Which certificates the members of a cluster accept from each other.
 //!
-//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
-//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `pki.issue` adds another
-//! such certificate, and `pki.create` adds one that is self-signed, or signed by its last argument.
-//! A member publishes its name in the member list only after it has reached the cluster, so a
-//! missing name shows that it was kept out.
+//! In flags, `DIR` is the test's directory. It has a certificate authority (CA) in `ca.crt`, and
+//! each other certificate in `NAME.crt` and `NAME.key`.
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 use test_support::Cluster;
@@ -32,10 +28,19 @@ fn with_addresses(mut params: CertificateParams, cluster: &Cluster) -> Certifica
     params
 }
 
-/// Starts a member with the certificate `name`.
-fn start_member(cluster: &mut Cluster, member: usize, pki: &Pki, name: &str, extra_flags: &str) {
+fn start_member(cluster: &mut Cluster, member: usize, pki: &Pki, certificate: &str) {
+    start_member_with_flags(cluster, member, pki, certificate, "");
+}
+
+fn start_member_with_flags(
+    cluster: &mut Cluster,
+    member: usize,
+    pki: &Pki,
+    certificate: &str,
+    extra_flags: &str,
+) {
     let flags = pki.flags(&format!(
-        "--peer-cert-file=DIR/{name}.crt --peer-key-file=DIR/{name}.key \
+        "--peer-cert-file=DIR/{certificate}.crt --peer-key-file=DIR/{certificate}.key \
          --peer-trusted-ca-file=DIR/ca.crt {extra_flags}"
     ));
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -46,6 +51,12 @@ fn start_member(cluster: &mut Cluster, member: usize, pki: &Pki, name: &str, ext
 fn assert_replicates(cluster: &Cluster) {
     cluster.put(0, "lamp", "on");
     assert_eq!(cluster.value(1, "lamp").as_deref(), Some("on"));
+}
+
+/// A member publishes its name in the member list only after it has reached the cluster.
+#[track_caller]
+fn assert_never_joined(cluster: &Cluster, name: &str) {
+    assert!(!cluster.member_ids(0).contains_key(name), "{name} has published its name");
 }
 
 #[test]
@@ -64,7 +75,7 @@ fn members_with_auto_tls_reconnect_after_a_restart() {
 #[test]
 fn members_dial_with_a_separate_client_certificate() {
     let mut cluster = https_cluster(&["a", "b"]);
-    let pki = Pki::new(&["client"]);
+    let pki = Pki::with_certificates(&["client"]);
     // This certificate is invalid for dialing, so the members connect only if they use `client`.
     let mut server_only = with_addresses(leaf_params("server"), &cluster);
     server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -72,7 +83,7 @@ fn members_dial_with_a_separate_client_certificate() {
 
     let flags = "--peer-client-cert-file=DIR/client.crt --peer-client-key-file=DIR/client.key";
     for member in cluster.all() {
-        start_member(&mut cluster, member, &pki, "server", flags);
+        start_member_with_flags(&mut cluster, member, &pki, "server", flags);
     }
     assert_replicates(&cluster);
 }
@@ -80,12 +91,12 @@ fn members_dial_with_a_separate_client_certificate() {
 #[test]
 fn members_can_share_one_self_signed_certificate() {
     let mut cluster = https_cluster(&["a", "b"]);
-    let pki = Pki::new(&[]);
+    let pki = Pki::new();
     // This replaces `ca.crt`, which is then both the trusted file and each member's certificate.
-    pki.create("ca", with_addresses(ca_params("shared"), &cluster), None);
+    pki.self_sign("ca", with_addresses(ca_params("shared"), &cluster));
 
     for member in cluster.all() {
-        start_member(&mut cluster, member, &pki, "ca", "");
+        start_member(&mut cluster, member, &pki, "ca");
     }
     assert_replicates(&cluster);
 }
@@ -95,20 +106,20 @@ fn members_can_share_one_self_signed_certificate() {
 fn assert_excludes_third_member(rule: &str, message: &str) {
     let names = ["a", "b", "c"];
     let mut cluster = https_cluster(&names);
-    let pki = Pki::new(&[]);
+    let pki = Pki::new();
     // This revokes the certificate of c, but matters only if `rule` names the file.
     pki.write("crl", pki.revocation_list(&["c"]).der());
     for name in names {
         pki.issue(name, with_addresses(leaf_params(name), &cluster));
     }
 
-    start_member(&mut cluster, 0, &pki, "a", rule);
-    start_member(&mut cluster, 1, &pki, "b", rule);
+    start_member_with_flags(&mut cluster, 0, &pki, "a", rule);
+    start_member_with_flags(&mut cluster, 1, &pki, "b", rule);
     assert_replicates(&cluster);
 
-    start_member(&mut cluster, 2, &pki, "c", "");
+    start_member(&mut cluster, 2, &pki, "c");
     cluster.wait_for_log(2, message);
-    assert!(!cluster.member_ids(0).contains_key("c"), "c has published its name");
+    assert_never_joined(&cluster, "c");
 }
 
 #[test]
@@ -134,9 +145,9 @@ fn pki_without_ca(cluster: &Cluster) -> Pki {
     let mut listed = with_addresses(leaf_params("listed"), cluster);
     listed.is_ca = IsCa::ExplicitNoCa;
 
-    let pki = Pki::new(&[]);
-    let signer = pki.create("ca", listed, None);
-    pki.create("signed", with_addresses(leaf_params("signed"), cluster), Some(&signer));
+    let pki = Pki::new();
+    let signer = pki.self_sign("ca", listed);
+    pki.sign_with(&signer, "signed", with_addresses(leaf_params("signed"), cluster));
     pki
 }
 
@@ -148,13 +159,19 @@ fn a_listed_member_cannot_sign_for_an_allowed_name() {
     let mut cluster = https_cluster(&["a", "b", "c"]);
     let pki = pki_without_ca(&cluster);
     for member in [0, 1] {
-        start_member(&mut cluster, member, &pki, "ca", "--peer-cert-allowed-cn=listed,signed");
+        start_member_with_flags(
+            &mut cluster,
+            member,
+            &pki,
+            "ca",
+            "--peer-cert-allowed-cn=listed,signed",
+        );
     }
     assert_replicates(&cluster);
 
-    start_member(&mut cluster, 2, &pki, "signed", "");
+    start_member(&mut cluster, 2, &pki, "signed");
     cluster.wait_for_log(2, UNKNOWN_CA_ALERT);
-    assert!(!cluster.member_ids(0).contains_key("c"), "c has published its name");
+    assert_never_joined(&cluster, "c");
 }
 
 /// The same certificates as in the previous test are accepted if no flag restricts which peers may
@@ -165,7 +182,7 @@ fn without_rules_any_listed_certificate_signs_for_members() {
     let mut cluster = https_cluster(&["a", "b"]);
     let pki = pki_without_ca(&cluster);
     for member in cluster.all() {
-        start_member(&mut cluster, member, &pki, "signed", "");
+        start_member(&mut cluster, member, &pki, "signed");
     }
     assert_replicates(&cluster);
 }

@@ -51,12 +51,16 @@ fn create(dir: &Path, name: &str, params: CertificateParams, signer: Option<&Sig
 }
 
 impl Pki {
-    /// Creates the CA, and a certificate for each name.
-    pub(super) fn new(names: &[&str]) -> Pki {
+    /// Creates the directory and the CA.
+    pub(super) fn new() -> Pki {
         let dir = TempDir::new().unwrap();
         let ca = create(dir.path(), "ca", ca_params("ca"), None);
+        Pki { dir, ca }
+    }
 
-        let pki = Pki { dir, ca };
+    /// Like [`Pki::new`], and also issues a certificate for each name.
+    pub(super) fn with_certificates(names: &[&str]) -> Pki {
+        let pki = Pki::new();
         for name in names {
             pki.issue(name, leaf_params(name));
         }
@@ -68,14 +72,14 @@ impl Pki {
         create(self.dir.path(), name, params, Some(&self.ca));
     }
 
-    /// Creates a certificate that the CA has not signed. Without `signer`, it is self-signed.
-    pub(super) fn create(
-        &self,
-        name: &str,
-        params: CertificateParams,
-        signer: Option<&Signer>,
-    ) -> Signer {
-        create(self.dir.path(), name, params, signer)
+    /// Creates a self-signed certificate.
+    pub(super) fn self_sign(&self, name: &str, params: CertificateParams) -> Signer {
+        create(self.dir.path(), name, params, None)
+    }
+
+    /// Creates a certificate that `signer` has signed instead of the CA.
+    pub(super) fn sign_with(&self, signer: &Signer, name: &str, params: CertificateParams) {
+        create(self.dir.path(), name, params, Some(signer));
     }
 
     /// Returns a list that revokes these certificates, by the serial numbers that `leaf_params`

@@ -1,10 +1,7 @@
 //! A security setting that cannot be enforced keeps the server from starting, or causes a warning.
-//! In flags, `DIR` stands for the directory with the test's certificates.
 //!
-//! `Pki::new(NAMES)` creates a temporary directory with a certificate authority (CA) in `ca.crt`,
-//! and with `NAME.crt` and `NAME.key`, signed by that CA, for each name. `startup_error` returns
-//! the error of a server that must fail to start, and `settings.golden` has the expected errors.
-//! `x` is a file that does not exist.
+//! In flags, `DIR` is the test's directory. It has a certificate authority (CA) in `ca.crt`, and
+//! each other certificate in `NAME.crt` and `NAME.key`. The file `x` does not exist.
 
 use test_support::golden;
 
@@ -12,7 +9,7 @@ use super::pki::Pki;
 
 #[test]
 fn rejects_settings_that_it_cannot_enforce() {
-    let pki = Pki::new(&[]);
+    let pki = Pki::new();
 
     for flags in [
         // Checks of client certificates need a server certificate and a CA.
@@ -49,7 +46,7 @@ fn rejects_settings_that_it_cannot_enforce() {
 #[test]
 fn warns_about_urls_that_need_no_certificate() {
     const WARNING: &str = "need no certificate";
-    let pki = Pki::new(&["a"]);
+    let pki = Pki::with_certificates(&["a"]);
 
     // The flags require certificates, but `Server` listens on `http://` URLs.
     let server = pki.start_server(

@@ -1,9 +1,6 @@
-//! Serving clients on Unix sockets, with `unix://` for plain HTTP and `unixs://` for TLS. In flags,
-//! `DIR` stands for the test's directory.
+//! Serving clients on Unix sockets, with `unix://` for plain HTTP and `unixs://` for TLS.
 //!
-//! `Pki` serves only as that temporary directory here, and starts the servers. `--auto-tls` makes a
-//! server create its own certificate. `get_status` sends a GET request on a socket, and returns the
-//! status.
+//! In flags, `DIR` is the test's temporary directory, which the fixture `Pki` provides.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -14,12 +11,13 @@ use test_support::server::free_address;
 use test_support::{Cli, golden};
 
 use super::pki::Pki;
-use super::requests::{get_status, with_tls};
+use super::requests::Outcome::Status;
+use super::requests::{get, with_tls};
 use super::spawn_server;
 
 #[test]
 fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
-    let pki = Pki::new(&[]);
+    let pki = Pki::new();
     let mut server =
         pki.start_server("--auto-tls --listen-client-http-urls=unix://DIR/plain,unixs://DIR/tls");
 
@@ -28,12 +26,12 @@ fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
     server.start();
 
     let connect = |file| UnixStream::connect(pki.path(file)).unwrap();
-    // The last argument holds extra headers. The TLS socket rejects plain HTTP with status 400.
-    assert_eq!(get_status(connect("plain"), "/version", ""), Some(200));
-    assert_eq!(get_status(connect("tls"), "/version", ""), Some(400));
-    // This client accepts any server certificate, and has none of its own (`None`).
+    // The TLS socket rejects plain HTTP with status 400.
+    assert_eq!(get(connect("plain"), "/version"), Status(200));
+    assert_eq!(get(connect("tls"), "/version"), Status(400));
+    // This client accepts any server certificate, and has none of its own.
     let secured = with_tls(connect("tls"), Trust::Any.config(None).unwrap());
-    assert_eq!(get_status(secured, "/version", ""), Some(200));
+    assert_eq!(get(secured, "/version"), Status(200));
 
     assert!(server.terminate().success());
     assert!(!pki.path("plain").exists());
@@ -41,7 +39,7 @@ fn serves_unix_sockets_after_a_crash_and_removes_them_at_exit() {
 
 #[test]
 fn never_replaces_a_live_socket_or_another_file() {
-    let pki = Pki::new(&[]);
+    let pki = Pki::new();
     pki.write("notes", "important");
     let _server = pki.start_server("--listen-client-http-urls=unix://DIR/live");
 
@@ -50,10 +48,7 @@ fn never_replaces_a_live_socket_or_another_file() {
         golden::assert_message(file, &error);
     }
 
-    assert_eq!(
-        get_status(UnixStream::connect(pki.path("live")).unwrap(), "/version", ""),
-        Some(200)
-    );
+    assert_eq!(get(UnixStream::connect(pki.path("live")).unwrap(), "/version"), Status(200));
     assert_eq!(fs::read_to_string(pki.path("notes")).unwrap(), "important");
 }
 
