@@ -1,11 +1,8 @@
-//! The verbs `list`, `add` and `remove`, and their short forms `ls` and `rm`.
+//! The verbs `list`, `add` and `remove`, and their short forms `ls` and `rm`. They work in every
+//! command group that has such an operation. For example, `lease add` is an alias of `lease grant`.
 //!
-//! They work in every command group that has such an operation, whatever the group calls it. For
-//! example, `lease add` is an alias of `lease grant`.
-//!
-//! `Help::of(COMMAND)` runs `solder COMMAND -h`. An alias prints the help of the command that it
-//! stands for, so equal help texts show that two names are one command. `assert_message` compares a
-//! message with the labelled section of this file's `.golden` file.
+//! An alias prints the help of the command that it stands for, so equal help texts show that two
+//! names are one command.
 
 use tempfile::TempDir;
 use test_support::golden::assert_message;
@@ -13,21 +10,21 @@ use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains};
 
 use super::help_text::Help;
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, etcdctl};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, solder_as_etcdctl};
 
 struct Operation {
     /// What command groups call the operation.
-    names: &'static [&'static str],
+    own_names: &'static [&'static str],
     /// The verbs that a group with this operation must accept.
-    verbs: &'static [&'static str],
+    common_verbs: &'static [&'static str],
 }
 
 const OPERATIONS: [Operation; 3] = [
-    Operation { names: &["list", "ls"], verbs: &["list", "ls"] },
-    Operation { names: &["add", "new", "create", "grant", "put"], verbs: &["add"] },
+    Operation { own_names: &["list", "ls"], common_verbs: &["list", "ls"] },
+    Operation { own_names: &["add", "new", "create", "grant", "put"], common_verbs: &["add"] },
     Operation {
-        names: &["remove", "rm", "delete", "del", "revoke", "disarm"],
-        verbs: &["remove", "rm"],
+        own_names: &["remove", "rm", "delete", "del", "revoke", "disarm"],
+        common_verbs: &["remove", "rm"],
     },
 ];
 
@@ -35,20 +32,21 @@ const OPERATIONS: [Operation; 3] = [
 fn check_aliases(group: &Help) -> Vec<String> {
     // An operation must not exist only as a flag, like `invite --list`. Nested commands are exempt,
     // because `gpio wire` and `gpio schedule` are operations and not groups.
-    let mut names = group.subcommands();
-    if !group.command.contains(' ') {
-        names.extend(group.long_options());
+    let mut offered = group.subcommands();
+    let is_top_level = !group.command.contains(' ');
+    if is_top_level {
+        offered.extend(group.long_options());
     }
 
     let mut aliases = Vec::new();
     for operation in OPERATIONS {
-        let Some(name) = names.iter().find(|name| operation.names.contains(name)) else {
+        let Some(name) = offered.iter().find(|name| operation.own_names.contains(name)) else {
             continue;
         };
         let original = Help::of(&format!("{} {name}", group.command));
         assert_contains(&original.text, &format!("Usage: solder {} ", group.command));
 
-        for verb in operation.verbs {
+        for verb in operation.common_verbs {
             let alias = Help::of(&format!("{} {verb}", group.command));
             assert_eq!(alias.text, original.text, "{}", alias.command);
             aliases.push(alias.command);
@@ -88,11 +86,10 @@ fn top_level_commands_have_no_aliases() {
     }
 }
 
-/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_has_no_aliases() {
     let dir = TempDir::new().unwrap();
-    let etcdctl = etcdctl(dir.path());
+    let etcdctl = solder_as_etcdctl(dir.path());
 
     for command in ["lease add -h", "user rm -h", "backup -h"] {
         let output = etcdctl.run(command);

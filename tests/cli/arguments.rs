@@ -7,7 +7,7 @@ use test_support::golden::assert_message;
 use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains};
 
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, txn_input};
 
 #[test]
 fn a_value_may_begin_with_a_dash() {
@@ -20,9 +20,7 @@ fn a_value_may_begin_with_a_dash() {
         assert_eq!(cli.ok("get temp --print-value-only"), format!("{value}\n"));
     }
 
-    // The input of `txn` has three sections, each ended by an empty line: the comparisons (none
-    // here), the requests on success, and the requests on failure (none here).
-    server.cli().stdin("\nput temp -7\nput --lease 0 other -8 --prev-kv\n\n\n").ok("txn");
+    server.cli().stdin(txn_input("put temp -7\nput --lease 0 other -8 --prev-kv")).ok("txn");
     assert_eq!(cli.ok("get temp"), "temp\n-7\n");
     assert_eq!(cli.ok("get other"), "other\n-8\n");
 }
@@ -52,10 +50,10 @@ fn accepts_typographic_dashes_in_flags() {
     }
 
     assert_eq!(cli.ok("get a —prefix --keys-only"), "a\n\na1\n\n");
-    server.cli().stdin("\nget a —prefix —count-only\n\n\n").ok("txn");
+    server.cli().stdin(txn_input("get a —prefix —count-only")).ok("txn");
 
     assert_eq!(cli.ok("del a —prefix"), "2\n");
-    assert_eq!(server.cli().stdin("\ndel a —prefix\n\n\n").ok("txn"), "SUCCESS\n\n0\n");
+    assert_eq!(server.cli().stdin(txn_input("del a —prefix")).ok("txn"), "SUCCESS\n\n0\n");
     // Only `b` is left. This command also has an en dash in a short flag.
     let remaining = cli.run("get '' --from-key –w json --count-only=no").json();
     assert_eq!(remaining["kvs"].as_array().unwrap().len(), 1);

@@ -10,8 +10,8 @@ use test_support::process::open_terminal;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
-use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR};
-use super::scripted::{Reply, Scripted};
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_PARSE_ERROR};
+use super::mock_server::{MockServer, Reply};
 
 /// Starts a server with one key, so that its revision is 2.
 fn server_with_one_key() -> Server {
@@ -56,8 +56,7 @@ fn backup_requires_a_file_in_an_existing_directory() {
     cli.fails_with(EXIT_PARSE_ERROR, "backup");
 
     // The error names the user's file, and not the temporary file next to it.
-    // Status 5 is etcdctl's status for an interrupted operation.
-    let stderr = cli.fails_with(5, "backup missing/x.db");
+    let stderr = cli.fails_with(EXIT_INTERRUPTED, "backup missing/x.db");
     // The error reads "could not open PATH (REASON)", so " (" shows that the path has no suffix.
     assert_contains(&stderr, "/x.db (");
 }
@@ -146,7 +145,8 @@ fn backup_to_standard_output_rejects_a_terminal_a_full_disk_and_the_ca() {
 fn a_truncated_transfer_fails() {
     // A mock server announces 100 more bytes of the snapshot, and then ends its response.
     let first_chunk = json!({ "result": { "remaining_bytes": "100", "blob": "AAAA" } });
-    let server = Scripted::new(vec![Reply::Whole(200, format!("{first_chunk}\n"))]);
+    let truncated = Reply::Response { status: 200, body: format!("{first_chunk}\n") };
+    let server = MockServer::with_replies(vec![truncated]);
 
     let output = server.cli().run("backup -");
 

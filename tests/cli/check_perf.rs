@@ -11,8 +11,8 @@ use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
 use super::helpers::EXIT_PARSE_ERROR;
 use super::inspect::current_revision;
-use super::scripted::{Reply, Scripted};
-use super::trace::cluster_with_disk_hold;
+use super::mock_server::{MockServer, Reply};
+use super::trace::cluster_with_blockable_wal;
 
 const BOARDS: [&str; 3] = ["hall", "attic", "shed"];
 
@@ -72,8 +72,8 @@ fn assert_describes_healthy_cluster(report: &Value) {
 #[test]
 fn reports_every_board_even_without_a_quorum() {
     let mut cluster = Cluster::named(&BOARDS).bootstrap();
-    // Member 0 is `hall`.
-    cluster.move_leader_to(0);
+    let hall = 0;
+    cluster.move_leader_to(hall);
     let cli = cluster.cli("hall");
     assert_describes_healthy_cluster(&wait_for_complete_report(&cli));
 
@@ -95,12 +95,11 @@ fn reports_every_board_even_without_a_quorum() {
 
 #[test]
 fn earlier_syncs_do_not_hide_a_stalled_disk() {
-    // The fixture starts the three boards and writes a key, so each disk has already synced. After
-    // `begin`, the WAL syncs of `attic` block. `wait` returns when a sync is stuck.
-    let (cluster, hold) = cluster_with_disk_hold("attic");
-    hold.begin();
+    // Each disk has already synced the fixture's key. Now block the next WAL sync of `attic`.
+    let (cluster, wal_block) = cluster_with_blockable_wal("attic");
+    wal_block.begin();
     cluster.put("hall", "stalls", "1");
-    hold.wait();
+    wal_block.wait();
 
     let report = cluster.cli("hall").run("check perf -w json").json();
 
@@ -117,9 +116,9 @@ fn a_failed_put_does_not_hide_the_latency_of_earlier_puts() {
     // The later requests fail.
     let success = json!({ "header": {}, "ID": "1", "TTL": "30" });
     let failure = json!({ "code": 7, "message": "etcdserver: permission denied" });
-    let mut replies = vec![Reply::Whole(200, success.to_string()); 10];
-    replies.extend(vec![Reply::Whole(403, failure.to_string()); 10]);
-    let server = Scripted::new(replies);
+    let mut replies = vec![Reply::ok(success); 10];
+    replies.extend(vec![Reply::error(403, failure); 10]);
+    let server = MockServer::with_replies(replies);
 
     let report = failed_report(&server.cli());
 

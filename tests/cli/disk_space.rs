@@ -39,15 +39,15 @@ fn database_bytes(server: &Server) -> u64 {
     fs::metadata(server.data_dir().join("db/data.mdb")).unwrap().len()
 }
 
-fn offline_defrag(data_dir: &Path) -> String {
+fn offline_defrag_command(data_dir: &Path) -> String {
     format!("defrag --data-dir {}", data_dir.display())
 }
 
-fn offline_save(file: &Path, data_dir: &Path) -> String {
+fn offline_save_command(file: &Path, data_dir: &Path) -> String {
     format!("snapshot save {} --data-dir {}", file.display(), data_dir.display())
 }
 
-fn restore(file: &Path, data_dir: &Path) -> String {
+fn restore_command(file: &Path, data_dir: &Path) -> String {
     format!("snapshot restore {} --data-dir {}", file.display(), data_dir.display())
 }
 
@@ -73,12 +73,12 @@ fn offline_defrag_shrinks_the_database_of_a_stopped_server() {
     cli.ok("del k00 k40");
     cli.ok(format!("compaction --physical {}", current_revision(&cli)));
 
-    let stderr = cli.fails(offline_defrag(&data_dir));
+    let stderr = cli.fails(offline_defrag_command(&data_dir));
     golden::assert_message("server is running", &without_numbers(&stderr, &data_dir));
 
     server.terminate();
     assert!(database_bytes(&server) > 3 * MIB);
-    let stdout = cli.ok(offline_defrag(&data_dir));
+    let stdout = cli.ok(offline_defrag_command(&data_dir));
 
     // Scripts for etcdutl expect this prefix.
     let prefix = format!("Finished defragmenting etcd data[{}]: ", data_dir.display());
@@ -96,8 +96,8 @@ fn offline_defrag_does_not_create_a_missing_store() {
     let empty = TempDir::new().unwrap();
     let missing = empty.path().join("missing");
 
-    golden::assert_message("missing directory", &cli.fails(offline_defrag(&missing)));
-    golden::assert_message("empty directory", &cli.fails(offline_defrag(empty.path())));
+    golden::assert_message("missing directory", &cli.fails(offline_defrag_command(&missing)));
+    golden::assert_message("empty directory", &cli.fails(offline_defrag_command(empty.path())));
 
     assert!(file_names(empty.path()).is_empty());
 }
@@ -116,7 +116,7 @@ fn snapshot_save_removes_its_file_when_the_disk_fills_up() {
     assert_eq!(cli.ok("get k00 --keys-only"), "k00\n\n", "the server keeps running");
 
     server.terminate();
-    let stderr = cli.fails(offline_save(&file, &server.data_dir()));
+    let stderr = cli.fails(offline_save_command(&file, &server.data_dir()));
     golden::assert_message("offline", &without_numbers(&stderr, disk.path()));
     assert!(file_names(disk.path()).is_empty());
 }
@@ -134,7 +134,7 @@ fn snapshot_restore_removes_its_directory_when_the_disk_fills_up() {
     for spare_bytes in [2 * MIB, 7 * MIB] {
         disk.fill(spare_bytes);
 
-        let stderr = cli.fails(restore(&file, &disk.path().join("data")));
+        let stderr = cli.fails(restore_command(&file, &disk.path().join("data")));
 
         // The error comes from the database or from the WAL, whichever fills the disk.
         let is_disk_full = stderr.contains("out of space") || stderr.contains("No space left");
@@ -145,7 +145,7 @@ fn snapshot_restore_removes_its_directory_when_the_disk_fills_up() {
     }
 
     let Some(larger_disk) = SmallDisk::mount(40 * MIB) else { return };
-    cli.ok(restore(&file, &larger_disk.path().join("data")));
+    cli.ok(restore_command(&file, &larger_disk.path().join("data")));
 }
 
 #[test]
@@ -169,13 +169,13 @@ fn defrag_on_a_full_disk_fails_and_changes_nothing() {
     assert_eq!(cli.ok("get k39 --keys-only"), "k39\n\n", "reads still work");
 
     server.terminate();
-    let stderr = cli.fails(offline_defrag(&data_dir));
+    let stderr = cli.fails(offline_defrag_command(&data_dir));
     golden::assert_message("offline", &without_numbers(&stderr, &data_dir));
     assert!(!temporary_copy.exists());
 
     // With free space, both kinds of defrag succeed.
     disk.free();
-    cli.ok(offline_defrag(&data_dir));
+    cli.ok(offline_defrag_command(&data_dir));
     server.start();
     golden::assert_message("success", &cli.ok("defrag"));
     assert_eq!(server.client().get_prefix(b"k").unwrap().count, 40);
@@ -222,11 +222,11 @@ fn a_snapshot_can_be_saved_from_a_read_only_disk() {
 
     let scratch = TempDir::new().unwrap();
     let file = scratch.path().join("snapshot");
-    cli.ok(offline_save(&file, &server.data_dir()));
+    cli.ok(offline_save_command(&file, &server.data_dir()));
 
     // The target looks like the root of a newly formatted disk.
     let target = scratch.path().join("data");
     fs::create_dir_all(target.join("lost+found")).unwrap();
-    cli.ok(restore(&file, &target));
+    cli.ok(restore_command(&file, &target));
     assert_eq!(file_names(&target), ["LOCK", "db", "lost+found", "member.toml", "wal"]);
 }

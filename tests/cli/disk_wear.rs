@@ -6,9 +6,9 @@ use tempfile::TempDir;
 use test_support::cli::Output;
 use test_support::{Cli, Server, assert_contains, skip};
 
-use super::helpers::etcdctl;
-use super::inspect::status_condition;
-use super::scripted::{Reply, Scripted};
+use super::helpers::solder_as_etcdctl;
+use super::inspect::status_condition_details;
+use super::mock_server::{MockServer, Reply};
 
 const BLOCK_BYTES: u64 = 4096;
 
@@ -29,7 +29,7 @@ fn the_metric_counts_about_one_block_for_each_put() {
     let server = Server::new().started();
     let Some(bytes_before) = written_bytes(&server) else {
         // In that case, `solder status` must warn about the storage.
-        assert!(status_condition(&server.cli(), "storage-unsafe").is_some());
+        assert!(status_condition_details(&server.cli(), "storage-unsafe").is_some());
         skip::unsupported("the temporary directory is in memory, so writes are not counted");
         return;
     };
@@ -46,18 +46,18 @@ fn the_metric_counts_about_one_block_for_each_put() {
 }
 
 /// Starts a mock server that responds to one status request.
-fn server_that_reports_wear() -> Scripted {
+fn server_that_reports_wear() -> MockServer {
     let status = json!({
         "header": { "member_id": "10" },
         "version": "3.5.30",
         "leader": "10",
         "wear": { "bytesPerDay": "7", "text": WEAR_TEXT },
     });
-    Scripted::new(vec![Reply::Whole(200, status.to_string())])
+    MockServer::with_replies(vec![Reply::ok(status)])
 }
 
 /// Runs `endpoint status`. Scripts parse its standard output, so that must never mention the wear.
-fn endpoint_status(cli: &Cli, server: &Scripted, format: &str) -> Output {
+fn endpoint_status(cli: &Cli, server: &MockServer, format: &str) -> Output {
     let output = cli.run(format!("endpoint status -w {format} --endpoints={}", server.address));
     assert_contains(&output.stdout, "3.5.30");
     assert!(!output.stdout.contains("7 bytes"), "{output:?}");
@@ -75,13 +75,12 @@ fn formats_for_people_show_the_wear_on_standard_error() {
     }
 }
 
-/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn formats_for_programs_and_etcdctl_mode_omit_the_wear() {
     let dir = TempDir::new().unwrap();
 
     for (cli, format) in
-        [(Cli::new(), "json"), (Cli::new(), "fields"), (etcdctl(dir.path()), "simple")]
+        [(Cli::new(), "json"), (Cli::new(), "fields"), (solder_as_etcdctl(dir.path()), "simple")]
     {
         let output = endpoint_status(&cli, &server_that_reports_wear(), format);
 

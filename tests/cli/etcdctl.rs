@@ -19,8 +19,8 @@ use std::fs;
 use tempfile::TempDir;
 use test_support::{Cli, repo_path};
 
-use super::helpers::etcdctl;
-use super::scripted::{ReceivedRequest, Reply, Scripted};
+use super::helpers::solder_as_etcdctl;
+use super::mock_server::{MockServer, ReceivedRequest, Reply};
 
 const RECORDINGS: [&str; 3] = [
     // A single member.
@@ -52,7 +52,7 @@ fn every_command_matches_the_recording_of_etcdctl() {
     assert!(cases.len() > 150, "only {} cases were found", cases.len());
 
     let dir = TempDir::new().unwrap();
-    let etcdctl = etcdctl(dir.path());
+    let etcdctl = solder_as_etcdctl(dir.path());
     for case in cases {
         case.replay(&etcdctl);
     }
@@ -82,11 +82,12 @@ impl Case {
         self.requests.push(ReceivedRequest { path: path.to_owned(), body: body.to_owned() });
 
         let (status, body) = response.split_once(' ').unwrap();
-        self.responses.push(Reply::Whole(status.parse().unwrap(), body.to_owned()));
+        let status = status.parse().unwrap();
+        self.responses.push(Reply::Response { status, body: body.to_owned() });
     }
 
     fn replay(self, etcdctl: &Cli) {
-        let server = Scripted::new(self.responses);
+        let server = MockServer::with_replies(self.responses);
         let address = server.address.to_string();
         let cli = etcdctl.clone().env("ETCDCTL_ENDPOINTS", &address).stdin(self.stdin);
 

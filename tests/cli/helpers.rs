@@ -1,8 +1,15 @@
 //! Small additions to [`Cli`] and [`Process`] that several test files use.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use test_support::{Cli, Process, program};
+
+/// The exit status of most errors.
+pub(super) const EXIT_ERROR: i32 = 1;
+
+/// The exit status when the server ends a watch, or a transfer fails, as in etcdctl.
+pub(super) const EXIT_INTERRUPTED: i32 = 5;
 
 /// The exit status when the argument parser rejects a command line.
 pub(super) const EXIT_PARSE_ERROR: i32 = 2;
@@ -11,13 +18,25 @@ pub(super) const EXIT_PARSE_ERROR: i32 = 2;
 pub(super) const EXIT_BAD_ARGUMENTS: i32 = 128;
 
 /// Runs `solder` under the name `etcdctl`, in which it imitates etcdctl. The link is put in `dir`.
-pub(super) fn etcdctl(dir: &Path) -> Cli {
+pub(super) fn solder_as_etcdctl(dir: &Path) -> Cli {
     Cli::new().invoked_as(&dir.join("etcdctl"))
+}
+
+pub(super) fn cli_with_endpoints(endpoints: &[SocketAddr]) -> Cli {
+    let endpoints: Vec<String> = endpoints.iter().map(SocketAddr::to_string).collect();
+    Cli::new().endpoint(endpoints.join(","))
 }
 
 /// Returns the path of the binary, for a shell script that calls `solder` itself.
 pub(super) fn solder_path() -> String {
     program::solder().display().to_string()
+}
+
+/// Returns the standard input for a `solder txn` that always runs these requests, one on each line.
+pub(super) fn txn_input(requests: &str) -> String {
+    // An empty line ends each of the three sections: the comparisons, the requests on success, and
+    // the requests on failure.
+    format!("\n{}\n\n\n", requests.trim_end())
 }
 
 /// Waits until the process has printed `N` lines, and returns its first `N` lines.

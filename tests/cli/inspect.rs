@@ -28,7 +28,7 @@ pub(super) fn find_condition<'a>(status: &'a Value, code: &str) -> Option<&'a Va
 /// Returns the details of the condition with this code, if `solder status` reports it. Unlike
 /// [`status`], this panics if the command prints no conditions.
 #[track_caller]
-pub(super) fn status_condition(cli: &Cli, code: &str) -> Option<String> {
+pub(super) fn status_condition_details(cli: &Cli, code: &str) -> Option<String> {
     let status = cli.run("status -w json").json();
     assert!(status["conditions"].is_array(), "{status}");
     let condition = find_condition(&status, code)?;

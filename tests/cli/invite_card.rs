@@ -1,32 +1,28 @@
 //! `solder invite --card` prepares an SD card, so that a new board installs Solder and joins the
-//! cluster at its first boot.
+//! cluster at its first boot. These tests use a directory as the card's boot partition.
 //!
-//! These tests use a directory as the card's boot partition. `tests/system/first-boot.sh` boots
-//! real images.
-//!
-//! The command creates an *invitation*: a secret URL with which a board can join. It writes that
-//! URL to `solder.toml` on the card, as the setting `discovery`. With `--package`, it also copies
-//! the Debian package and an install script, and adds a *hook* that runs the script at the first
-//! boot. The hook is in cloud-init's `vendor-data` if the image has cloud-init, and otherwise in
-//! `firstrun.sh`, which the kernel command line in `cmdline.txt` starts.
+//! The command creates an *invitation*, a secret URL with which a board can join, and writes it to
+//! `solder.toml` on the card. With `--package`, it also copies the Debian package, and adds a
+//! *hook* that installs it. The hook is in cloud-init's `vendor-data` if the image has cloud-init.
+//! Otherwise it is in `firstrun.sh`, which the kernel command line in `cmdline.txt` starts.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use test_support::cli::Output;
 use test_support::files::file_names;
 use test_support::{Cli, Server, assert_contains, golden, skip};
 
-use super::access::start_kitchen;
-use super::scripted::{Reply, Scripted};
+use super::access::start_kitchen_board;
+use super::mock_server::{MockServer, Reply};
 
-/// The name and the content of each file.
-type Files<'a> = &'a [(&'a str, &'a str)];
+/// The name and the content of each file on a boot partition.
+type Image<'a> = &'a [(&'a str, &'a str)];
 
 /// A 64-bit image that Raspberry Pi Imager has configured with cloud-init.
-const CLOUD_INIT: Files<'_> = &[
+const CLOUD_INIT_IMAGE: Image<'_> = &[
     ("kernel8.img", ""),
     ("cmdline.txt", "rootwait ds=nocloud;i=imager-1\n"),
     ("user-data", "#cloud-config\nhostname: pi\nruncmd:\n- [rfkill, unblock, wifi]\n"),
@@ -35,9 +31,9 @@ const CLOUD_INIT: Files<'_> = &[
 ];
 
 /// Flags that install each of the fake packages.
-const AMD64: &str = "--name shed --package solder_amd64.deb";
-const ARM64: &str = "--name shed --package solder_arm64.deb";
-const ARMHF: &str = "--name shed --package solder_armhf.deb";
+const INSTALL_AMD64: &str = "--name shed --package solder_amd64.deb";
+const INSTALL_ARM64: &str = "--name shed --package solder_arm64.deb";
+const INSTALL_ARMHF: &str = "--name shed --package solder_armhf.deb";
 
 /// The line that installs Solder from `firstrun.sh`, on images without cloud-init.
 const FIRSTRUN_HOOK: &str = "sh /boot/firmware/solder-install.sh enable";
@@ -48,8 +44,8 @@ struct CardFixture {
 }
 
 impl CardFixture {
-    fn new(image: Files<'_>) -> CardFixture {
-        let card = CardFixture { server: start_kitchen() };
+    fn new(image: Image<'_>) -> CardFixture {
+        let card = CardFixture { server: start_kitchen_board() };
         // Without dpkg-deb, Solder checks only the name and the first bytes of a package.
         for name in ["solder_arm64.deb", "solder_armhf.deb", "solder_amd64.deb"] {
             card.write(name, "!<arch>\ndebian-binary");
@@ -67,7 +63,7 @@ impl CardFixture {
     }
 
     /// Replaces all files on the partition.
-    fn flash(&self, image: Files<'_>) {
+    fn flash(&self, image: Image<'_>) {
         let boot = self.path("boot");
         if boot.exists() {
             fs::remove_dir_all(&boot).unwrap();
@@ -94,14 +90,14 @@ impl CardFixture {
     }
 
     /// Runs `solder invite --card` as on a machine without dpkg-deb.
-    fn try_prepare(&self, flags: &str) -> Output {
+    fn run_invite(&self, flags: &str) -> Output {
         self.cli().env("PATH", "/nonexistent").run(format!("invite --card boot {flags}"))
     }
 
-    /// Like `try_prepare`, but the command must succeed. Returns the files on the partition.
+    /// Like `run_invite`, but the command must succeed. Returns the files on the partition.
     #[track_caller]
-    fn prepare(&self, flags: &str) -> BTreeMap<String, String> {
-        let output = self.try_prepare(flags);
+    fn invite_and_read_files(&self, flags: &str) -> BTreeMap<String, String> {
+        let output = self.run_invite(flags);
         assert!(output.is_success(), "{output:?}");
 
         // An invite URL has its secret after a `#`.
@@ -131,11 +127,11 @@ impl CardFixture {
 
 #[test]
 fn installs_through_vendor_data_and_keeps_the_cloud_init_files() {
-    let card = CardFixture::new(CLOUD_INIT);
+    let card = CardFixture::new(CLOUD_INIT_IMAGE);
 
-    let files = card.prepare(ARM64);
+    let files = card.invite_and_read_files(INSTALL_ARM64);
 
-    for (name, text) in CLOUD_INIT {
+    for (name, text) in CLOUD_INIT_IMAGE {
         assert_eq!(files[*name], *text);
     }
     assert!(files["vendor-data"].starts_with("#cloud-boothook\n#!/bin/sh\n"));
@@ -146,14 +142,15 @@ fn installs_through_vendor_data_and_keeps_the_cloud_init_files() {
 #[test]
 fn a_second_run_replaces_only_the_invitation() {
     const LAMP: &str = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
-    let card = CardFixture::new(CLOUD_INIT);
+    let card = CardFixture::new(CLOUD_INIT_IMAGE);
     // The config file comes from Windows: UTF-16 with a byte order mark and CRLF.
     let windows_text = format!("\u{feff}{}", LAMP.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows_text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     card.write("shed.toml", utf16);
 
-    let mut first_files = card.prepare(&format!("{ARM64} --config shed.toml"));
-    let mut second_files = card.prepare(ARM64);
+    let mut first_files =
+        card.invite_and_read_files(&format!("{INSTALL_ARM64} --config shed.toml"));
+    let mut second_files = card.invite_and_read_files(INSTALL_ARM64);
 
     // Only the config file changes, and it keeps the settings of the first run.
     let first_config = first_files.remove("solder.toml").unwrap();
@@ -179,7 +176,7 @@ fn does_not_revoke_a_replaced_invitation_that_other_boards_may_use() {
     let shared_url = card.cli().ok("invite");
     card.flash(&[("config.txt", ""), ("solder.toml", &format!("discovery = {shared_url}"))]);
 
-    card.prepare("--name shed");
+    card.invite_and_read_files("--name shed");
 
     assert_eq!(file_names(&card.path("boot")), ["config.txt", "solder.toml"]);
     assert_eq!(card.invitations().len(), 2);
@@ -193,7 +190,7 @@ fn extends_an_existing_firstrun_script_once() {
     let card = CardFixture::new(&[("cmdline.txt", cmdline), ("firstrun.sh", &script)]);
 
     for _ in 0..2 {
-        let files = card.prepare(ARMHF);
+        let files = card.invite_and_read_files(INSTALL_ARMHF);
         assert_eq!(files["firstrun.sh"], format!("#!/bin/bash\n{FIRSTRUN_HOOK}\n{body}"));
         assert_eq!(files["cmdline.txt"], cmdline);
     }
@@ -207,7 +204,7 @@ fn creates_a_missing_firstrun_script_once() {
                             systemd.unit=kernel-command-line.target\n";
 
     for _ in 0..2 {
-        let files = card.prepare(ARMHF);
+        let files = card.invite_and_read_files(INSTALL_ARMHF);
         assert_eq!(files["firstrun.sh"].matches(FIRSTRUN_HOOK).count(), 1);
         assert_eq!(files["cmdline.txt"], expected_cmdline);
     }
@@ -218,7 +215,7 @@ fn creates_a_missing_firstrun_script_once() {
 fn assert_rejected(card: &CardFixture, label: &str, flags: &str) {
     let files_before = card.files();
 
-    let output = card.try_prepare(flags);
+    let output = card.run_invite(flags);
 
     assert!(!output.is_success(), "{output:?}");
     golden::assert_message(label, &output.stderr);
@@ -228,7 +225,7 @@ fn assert_rejected(card: &CardFixture, label: &str, flags: &str) {
 
 #[test]
 fn rejects_invalid_flags() {
-    let card = CardFixture::new(CLOUD_INIT);
+    let card = CardFixture::new(CLOUD_INIT_IMAGE);
     card.write("typo.toml", "nmae = 1\n");
 
     for (label, flags) in [
@@ -248,13 +245,13 @@ fn rejects_a_package_for_another_architecture() {
     // On a Raspberry Pi, `kernel7.img` is a 32-bit kernel, and `kernel8.img` is a 64-bit kernel.
     // The 32-bit Raspberry Pi OS has both, so an image with both needs armhf. `config.txt` marks a
     // Raspberry Pi image, which never takes amd64.
-    let both_kernels: Files<'_> = &[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")];
+    let both_kernels: Image<'_> = &[("config.txt", ""), ("kernel7.img", ""), ("kernel8.img", "")];
 
     for (label, image, flags) in [
-        ("armhf on a 64-bit kernel", CLOUD_INIT, ARMHF),
-        ("arm64 on an image with a 32-bit kernel", both_kernels, ARM64),
-        ("armhf with arm_64bit", &[("config.txt", "arm_64bit=1\n")], ARMHF),
-        ("amd64", &[("config.txt", "")], AMD64),
+        ("armhf on a 64-bit kernel", CLOUD_INIT_IMAGE, INSTALL_ARMHF),
+        ("arm64 on an image with a 32-bit kernel", both_kernels, INSTALL_ARM64),
+        ("armhf with arm_64bit", &[("config.txt", "arm_64bit=1\n")], INSTALL_ARMHF),
+        ("amd64", &[("config.txt", "")], INSTALL_AMD64),
     ] {
         card.flash(image);
         assert_rejected(&card, label, flags);
@@ -264,16 +261,20 @@ fn rejects_a_package_for_another_architecture() {
 #[test]
 fn rejects_an_unsuitable_partition() {
     let card = CardFixture::new(&[]);
-    let cases: [(&str, Files<'_>, &str); 6] = [
+    let cases: [(&str, Image<'_>, &str); 6] = [
         ("empty", &[], "--name shed"),
-        ("no way to run a script", &[("config.txt", "")], ARM64),
+        ("no way to run a script", &[("config.txt", "")], INSTALL_ARM64),
         // Windows editors often append `.txt` to a file name.
         ("misnamed config", &[("config.txt", ""), ("solder.toml.txt", "")], "--name shed"),
         // A board writes `solder-status.txt`, so this card is past its first boot.
-        ("booted", &[("user-data", ""), ("solder-status.txt", "Solder is running")], ARM64),
+        ("booted", &[("user-data", ""), ("solder-status.txt", "Solder is running")], INSTALL_ARM64),
         // In the last two cases, the place for the hook is taken by something that is not Solder's.
-        ("foreign vendor-data", &[("user-data", ""), ("vendor-data", "#cloud-config\n")], ARM64),
-        ("foreign script", &[("cmdline.txt", "systemd.run=/boot/mine.sh")], ARM64),
+        (
+            "foreign vendor-data",
+            &[("user-data", ""), ("vendor-data", "#cloud-config\n")],
+            INSTALL_ARM64,
+        ),
+        ("foreign script", &[("cmdline.txt", "systemd.run=/boot/mine.sh")], INSTALL_ARM64),
     ];
 
     for (label, image, flags) in cases {
@@ -284,11 +285,11 @@ fn rejects_an_unsuitable_partition() {
 
 #[test]
 fn a_failed_write_leaves_no_invitation_and_no_hook() {
-    let card = CardFixture::new(CLOUD_INIT);
+    let card = CardFixture::new(CLOUD_INIT_IMAGE);
     // A directory with the name of the temporary file makes the write fail.
     fs::create_dir(card.path("boot/solder.toml.new")).unwrap();
 
-    let output = card.try_prepare(ARM64);
+    let output = card.run_invite(INSTALL_ARM64);
 
     assert_eq!(output.code, Some(1), "{output:?}");
     golden::assert_message("error", &output.stderr);
@@ -306,12 +307,13 @@ fn a_failed_revocation_is_reported_with_the_failed_write() {
     // The mock server sends these replies in order. The command lists the members to check that the
     // name is free, and the invitations to find one that is already on the card. `{}` is an empty
     // list. It then creates an invitation, and tries to revoke it after the failed write.
-    let reply = |status, body: &str| Reply::Whole(status, body.to_owned());
-    let member_list = reply(200, "{}");
-    let invitation_list = reply(200, "{}");
-    let invitation = reply(200, r#"{"id":"89ab","url":"https://127.0.0.1:2380/join/89ab"}"#);
-    let revocation = reply(403, r#"{"code":7,"message":"etcdserver: permission denied"}"#);
-    let server = Scripted::new(vec![member_list, invitation_list, invitation, revocation]);
+    let member_list = Reply::ok(json!({}));
+    let invitation_list = Reply::ok(json!({}));
+    let invitation = Reply::ok(json!({"id": "89ab", "url": "https://127.0.0.1:2380/join/89ab"}));
+    let revocation =
+        Reply::error(403, json!({"code": 7, "message": "etcdserver: permission denied"}));
+    let server =
+        MockServer::with_replies(vec![member_list, invitation_list, invitation, revocation]);
 
     let cli = Cli::new().endpoint(server.address);
     let stderr = cli.fails(format!("invite --name shed --card {}", boot.path().display()));
@@ -324,8 +326,8 @@ fn dpkg_deb_checks_the_content_of_the_package() {
     if !skip::require_programs(&["dpkg-deb"]) {
         return;
     }
-    let card = CardFixture::new(CLOUD_INIT);
-    let invite = format!("invite --card boot {ARM64}");
+    let card = CardFixture::new(CLOUD_INIT_IMAGE);
+    let invite = format!("invite --card boot {INSTALL_ARM64}");
 
     card.build_package("armhf", "solder-import.service");
     golden::assert_message("wrong architecture", &card.cli().run(&invite).stderr);

@@ -9,6 +9,7 @@ use std::process::Stdio;
 use test_support::golden::assert_message;
 use test_support::{Server, assert_contains};
 
+use super::helpers::txn_input;
 use super::inspect::current_revision;
 
 #[test]
@@ -79,11 +80,14 @@ fn ls_reads_a_tree_of_several_pages() {
     let cli = server.cli();
     // `ls` reads 500 keys per request. With three directories of 400 keys, a page ends inside a
     // directory. The batches stay below the limit of 128 operations in a transaction.
-    let keys: Vec<String> = (0..1200).map(|n| format!("/t/{:02}/{n:04}", n / 400)).collect();
+    let mut keys = Vec::new();
+    for number in 0..1200 {
+        let directory = number / 400;
+        keys.push(format!("/t/{directory:02}/{number:04}"));
+    }
     for batch in keys.chunks(100) {
         let puts: String = batch.iter().map(|key| format!("put {key} v\n")).collect();
-        // Empty lines end the comparisons, the success requests and the failure requests of `txn`.
-        server.cli().stdin(format!("\n{puts}\n\n")).ok("txn");
+        server.cli().stdin(txn_input(&puts)).ok("txn");
     }
 
     assert_eq!(cli.ok("ls /t"), "/t/00/\n/t/01/\n/t/02/\n");

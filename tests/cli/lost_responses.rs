@@ -18,14 +18,9 @@ use super::locks::{HeldLock, wait_for_contenders};
 /// Forwards everything until it sees a request for `trigger_path`. It drops the response to that
 /// request, and all later responses.
 ///
-/// Only the first lease renewal is exempt. A `lock` command with a TTL of 6 s renews its lease
-/// every 2 s, and never reuses the connection of a renewal. If a renewal gets no response within
-/// half of the remaining TTL, the command fails over to its next endpoint.
-///
-/// - Without the exemption, the first renewal would cause a failover at 4 s. That is before an
-///   ordinary request times out at 5 s, so that request would not be the one to detect the fault.
-/// - A watch has no timeout, so only a lost renewal can move it to the next endpoint. The second
-///   renewal does that: it is sent at 4 s, and times out at 6 s.
+/// Only the connection of the first lease renewal is exempt. `lock --ttl 6s` renews every 2 s, and
+/// a lost renewal makes it fail over 2 s later. With the exemption, that happens at 6 s instead of
+/// 4 s, so an ordinary request can reach its own timeout of 5 s first.
 struct DroppingProxy {
     server: SocketAddr,
     /// The URL path of the first request whose response is dropped.
@@ -63,44 +58,54 @@ impl DroppingProxy {
         let server = TcpStream::connect(self.server).unwrap();
         let is_exempt = AtomicBool::new(false);
 
-        // Every request is forwarded. This closure only updates the flags.
-        let inspect_request = |bytes: &[u8]| {
-            let request = String::from_utf8_lossy(bytes);
+        // An I/O error only means that one side has closed the connection.
+        thread::scope(|scope| {
+            scope.spawn(|| self.forward_requests(client, &server, &is_exempt));
+            scope.spawn(|| self.forward_responses(&server, client, &is_exempt));
+        });
+    }
+
+    fn forward_requests(
+        &self,
+        client: &TcpStream,
+        mut server: &TcpStream,
+        is_exempt: &AtomicBool,
+    ) -> io::Result<()> {
+        while let Some(bytes) = read_available(client)? {
+            let request = String::from_utf8_lossy(&bytes);
             let is_renewal = request.contains("/v3/lease/keepalive");
-            if is_renewal && !self.has_seen_renewal.swap(true, SeqCst) {
+            let is_first_renewal = is_renewal && !self.has_seen_renewal.swap(true, SeqCst);
+            if is_first_renewal {
                 is_exempt.store(true, SeqCst);
             }
             if request.contains(self.trigger_path) {
                 self.is_dropping.store(true, SeqCst);
             }
-            true
-        };
-        let keeps_response = |_: &[u8]| is_exempt.load(SeqCst) || !self.is_dropping.load(SeqCst);
+            server.write_all(&bytes)?;
+        }
+        server.shutdown(Shutdown::Write)
+    }
 
-        // An I/O error only means that one side has closed the connection.
-        thread::scope(|scope| {
-            scope.spawn(|| forward(client, &server, inspect_request));
-            scope.spawn(|| forward(&server, client, keeps_response));
-        });
+    fn forward_responses(
+        &self,
+        server: &TcpStream,
+        mut client: &TcpStream,
+        is_exempt: &AtomicBool,
+    ) -> io::Result<()> {
+        while let Some(bytes) = read_available(server)? {
+            if is_exempt.load(SeqCst) || !self.is_dropping.load(SeqCst) {
+                client.write_all(&bytes)?;
+            }
+        }
+        client.shutdown(Shutdown::Write)
     }
 }
 
-/// Copies the bytes that `should_forward` accepts, until `from` is closed.
-fn forward(
-    mut from: &TcpStream,
-    mut to: &TcpStream,
-    should_forward: impl Fn(&[u8]) -> bool,
-) -> io::Result<()> {
+/// Returns the next bytes that arrive, or `None` once the other side has closed the connection.
+fn read_available(mut socket: &TcpStream) -> io::Result<Option<Vec<u8>>> {
     let mut buffer = [0; 16 * 1024];
-    loop {
-        let count = from.read(&mut buffer)?;
-        if count == 0 {
-            return to.shutdown(Shutdown::Write);
-        }
-        if should_forward(&buffer[..count]) {
-            to.write_all(&buffer[..count])?;
-        }
-    }
+    let count = socket.read(&mut buffer)?;
+    Ok((count > 0).then(|| buffer[..count].to_vec()))
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! The `solder` commands, run as separate processes as a user would run them.
 //!
 //! Most tests start a real server. Those that need an unusual response or a broken connection use
-//! the mock server in [`scripted`]. The expected wording of a file's messages is in the `.golden`
-//! file next to it.
+//! [`mock_server`]. The expected wording of a file's messages is in the `.golden` file next to it.
 
 mod access;
 mod aliases;
@@ -32,18 +31,19 @@ mod lists;
 mod locks;
 mod lost_responses;
 mod mirror;
+mod mock_server;
 mod progress;
 mod queue;
 mod recovery;
 mod rejected_member;
 mod reload;
 mod render;
-mod scripted;
 mod secrets;
 mod service_config;
 mod services;
 mod settings;
 mod signals;
+mod stream_failover;
 mod terminal;
 mod trace;
 mod users;

@@ -1,14 +1,13 @@
 //! `solder queue`: one worker runs each job. A job runs again only if its command has failed or its
-//! worker has died.
+//! worker has died. `queue take` is the worker, and holds its job with a lease.
 //!
-//! All tests use the queue `q`. It stores a job in `queues/q/jobs/ID`, the number of attempts in
-//! `queues/q/tries/ID`, and a job that has used up its attempts in `queues/q/failed/ID`.
+//! All tests use the queue `q`, which has these keys:
 //!
-//! `queue take` is the worker. It holds its job with a lease whose duration is `--ttl`, and
-//! `--tries` is the number of attempts that a job gets. `queue retry` puts the failed jobs back.
-//!
-//! The value of a `tries` key is the number of attempts, a space, and the reason why the last
-//! attempt failed.
+//! | Key | Value |
+//! |---|---|
+//! | `queues/q/jobs/ID` | A job |
+//! | `queues/q/tries/ID` | The number of attempts, a space, and why the last one failed |
+//! | `queues/q/failed/ID` | A job that has used up its `--tries` |
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -188,6 +187,7 @@ fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
     server.cli().ok("queue put q job");
     let read_log = || fs::read_to_string(server.path("strace.log")).unwrap_or_default();
 
+    // Delay each `dup2` and `dup3` by 2 s, in the worker and in its children.
     // With -D, the process that starts here is the worker itself, and not strace.
     let strace = "strace -D -f -e trace=/dup[23] -e inject=/dup[23]:delay_enter=2s -o strace.log";
     let cli = server.cli().current_dir(server.dir()).wrapper(strace);
@@ -202,12 +202,17 @@ fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
     wait::until("the child has exited", || traced_pids(&read_log(), " +++ ").contains(&child_pid));
 }
 
-/// Checks in a log of `JOB_ID WORKER_PID EVENT` lines that one worker ran the job to its end, and
-/// that every earlier attempt was made by a worker that was killed.
-fn assert_only_killed_workers_repeat_job(log: &str, job: u64, killed_pids: &BTreeSet<String>) {
+/// Returns the worker's process ID and the event of each line `JOB_ID WORKER_PID EVENT` of a job.
+fn events_of_job(log: &str, job: u64) -> Vec<(&str, &str)> {
     let prefix = format!("{job} ");
     let lines = log.lines().filter_map(|line| line.strip_prefix(&prefix));
-    let events: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(' ')).collect();
+    lines.filter_map(|line| line.split_once(' ')).collect()
+}
+
+/// Checks that one worker ran the job to its end, and that every earlier attempt was made by a
+/// worker that was killed.
+fn assert_only_killed_workers_repeat_job(log: &str, job: u64, killed_pids: &BTreeSet<String>) {
+    let events = events_of_job(log, job);
 
     let [earlier @ .., (begun_by, "begun"), (done_by, "done")] = events.as_slice() else {
         panic!("job {job} was not completed: {events:?}");

@@ -19,7 +19,8 @@ fn is_ignored(pid: u32, signal: Signal) -> bool {
     let mask = u64::from_str_radix(mask.trim(), 16).unwrap();
 
     // Bit 0 stands for signal 1.
-    mask & (1 << (signal.as_raw() - 1)) != 0
+    let signal_bit = 1 << (signal.as_raw() - 1);
+    mask & signal_bit != 0
 }
 
 #[test]

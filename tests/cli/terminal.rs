@@ -13,7 +13,7 @@ use test_support::golden::assert_message;
 use test_support::process::open_terminal;
 use test_support::{Process, Server, assert_contains};
 
-use super::scripted::{Reply, Scripted};
+use super::mock_server::{MockServer, Reply};
 
 /// Makes standard input the controlling terminal of a command, so that it can open `/dev/tty`.
 const WITH_CONTROLLING_TERMINAL: &str = "setsid --ctty --wait";
@@ -23,14 +23,14 @@ const ERASE_LINE: &str = "\x1b[K";
 
 /// Starts a mock server that sends a corrupt snapshot in three chunks of 3 kB. It holds back the
 /// last chunk until `may_finish` is set.
-fn server_with_corrupt_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
+fn server_with_corrupt_snapshot(may_finish: Arc<AtomicBool>) -> MockServer {
     let mut chunks = Vec::new();
     for remaining_bytes in ["6000", "3000", "0"] {
         // 4000 characters of base64 are 3000 bytes.
         let result = json!({ "remaining_bytes": remaining_bytes, "blob": "A".repeat(4000) });
         chunks.push(format!("{}\n", json!({ "result": result })));
     }
-    Scripted::new(vec![Reply::GatedStream { chunks, may_finish }])
+    MockServer::with_replies(vec![Reply::GatedStream { chunks, may_finish }])
 }
 
 /// Runs a command on its own terminal, and types `input`. The output includes standard error.

@@ -7,10 +7,8 @@ use tempfile::TempDir;
 use test_support::http::{Connection, Request};
 use test_support::{Cli, Server, assert_contains, golden};
 
+use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED};
 use super::inspect::line_containing;
-
-/// The exit status for an invalid argument, as in etcdctl.
-const EXIT_BAD_ARGUMENT: Option<i32> = Some(128);
 
 /// etcd's error, which clients match.
 const WRONG_PASSWORD: &str = "authentication failed, invalid user ID or password";
@@ -191,7 +189,7 @@ fn rejects_an_empty_password() {
         "user add bob:",
     ] {
         let output = cli.run(command);
-        assert_eq!(output.code, EXIT_BAD_ARGUMENT, "{output:?}");
+        assert_eq!(output.code, Some(EXIT_BAD_ARGUMENTS), "{output:?}");
         assert_eq!(output.stdout, "");
         golden::assert_message("error", &output.stderr);
     }
@@ -265,7 +263,7 @@ fn errors_about_users_and_roles_suggest_a_fix() {
     }
 
     let output = cli.run("role grant-permission hall rw hall/");
-    assert_eq!(output.code, EXIT_BAD_ARGUMENT, "{output:?}");
+    assert_eq!(output.code, Some(EXIT_BAD_ARGUMENTS), "{output:?}");
     golden::assert_message("unknown permission type", &output.stderr);
 }
 
@@ -282,7 +280,6 @@ fn a_watch_without_a_login_suggests_the_flag() {
 
     let output = server.cli().run("watch hall/lamp");
 
-    // etcdctl exits with 5 when the server cancels a watch.
-    assert_eq!(output.code, Some(5), "{output:?}");
+    assert_eq!(output.code, Some(EXIT_INTERRUPTED), "{output:?}");
     golden::assert_message("error", &output.stderr);
 }

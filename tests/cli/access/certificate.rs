@@ -1,8 +1,7 @@
 //! The server's HTTPS certificate, which it issues when the first access token is created.
 //!
-//! An access token is a URL with which a remote client uses the server over HTTPS. The cluster's
-//! own certificate authority (CA) signs the certificate. `create_token` runs `solder access new`,
-//! waits until HTTPS works, and returns the URL. Its last argument holds extra flags.
+//! An access token is a URL with which a remote client uses the server over HTTPS. `solder access
+//! new` creates one. The cluster's own certificate authority (CA) signs the certificate.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use test_support::wait;
 
-use super::{create_token, create_token_without_waiting, start_kitchen};
+use super::{create_guest_token, create_token_without_waiting, start_kitchen_board};
 use crate::cli::inspect::{find_condition, status};
 
 /// How long the server delays its response to `solder access new` while it has no certificate.
@@ -22,7 +21,7 @@ const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// is too short to observe. This test blocks the task, and expects the whole timeout to pass.
 #[test]
 fn the_first_token_waits_for_the_certificate() {
-    let server = start_kitchen();
+    let server = start_kitchen_board();
     // `invite` creates a URL with which another board could join. Only its side effect matters:
     // it creates the CA and the directory `tls`, but no HTTPS certificate.
     server.cli().ok("invite");
@@ -33,8 +32,6 @@ fn the_first_token_waits_for_the_certificate() {
     let certificate = server.data_dir().join("tls/client.crt");
     mkfifoat(CWD, &certificate, Mode::RUSR | Mode::WUSR).unwrap();
 
-    // This helper only runs the command. Unlike `create_token`, it adds no wait of its own, so the
-    // elapsed time is the command's.
     let start = Instant::now();
     let url = create_token_without_waiting(&server, "");
     assert!(start.elapsed() >= HTTPS_READY_TIMEOUT, "the URL was printed before it could work");
@@ -48,8 +45,8 @@ fn the_first_token_waits_for_the_certificate() {
 
 #[test]
 fn the_certificate_warning_clears_after_a_transient_error() {
-    let server = start_kitchen();
-    create_token(&server, "");
+    let server = start_kitchen_board();
+    create_guest_token(&server);
     let has_warning = || find_condition(&status(&server.cli()), "https-no-certificate").is_some();
 
     // The server reads its certificate files again every 10 s. A check that fails, here because the

@@ -1,8 +1,7 @@
 //! `solder login`, which stores an access token in the user's home directory.
 //!
 //! An access token is a URL, `https://HOST/access/NAME#SECRET.PIN`, with which a remote client uses
-//! a cluster. The pin identifies the cluster's certificate authority (CA). `create_token` creates a
-//! token called `guest`, and returns its URL.
+//! a cluster. The pin identifies the cluster's certificate authority (CA).
 
 use std::io::Read as _;
 use std::net::{SocketAddr, TcpListener};
@@ -18,12 +17,12 @@ use solder_node::peer::{HttpsIdentity, TlsIdentity};
 use tempfile::TempDir;
 use test_support::{Cli, golden, wait};
 
-use super::{create_token, secret_of, start_kitchen};
+use super::{create_guest_token, secret_of, start_kitchen_board};
 
 #[test]
 fn json_output_includes_a_bearer_token() {
-    let server = start_kitchen();
-    let url = create_token(&server, "");
+    let server = start_kitchen_board();
+    let url = create_guest_token(&server);
     let home = TempDir::new().unwrap();
 
     let result = server.cli().env("HOME", home.path()).json(["login", &url]);
@@ -35,8 +34,8 @@ fn json_output_includes_a_bearer_token() {
 /// login also remembers the public keys of the current members.
 #[test]
 fn does_not_send_the_secret_to_a_removed_board() {
-    let server = start_kitchen();
-    let url = create_token(&server, "");
+    let server = start_kitchen_board();
+    let url = create_guest_token(&server);
     let home = TempDir::new().unwrap();
     let laptop = Cli::new().env("HOME", home.path());
 

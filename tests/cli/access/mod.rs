@@ -10,7 +10,7 @@ mod tokens;
 use test_support::{Server, wait};
 
 /// Starts a server called `kitchen`, with simulated GPIO lines.
-pub(super) fn start_kitchen() -> Server {
+pub(super) fn start_kitchen_board() -> Server {
     let server = Server::new().args("--name=kitchen --gpio=simulated").started();
     // Wait until the board has published its devices in the key `devices/kitchen`.
     if cfg!(feature = "gpio") {
@@ -19,9 +19,19 @@ pub(super) fn start_kitchen() -> Server {
     server
 }
 
+/// Creates the token `guest`, and returns its URL once HTTPS works.
+fn create_guest_token(server: &Server) -> String {
+    create_guest_token_with_flags(server, "")
+}
+
+/// Like [`create_guest_token`], for a token that may use only the keys with this prefix.
+pub(super) fn create_token_for_prefix(server: &Server, prefix: &str) -> String {
+    create_guest_token_with_flags(server, &format!("--prefix {prefix}"))
+}
+
 /// Creates the token `guest` with these flags of `solder access new`, and returns its URL once
 /// HTTPS works. The command itself waits only briefly for the certificate.
-pub(super) fn create_token(server: &Server, flags: &str) -> String {
+fn create_guest_token_with_flags(server: &Server, flags: &str) -> String {
     let url = create_token_without_waiting(server, flags);
 
     // A token for a prefix may not read this key, but the rejection also proves that HTTPS works.
@@ -32,7 +42,7 @@ pub(super) fn create_token(server: &Server, flags: &str) -> String {
     url
 }
 
-/// Like `create_token`, but returns as soon as the command exits. HTTPS may not work yet.
+/// Returns the URL as soon as the command exits. HTTPS may not work yet.
 fn create_token_without_waiting(server: &Server, flags: &str) -> String {
     let token = server.cli().json(format!("access new guest {flags}"));
 

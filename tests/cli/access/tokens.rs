@@ -1,17 +1,16 @@
 //! What the holder of an access token may do, and for how long.
 //!
-//! An access token is a URL with a secret, which a remote client uses as its endpoint.
-//! `create_token` creates the token `guest` with the given flags of `solder access new`, and
-//! returns that URL. `--prefix` restricts the token to the keys with that prefix.
-//!
-//! `start_kitchen` starts the board `kitchen` with simulated GPIO lines. Each line is a device,
-//! whose keys begin with `devices/kitchen/NAME`. A *wire* is a stored rule that makes an output
-//! follow an input.
+//! An access token is a URL with a secret, which a remote client uses as its endpoint. `--prefix`
+//! restricts it to the keys with that prefix. Each simulated GPIO line of the board `kitchen` is a
+//! device, whose keys begin with `devices/kitchen/NAME`.
 
 use test_support::server::free_address;
 use test_support::{Server, assert_contains, golden, wait};
 
-use super::{create_token, secret_of, start_kitchen};
+use super::{
+    create_guest_token, create_guest_token_with_flags, create_token_for_prefix, secret_of,
+    start_kitchen_board,
+};
 
 /// Returns the seconds until the server's only token expires.
 fn remaining_s(server: &Server) -> i64 {
@@ -21,8 +20,8 @@ fn remaining_s(server: &Server) -> i64 {
 /// An ordinary lease gets its full TTL back after a restart. A token must not.
 #[test]
 fn a_restart_does_not_extend_a_token() {
-    let mut server = start_kitchen();
-    create_token(&server, "--ttl 600s");
+    let mut server = start_kitchen_board();
+    create_guest_token_with_flags(&server, "--ttl 600s");
     wait::until("three seconds have passed", || remaining_s(&server) <= 597);
 
     server.kill();
@@ -34,12 +33,12 @@ fn a_restart_does_not_extend_a_token() {
 
 #[test]
 fn a_token_for_a_board_controls_its_devices_and_nothing_else() {
-    let server = start_kitchen();
-    let guest = server.cli().endpoint(create_token(&server, "--prefix devices/kitchen/"));
+    let server = start_kitchen_board();
+    let guest = server.cli().endpoint(create_token_for_prefix(&server, "devices/kitchen/"));
 
     assert_contains(&guest.ok("gpio list"), "kitchen/GPIO17");
     guest.ok("gpio set kitchen/GPIO17 on");
-    // Make a line an input, simulate a button press on it, and wire it to the output.
+    // Make a line an input, simulate a button press on it, and make the output follow it.
     guest.ok("gpio set kitchen/GPIO4 input");
     guest.ok("gpio press kitchen/GPIO4");
     guest.ok("gpio wire kitchen/GPIO4 kitchen/GPIO17");
@@ -60,10 +59,10 @@ fn a_token_for_a_board_controls_its_devices_and_nothing_else() {
 
 #[test]
 fn a_token_for_one_device_can_schedule_only_that_device() {
-    let server = start_kitchen();
+    let server = start_kitchen_board();
     server.cli().ok("gpio set kitchen/GPIO17 off");
     server.cli().ok("gpio set kitchen/GPIO18 off");
-    let guest = server.cli().endpoint(create_token(&server, "--prefix devices/kitchen/GPIO17"));
+    let guest = server.cli().endpoint(create_token_for_prefix(&server, "devices/kitchen/GPIO17"));
 
     guest.ok("gpio schedule kitchen/GPIO17 --from 18:00 --to 19:00");
     guest.fails("gpio schedule kitchen/GPIO18 --from 18:00 --to 19:00");
@@ -76,8 +75,8 @@ fn a_token_for_one_device_can_schedule_only_that_device() {
 /// An error about a flag usually quotes the flag's value.
 #[test]
 fn errors_about_a_malformed_url_hide_the_secret() {
-    let server = start_kitchen();
-    let url = create_token(&server, "");
+    let server = start_kitchen_board();
+    let url = create_guest_token(&server);
     let start_of_secret = &secret_of(&url)[..8];
 
     let truncated = url[..url.len() - 1].to_owned();
@@ -100,7 +99,7 @@ fn a_token_cannot_fill_the_store() {
     let flags = format!("--name=kitchen --gpio=simulated --quota-backend-bytes={quota}");
     let server = Server::new().args(flags).started();
     // This prefix covers both `diary` and `devices/`.
-    let guest = server.cli().endpoint(create_token(&server, "--prefix d"));
+    let guest = server.cli().endpoint(create_token_for_prefix(&server, "d"));
     let guest_with_1_mib = guest.clone().stdin(vec![b'x'; 1 << 20]);
 
     // Every put overwrites the same key, but the history keeps each version, so the store grows.

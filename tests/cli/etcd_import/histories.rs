@@ -1,11 +1,7 @@
-//! Writes data to a real etcd, imports a snapshot of it, and checks that Solder gives the same
-//! responses as etcd.
+//! Writes data to a real etcd, imports a snapshot of it with `solder snapshot restore`, and checks
+//! that Solder gives the same responses as etcd. A *history* is a random sequence of writes.
 //!
-//! A *history* is a random sequence of puts, deletes, transactions and lease revocations.
-//!
-//! `Etcd::start` returns `None`, which skips the test, unless the variable `ETCD` has the path of
-//! etcd. `import` runs `solder snapshot restore`, and returns a stopped Solder server with the
-//! data.
+//! These tests are skipped unless the variable `ETCD` has the path of etcd.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -13,15 +9,18 @@ use test_support::client::{b64, number, revision};
 use test_support::http::{Connection, Request, Stream};
 use test_support::{Client, Cluster, Server, random, wait};
 
-use super::{Etcd, import, import_args, offline_cli};
+use super::{
+    Etcd, cli_without_server, import_into_new_server, import_with_flags, snapshot_restore_args,
+};
 
 const WRITES_PER_HISTORY: usize = 60;
 
 /// Lease IDs are signed, so these include a negative ID and the largest one.
 const LEASES: [i64; 3] = [-5, 7, i64::MAX];
+const NO_LEASE: i64 = 0;
 
 /// The key `\0` in base64. As both ends of a range, it selects all keys.
-const ALL: &str = "AA==";
+const ZERO_KEY: &str = "AA==";
 
 /// The test writes this key last, so that a watch knows when it has seen all events.
 const LAST_KEY: &[u8] = b"last";
@@ -29,7 +28,7 @@ const LAST_KEY: &[u8] = b"last";
 #[test]
 fn every_read_of_a_random_history_is_the_same_after_the_import() {
     for seed in random::seeds(0..6) {
-        let Some(etcd) = Etcd::start("") else { return };
+        let Some(etcd) = Etcd::start_or_skip() else { return };
         let mut rng = Rng::with_seed(seed);
         let mut client = etcd.server.client();
         for lease in LEASES {
@@ -37,23 +36,27 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
         }
 
         // Two of three seeds also compact the history at a random revision.
-        // `oldest` is the first revision that can still be read. An empty store is at revision 1.
-        let newest = write_history(&mut client, &mut rng);
-        let oldest = if seed % 3 == 0 { 1 } else { rng.i64(2..=newest) };
-        if oldest > 1 {
-            call(&mut client, "kv/compaction", json!({"revision": oldest, "physical": true}));
+        let newest = write_random_history(&mut client, &mut rng);
+        let is_compacted = !seed.is_multiple_of(3);
+        let oldest_readable = if is_compacted { rng.i64(2..=newest) } else { 1 };
+        if is_compacted {
+            call(
+                &mut client,
+                "kv/compaction",
+                json!({"revision": oldest_readable, "physical": true}),
+            );
         }
 
-        let solder = import(&etcd.save_snapshot(), "").started();
+        let solder = import_into_new_server(&etcd.save_snapshot()).started();
 
         // Later writes must have the same effects too. For example, revoking an imported lease
         // must delete the same keys.
         for server in [&etcd.server, &solder] {
             // Both servers get the same writes, which differ from those of the first history.
-            write_history(&mut server.client(), &mut Rng::with_seed(!seed));
+            write_random_history(&mut server.client(), &mut Rng::with_seed(!seed));
             server.client().put(LAST_KEY, b"").unwrap();
         }
-        assert_same_history(&etcd.server, &solder, oldest);
+        assert_same_history(&etcd.server, &solder, oldest_readable);
     }
 }
 
@@ -63,7 +66,7 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
 #[test]
 fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     const VALUE_BYTES: usize = 100_000;
-    let Some(etcd) = Etcd::start("") else { return };
+    let Some(etcd) = Etcd::start_or_skip() else { return };
     // Write revisions 2 to 11.
     for version in 0..10 {
         etcd.server.client().put(b"a", &[version; VALUE_BYTES]).unwrap();
@@ -71,10 +74,10 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     // etcdutl restores into this directory, and raises the revision from 11 to 111.
     let bumped = etcd.server.path("bumped");
     let flags = "--bump-revision=100 --mark-compacted";
-    etcd.etcdutl().ok(import_args(&etcd.save_snapshot(), &bumped, flags));
+    etcd.etcdutl().ok(snapshot_restore_args(&etcd.save_snapshot(), &bumped, flags));
 
     // Unlike a snapshot, a database file in a data directory does not end with a hash.
-    let solder = import(&bumped.join("member/snap/db"), "--skip-hash-check").started();
+    let solder = import_with_flags(&bumped.join("member/snap/db"), "--skip-hash-check").started();
 
     let mut client = solder.client();
     let read = client.get(b"a").unwrap();
@@ -90,7 +93,7 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
 
 #[test]
 fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
-    let Some(etcd) = Etcd::start("--max-request-bytes=3000000") else { return };
+    let Some(etcd) = Etcd::start_with_flags_or_skip("--max-request-bytes=3000000") else { return };
     // This value is larger than any request that Solder accepts by default.
     let large = vec![7; 2 << 20];
     let revision = etcd.server.client().put(b"large", &large).unwrap();
@@ -101,7 +104,7 @@ fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
     for name in ["a", "b"] {
         let flags = format!("--name={name} --initial-cluster={members}");
         // Each member imports the snapshot separately, before its first start.
-        offline_cli().ok(import_args(&snapshot, &cluster.data_dir(name), &flags));
+        cli_without_server().ok(snapshot_restore_args(&snapshot, &cluster.data_dir(name), &flags));
     }
     let mut cluster = cluster.bootstrap();
     cluster.assert_same_data_at(revision);
@@ -127,31 +130,13 @@ fn grant(client: &mut Client, lease: i64) {
 }
 
 /// Makes random changes, and returns the last revision.
-fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
+fn write_random_history(client: &mut Client, rng: &mut Rng) -> i64 {
     for _ in 0..WRITES_PER_HISTORY {
         let key = random_key(rng);
-        // Of 20 writes, about one revokes a lease, three delete a range, and four are transactions.
-        // The others are puts.
         match rng.u8(..20) {
-            0 => {
-                let lease = LEASES[rng.usize(..LEASES.len())];
-                call(client, "lease/revoke", json!({"ID": lease.to_string()}));
-                grant(client, lease);
-            }
-            1..4 => {
-                let range = json!({"key": b64(&key), "range_end": b64(&random_key(rng))});
-                call(client, "kv/deleterange", range);
-            }
-            4..8 => {
-                // All three changes get the same revision. The puts are not in key order, so the
-                // watch shows whether the import has kept the order within a revision.
-                let operations = json!([
-                    {"request_put": random_put(rng, &[&key[..], b"b"].concat())},
-                    {"request_delete_range": {"key": b64(&key)}},
-                    {"request_put": random_put(rng, &[&key[..], b"a"].concat())},
-                ]);
-                call(client, "kv/txn", json!({"success": operations}));
-            }
+            0 => revoke_and_grant_again(client, random_lease(rng)),
+            1..4 => delete_range(client, &key, &random_key(rng)),
+            4..8 => write_transaction(client, rng, &key),
             _ => {
                 call(client, "kv/put", random_put(rng, &key));
             }
@@ -159,6 +144,30 @@ fn write_history(client: &mut Client, rng: &mut Rng) -> i64 {
     }
     // Any read reports the current revision, even if its key does not exist.
     client.get(LAST_KEY).unwrap().revision
+}
+
+fn revoke_and_grant_again(client: &mut Client, lease: i64) {
+    call(client, "lease/revoke", json!({"ID": lease.to_string()}));
+    grant(client, lease);
+}
+
+fn delete_range(client: &mut Client, start: &[u8], end: &[u8]) {
+    call(client, "kv/deleterange", json!({"key": b64(start), "range_end": b64(end)}));
+}
+
+/// Makes three changes at one revision. The puts are not in key order, so a watch shows whether the
+/// import has kept the order within a revision.
+fn write_transaction(client: &mut Client, rng: &mut Rng, key: &[u8]) {
+    let operations = json!([
+        {"request_put": random_put(rng, &[key, b"b"].concat())},
+        {"request_delete_range": {"key": b64(key)}},
+        {"request_put": random_put(rng, &[key, b"a"].concat())},
+    ]);
+    call(client, "kv/txn", json!({"success": operations}));
+}
+
+fn random_lease(rng: &mut Rng) -> i64 {
+    LEASES[rng.usize(..LEASES.len())]
 }
 
 /// Returns one of only 20 keys (4 of one byte, 16 of two), so that writes often hit the same key.
@@ -173,19 +182,19 @@ fn random_put(rng: &mut Rng, key: &[u8]) -> Value {
     let mut value = vec![0; rng.usize(..bytes_max)];
     rng.fill(&mut value);
 
-    let lease = if rng.bool() { LEASES[rng.usize(..LEASES.len())] } else { 0 };
+    let lease = if rng.bool() { random_lease(rng) } else { NO_LEASE };
     json!({"key": b64(key), "value": b64(&value), "lease": lease.to_string()})
 }
 
-/// Compares the reads at each revision from `oldest` on, and the events after that revision.
-fn assert_same_history(etcd: &Server, solder: &Server, oldest: i64) {
+/// Compares the reads at each revision from `oldest_readable` on, and the later events.
+fn assert_same_history(etcd: &Server, solder: &Server, oldest_readable: i64) {
     let mut etcd_client = etcd.client();
     let mut solder_client = solder.client();
     let newest = etcd_client.get(LAST_KEY).unwrap().revision;
 
     // The first and last reads are outside the history, and must fail in the same way. The
-    // exception is an `oldest` of 1: a read at revision 0 returns the current state.
-    for at in oldest - 1..=newest + 1 {
+    // exception is an `oldest_readable` of 1: a read at revision 0 returns the current state.
+    for at in oldest_readable - 1..=newest + 1 {
         let expected = read_all(&mut etcd_client, at);
         let actual = read_all(&mut solder_client, at);
         assert_eq!(actual, expected, "at revision {at}");
@@ -193,12 +202,14 @@ fn assert_same_history(etcd: &Server, solder: &Server, oldest: i64) {
 
     // The watch asks for previous values. An event at revision N has its previous value from
     // revision N - 1, so the first event whose previous value is readable is at `oldest + 1`.
-    assert_eq!(events_from(solder, oldest + 1), events_from(etcd, oldest + 1));
+    assert_eq!(events_from(solder, oldest_readable + 1), events_from(etcd, oldest_readable + 1));
 }
 
 /// Returns the parts of a range response that must be equal on both servers, or the error.
 fn read_all(client: &mut Client, at: i64) -> Value {
-    match client.call("/v3/kv/range", &json!({"key": ALL, "range_end": ALL, "revision": at})) {
+    match client
+        .call("/v3/kv/range", &json!({"key": ZERO_KEY, "range_end": ZERO_KEY, "revision": at}))
+    {
         Ok(read) => json!([revision(&read).unwrap(), read["count"], read["kvs"]]),
         Err(error) => json!(format!("{error:?}")),
     }
@@ -206,7 +217,8 @@ fn read_all(client: &mut Client, at: i64) -> Value {
 
 /// Returns all events from revision `start` until `LAST_KEY` is written.
 fn events_from(server: &Server, start: i64) -> Vec<Value> {
-    let watch = json!({"key": ALL, "range_end": ALL, "start_revision": start, "prev_kv": true});
+    let watch =
+        json!({"key": ZERO_KEY, "range_end": ZERO_KEY, "start_revision": start, "prev_kv": true});
     let body = json!({"create_request": watch}).to_string();
     let connection = Connection::open(server.address()).unwrap();
     let mut stream =

@@ -15,17 +15,17 @@ use test_support::{Cli, Server, repo_path, skip};
 
 /// Returns the path of a snapshot that this version of etcd has saved. `tests/data/README.md` lists
 /// its content.
-fn sample(version: &str) -> PathBuf {
+fn sample_snapshot(version: &str) -> PathBuf {
     repo_path(format!("tests/data/etcd/{version}.db"))
 }
 
 /// Runs commands that need no server.
-fn offline_cli() -> Cli {
+fn cli_without_server() -> Cli {
     Server::new().cli()
 }
 
 /// Returns the arguments that import `snapshot` into `data_dir`.
-fn import_args(snapshot: &Path, data_dir: &Path, flags: &str) -> Vec<String> {
+fn snapshot_restore_args(snapshot: &Path, data_dir: &Path, flags: &str) -> Vec<String> {
     let snapshot = snapshot.to_str().unwrap();
     let data_dir = data_dir.to_str().unwrap();
 
@@ -36,9 +36,14 @@ fn import_args(snapshot: &Path, data_dir: &Path, flags: &str) -> Vec<String> {
 
 /// Returns a stopped server whose data is imported from `snapshot`.
 #[track_caller]
-fn import(snapshot: &Path, flags: &str) -> Server {
+fn import_into_new_server(snapshot: &Path) -> Server {
+    import_with_flags(snapshot, "")
+}
+
+#[track_caller]
+fn import_with_flags(snapshot: &Path, flags: &str) -> Server {
     let server = Server::new();
-    server.cli().ok(import_args(snapshot, &server.data_dir(), flags));
+    server.cli().ok(snapshot_restore_args(snapshot, &server.data_dir(), flags));
     server
 }
 
@@ -49,8 +54,11 @@ struct Etcd {
 }
 
 impl Etcd {
-    /// Returns `None` if the test must be skipped.
-    fn start(flags: &str) -> Option<Etcd> {
+    fn start_or_skip() -> Option<Etcd> {
+        Etcd::start_with_flags_or_skip("")
+    }
+
+    fn start_with_flags_or_skip(flags: &str) -> Option<Etcd> {
         let Some(binary) = env::var_os("ETCD").map(PathBuf::from) else {
             skip::missing("ETCD, the path of etcd");
             return None;

@@ -1,10 +1,7 @@
-//! Imports of the etcd snapshots in `tests/data/etcd`.
+//! Imports of the etcd snapshots in `tests/data/etcd`, with `solder snapshot restore`.
 //!
 //! In each snapshot, authentication is on and the history is compacted at revision 3. The user
 //! `alice` may only read `app/`. `tests/data/README.md` lists all of the data.
-//!
-//! `sample` returns the snapshot of one etcd version. `import` runs `solder snapshot restore`, and
-//! returns a stopped server with the data.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
@@ -13,7 +10,10 @@ use serde_json::json;
 use tempfile::TempDir;
 use test_support::{Cli, Server, Service, assert_contains, golden, skip};
 
-use super::{import, import_args, offline_cli, sample};
+use super::{
+    cli_without_server, import_into_new_server, import_with_flags, sample_snapshot,
+    snapshot_restore_args,
+};
 
 const ROOT: &str = "root:secret";
 const ALICE: &str = "alice:wonder";
@@ -26,7 +26,7 @@ fn login(cli: Cli, credentials: &str) -> Cli {
 #[test]
 fn keeps_the_history_and_users_of_each_etcd_version() {
     for version in ["3.3", "3.4", "3.5"] {
-        let server = import(&sample(version), "").started();
+        let server = import_into_new_server(&sample_snapshot(version)).started();
         let root = login(server.cli(), ROOT);
         let alice = login(server.cli(), ALICE);
 
@@ -41,8 +41,8 @@ fn keeps_the_history_and_users_of_each_etcd_version() {
 
 #[test]
 fn status_prints_what_etcdutl_prints() {
-    // `offline_cli` runs `solder` without a running server. `etcdutl` is etcd's offline tool.
-    let status = offline_cli().json(["snapshot", "status", sample("3.5").to_str().unwrap()]);
+    let status =
+        cli_without_server().json(["snapshot", "status", sample_snapshot("3.5").to_str().unwrap()]);
 
     // These are the values that `etcdutl snapshot status` prints for this file.
     let expected = json!({"hash": 2093008000, "revision": 13, "totalKey": 25, "totalSize": 32768});
@@ -54,7 +54,7 @@ fn restore_replaces_the_data_of_the_service() {
     // This is a server under a simulated systemd. `solder restore` restarts it with the new data.
     let service = Service::start();
 
-    let stdout = service.cli().ok(["restore", sample("3.5").to_str().unwrap()]);
+    let stdout = service.cli().ok(["restore", sample_snapshot("3.5").to_str().unwrap()]);
 
     golden::assert_message("result", &stdout);
     // Even the history of a deleted key is there.
@@ -73,7 +73,8 @@ fn accepts_the_flags_of_etcdutl_with_https_peers() {
                  --bump-revision=1000 \
                  --mark-compacted";
 
-    let stdout = offline_cli().ok(import_args(&sample("3.5"), &data_dir, flags));
+    let stdout =
+        cli_without_server().ok(snapshot_restore_args(&sample_snapshot("3.5"), &data_dir, flags));
 
     // The snapshot is at revision 13.
     assert_contains(&stdout, "revision 1013");
@@ -85,7 +86,8 @@ fn accepts_the_flags_of_etcdutl_with_https_peers() {
 fn members_that_import_different_data_get_different_cluster_ids() {
     let members = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let cluster_id = |name: &str, version: &str| {
-        let server = import(&sample(version), &format!("--name={name} {members}"));
+        let server =
+            import_with_flags(&sample_snapshot(version), &format!("--name={name} {members}"));
         solder_node::board::cluster(&server.data_dir()).unwrap()
     };
 
@@ -109,7 +111,7 @@ fn root_gives_the_files_to_the_owner_of_the_nearest_existing_directory() {
         chown(&owned, Some(OWNER), Some(OWNER)).unwrap();
         let data_dir = owned.join(subdir);
 
-        offline_cli().ok(import_args(&sample("3.5"), &data_dir, ""));
+        cli_without_server().ok(snapshot_restore_args(&sample_snapshot("3.5"), &data_dir, ""));
 
         for name in ["", "member.toml", "wal", "db/data.mdb"] {
             let metadata = fs::metadata(data_dir.join(name)).unwrap();
@@ -121,7 +123,7 @@ fn root_gives_the_files_to_the_owner_of_the_nearest_existing_directory() {
 #[test]
 fn a_terminal_shows_a_progress_bar_for_each_step() {
     let server = Server::new();
-    let args = import_args(&sample("3.5"), &server.data_dir(), "");
+    let args = snapshot_restore_args(&sample_snapshot("3.5"), &server.data_dir(), "");
 
     let output = server.cli().spawn_on_terminal(args).wait();
 

@@ -1,26 +1,24 @@
-//! Importing the configuration of devices, which is stored in keys below `devices/BOARD/DEVICE/`:
+//! `solder import` with the configuration of devices. An output's keys are below
+//! `devices/BOARD/NAME/`:
 //!
-//! - A *wire* (`wire/BOARD/INPUT`) makes an output follow an input. `combine` sets how the wires of
-//!   one output are combined.
-//! - A *schedule* switches an output at certain times. Wires and schedules are *rules*.
-//! - A *limit* allows an output to be on only while its conditions hold. It is a safety feature.
-//! - A *label* is a device's display name.
+//! | Key | Meaning |
+//! |---|---|
+//! | `wire/BOARD/INPUT` | A rule that makes the output follow an input |
+//! | `schedule` | A rule that switches the output at certain times |
+//! | `combine` | How the output merges several rules |
+//! | `limit` | Safety conditions, without which the output stays off |
+//! | `label` | The display name |
 //!
-//! A wire's value is its mode, such as `follow`. The value of `devices/BOARD/DEVICE` itself is the
-//! device's current level. A *virtual* output has a level but no hardware.
-//!
-//! `import` runs `solder import` on a file, and returns its JSON report and error. `--prune` also
-//! deletes the keys below the file's prefix that the file lacks. `--allow-missing-devices` accepts
-//! keys for devices that no board has.
+//! With `--prune`, an import also deletes the keys below the file's prefix that the file lacks.
 
 use serde_json::{Value, json};
 use test_support::{Server, assert_contains, golden, wait};
 
 use super::{
-    Changes, ImportResult, NO_CHANGES, empty_export_file, export_file, import, numbered_entries,
-    stored_value,
+    Changes, ImportResult, NO_CHANGES, empty_export_file, export_file, numbered_entries,
+    run_import, run_import_with_flags, stored_value,
 };
-use crate::cli::access::create_token;
+use crate::cli::access::create_token_for_prefix;
 
 const HEATER_LABEL: &str = "devices/home/heater/label";
 const HEATER_LIMIT: &str = "devices/home/heater/limit";
@@ -34,7 +32,7 @@ const ALLOW_MISSING: &str = "--allow-missing-devices";
 /// importing this limit needs `ALLOW_MISSING`.
 const FULL_LIMIT: &str = "home/window off; bath/floor below 28 until 30; 22:00 to 06:00";
 
-/// Starts the board `home`, with the virtual outputs `heater`, `lamp`, `switch` and `window`.
+/// Starts the board `home`, with four outputs that are virtual, and so need no hardware.
 fn start_with_devices() -> Server {
     let names = ["heater", "lamp", "switch", "window"];
     let config = names.map(|name| format!("[devices.{name}]\nvirtual = true\n")).concat();
@@ -56,12 +54,17 @@ fn wait_for_level(server: &Server, device: &str, level: &str) {
 
 /// Imports a file with the prefix `devices/` and these entries.
 #[track_caller]
-fn import_devices<K: AsRef<str>>(
+fn import_devices<K: AsRef<str>>(server: &Server, entries: &[(K, &str)]) -> ImportResult {
+    import_devices_with_flags(server, entries, "")
+}
+
+#[track_caller]
+fn import_devices_with_flags<K: AsRef<str>>(
     server: &Server,
     entries: &[(K, &str)],
     flags: &str,
 ) -> ImportResult {
-    import(&server.cli(), export_file("devices/", entries), flags)
+    run_import_with_flags(&server.cli(), export_file("devices/", entries), flags)
 }
 
 fn mod_revision(server: &Server, key: &str) -> i64 {
@@ -85,7 +88,8 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
 
     let new = start_with_devices();
     // The four keys are the wire, the limit, `combine` and the label.
-    import(&new.cli(), &exported, "--prune").assert_changes(Changes { created: 4, ..NO_CHANGES });
+    run_import_with_flags(&new.cli(), &exported, "--prune")
+        .assert_changes(Changes { created: 4, ..NO_CHANGES });
 
     // The label, the wire and the limit all take effect. The lamp stays off.
     assert_contains(&new.cli().ok("gpio get home/lamp -w json"), "Reading lamp");
@@ -100,10 +104,14 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
 #[test]
 fn detects_whether_a_changed_limit_is_weaker() {
     let server = start_with_devices();
-    import_devices(&server, &[(HEATER_LIMIT, FULL_LIMIT)], ALLOW_MISSING).assert_ok();
+    import_devices_with_flags(&server, &[(HEATER_LIMIT, FULL_LIMIT)], ALLOW_MISSING).assert_ok();
     let dry_run_replacing = |old: &str, new: &str| {
         let limit = FULL_LIMIT.replace(old, new);
-        import_devices(&server, &[(HEATER_LIMIT, &limit)], &format!("--dry-run {ALLOW_MISSING}"))
+        import_devices_with_flags(
+            &server,
+            &[(HEATER_LIMIT, &limit)],
+            &format!("--dry-run {ALLOW_MISSING}"),
+        )
     };
 
     for (old, weaker) in [
@@ -138,18 +146,18 @@ fn detects_whether_a_changed_limit_is_weaker() {
 fn removing_or_weakening_a_limit_needs_a_flag() {
     let server = start_with_devices();
     let original = [(HEATER_LIMIT, FULL_LIMIT), (HEATER_LABEL, "Old")];
-    import_devices(&server, &original, ALLOW_MISSING).assert_ok();
+    import_devices_with_flags(&server, &original, ALLOW_MISSING).assert_ok();
 
     let weaker = [(HEATER_LIMIT, "home/window off"), (HEATER_LABEL, "New")];
-    import_devices(&server, &weaker, ALLOW_MISSING).assert_error("rejected");
+    import_devices_with_flags(&server, &weaker, ALLOW_MISSING).assert_error("rejected");
     let without_limit = [(SWITCH_TO_HEATER, "follow")];
-    import_devices(&server, &without_limit, "--prune").assert_error("rejected");
+    import_devices_with_flags(&server, &without_limit, "--prune").assert_error("rejected");
 
     // The rejected imports have not written their other keys either.
     assert_eq!(stored_value(&server, HEATER_LABEL).as_deref(), Some("Old"));
     assert_eq!(stored_value(&server, SWITCH_TO_HEATER), None);
 
-    let result = import_devices(&server, &without_limit, "--prune --remove-limits");
+    let result = import_devices_with_flags(&server, &without_limit, "--prune --remove-limits");
     result.assert_changes(Changes { created: 1, updated: 0, deleted: 2 });
 }
 
@@ -172,20 +180,20 @@ fn rejects_automations_that_cannot_work() {
         &sunset_without_location,
         &misspelled_device,
     ] {
-        import_devices(&server, entries, "").assert_error("invalid-input");
+        import_devices(&server, entries).assert_error("invalid-input");
     }
 }
 
 #[test]
 fn checks_for_cycles_with_the_stored_wires_that_remain() {
     let server = start_with_devices();
-    import_devices(&server, &[(SWITCH_TO_HEATER, "follow")], "").assert_ok();
+    import_devices(&server, &[(SWITCH_TO_HEATER, "follow")]).assert_ok();
     let reverse_wire = [(HEATER_TO_SWITCH, "follow")];
 
-    import_devices(&server, &reverse_wire, "").assert_error("invalid-input");
+    import_devices(&server, &reverse_wire).assert_error("invalid-input");
 
     // Pruning deletes the stored wire, so no cycle remains.
-    let result = import_devices(&server, &reverse_wire, "--prune");
+    let result = import_devices_with_flags(&server, &reverse_wire, "--prune");
     result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
 }
 
@@ -200,7 +208,7 @@ fn rejects_a_limit_for_a_board_that_would_ignore_it() {
     server.cli().ok(["put", "devices/shed", &description.to_string()]);
 
     let limit = [("devices/shed/heater/limit", "home/window off")];
-    let result = import_devices(&server, &limit, ALLOW_MISSING);
+    let result = import_devices_with_flags(&server, &limit, ALLOW_MISSING);
 
     golden::assert_message("error", result.assert_error("invalid-input"));
 }
@@ -209,15 +217,15 @@ fn rejects_a_limit_for_a_board_that_would_ignore_it() {
 #[test]
 fn a_token_for_a_prefix_imports_rules_but_no_limits() {
     let server = start_with_devices();
-    let guest = server.cli().endpoint(create_token(&server, "--prefix devices/home/"));
+    let guest = server.cli().endpoint(create_token_for_prefix(&server, "devices/home/"));
     let entries = [(SWITCH_TO_HEATER, "follow"), (HEATER_LIMIT, "home/window off")];
     let file = export_file("devices/home/", &entries);
 
-    import(&guest, &file, "").assert_error("permission-denied");
+    run_import(&guest, &file).assert_error("permission-denied");
 
     // The file may list a limit that is already stored.
     server.cli().ok(["put", HEATER_LIMIT, "home/window off"]);
-    import(&guest, &file, "").assert_changes(Changes { created: 1, ..NO_CHANGES });
+    run_import(&guest, &file).assert_changes(Changes { created: 1, ..NO_CHANGES });
 }
 
 /// If an import stopped between a wire and the limit of its input, the wire would run unprotected.
@@ -235,7 +243,7 @@ fn linked_outputs_change_in_one_transaction() {
     // With 200 unrelated keys, the import needs at least three transactions.
     let entries = [numbered_entries("a/", 200), groups.concat()].concat();
 
-    let result = import(&server.cli(), export_file("", &entries), ALLOW_MISSING);
+    let result = run_import_with_flags(&server.cli(), export_file("", &entries), ALLOW_MISSING);
 
     result.assert_changes(Changes { created: 350, ..NO_CHANGES });
     for group in &groups {
@@ -261,13 +269,13 @@ fn a_limit_is_added_before_its_rules_and_removed_after_them() {
     let entries = many_wires_and_a_limit();
     let (first_wire, _) = &entries[0];
 
-    let added = import_devices(&server, &entries, &flags);
+    let added = import_devices_with_flags(&server, &entries, &flags);
     added.assert_changes(Changes { created: 201, ..NO_CHANGES });
     // The report lists the changes in the order in which they are applied.
     assert_eq!(added.report["changes"][0]["key"], HEATER_LIMIT);
     assert!(mod_revision(&server, HEATER_LIMIT) <= mod_revision(&server, first_wire));
 
-    let removed = import(&server.cli(), empty_export_file("devices/"), &flags);
+    let removed = run_import_with_flags(&server.cli(), empty_export_file("devices/"), &flags);
     removed.assert_changes(Changes { deleted: 201, ..NO_CHANGES });
     assert_eq!(removed.report["changes"][200]["key"], HEATER_LIMIT);
 }
@@ -282,14 +290,14 @@ fn rejects_wires_combined_with_all_that_need_several_transactions() {
 
     let flags = format!("{ALLOW_MISSING} --prune --remove-limits");
     // This error code refers to the size of a transaction, and not to the heater's limit.
-    import_devices(&server, &entries, &flags).assert_error("limit-reached");
+    import_devices_with_flags(&server, &entries, &flags).assert_error("limit-reached");
 }
 
 #[test]
 fn rejects_a_label_with_invalid_json() {
     const VALID: &str = r#"{"name":"Heater","room":"Hall"}"#;
     let server = start_with_devices();
-    let import_label = |label: &str| import_devices(&server, &[(HEATER_LABEL, label)], "");
+    let import_label = |label: &str| import_devices(&server, &[(HEATER_LABEL, label)]);
     import_label(VALID).assert_ok();
 
     let unclosed = VALID.trim_end_matches('}');
@@ -313,15 +321,15 @@ fn a_label_for_a_missing_device_needs_a_flag() {
     server.cli().ok("put devices/home/lamp/label Lamp");
     let label = [(MISSPELLED, "Lamp")];
 
-    let result = import_devices(&server, &label, "--prune");
+    let result = import_devices_with_flags(&server, &label, "--prune");
     assert_contains(result.assert_error("invalid-input"), ALLOW_MISSING);
 
-    let result = import_devices(&server, &label, &format!("--prune {ALLOW_MISSING}"));
+    let result = import_devices_with_flags(&server, &label, &format!("--prune {ALLOW_MISSING}"));
     result.assert_changes(Changes { created: 1, updated: 0, deleted: 1 });
 
     // Without the flag, the stored label can be kept or deleted, but not changed.
-    import_devices(&server, &label, "").assert_changes(NO_CHANGES);
-    import_devices(&server, &[(MISSPELLED, "Changed")], "").assert_error("invalid-input");
-    let result = import(&server.cli(), empty_export_file("devices/"), "--prune");
+    import_devices(&server, &label).assert_changes(NO_CHANGES);
+    import_devices(&server, &[(MISSPELLED, "Changed")]).assert_error("invalid-input");
+    let result = run_import_with_flags(&server.cli(), empty_export_file("devices/"), "--prune");
     result.assert_changes(Changes { deleted: 1, ..NO_CHANGES });
 }

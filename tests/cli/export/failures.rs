@@ -1,12 +1,8 @@
-//! Exports and imports while another client writes, and imports that stop halfway.
+//! `solder export` and `solder import` while another client writes, and imports that stop halfway.
 //!
-//! `solder export` prints keys as a file, and `solder import` applies such a file. An import first
-//! reads the current keys. Then it writes the differences in transactions of 128 keys, in key order
-//! for the plain keys used here. A transaction fails if another client has changed one of its keys
-//! since the read.
-//!
-//! `numbered_entries("k/", n)` returns `n` keys from `k/0000` on. `import` returns the command's
-//! JSON report and error.
+//! An import first reads the current keys. Then it writes the differences in transactions of 128
+//! keys, in key order. A transaction fails if another client has changed one of its keys since the
+//! read. The keys here are numbered from `k/0000`.
 
 use std::thread;
 
@@ -15,8 +11,8 @@ use test_support::client::b64;
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Cli, Client, Server, StopFlag, assert_contains, assert_fields};
 
-use super::{Changes, export_file, import, numbered_entries, stored_keys, stored_value};
-use crate::cli::scripted::{Reply, Scripted};
+use super::{Changes, export_file, numbered_entries, run_import, stored_keys, stored_value};
+use crate::cli::mock_server::{MockServer, Reply};
 
 const KEYS_PER_TXN: usize = 128;
 
@@ -57,7 +53,7 @@ fn write_both_ends(client: &mut Client, round: usize) {
 fn an_export_reads_all_pages_at_one_revision() {
     let server = Server::new().started();
     let cli = server.cli();
-    import(&cli, export_file("k/", &numbered_entries("k/", 1000)), "").assert_ok();
+    run_import(&cli, export_file("k/", &numbered_entries("k/", 1000))).assert_ok();
 
     while_writing(&server, write_both_ends, || {
         for _ in 0..3 {
@@ -82,7 +78,7 @@ fn a_concurrent_write_stops_the_import_at_its_transaction() {
     let try_to_conflict = || {
         // Delete the keys of the previous attempt. The range excludes `k/0599`.
         cli.ok("del k/0000 k/0599");
-        let result = import(&cli, &file, "");
+        let result = run_import(&cli, &file);
         if result.error.is_null() { Err("the import met no conflict") } else { Ok(result) }
     };
     let result =
@@ -96,28 +92,27 @@ fn a_concurrent_write_stops_the_import_at_its_transaction() {
     assert_eq!(stored_value(&server, "k/0599").as_deref(), Some("theirs"));
 
     // Repeating the import completes it.
-    import(&cli, &file, "").assert_changes(Changes { created: 87, updated: 1, deleted: 0 });
+    run_import(&cli, &file).assert_changes(Changes { created: 87, updated: 1, deleted: 0 });
 }
 
 #[test]
 fn the_keys_of_a_transaction_without_a_response_are_reported_as_uncertain() {
-    // The mock server sends these replies in order. The 300 keys need three transactions.
-    let empty = Reply::Whole(200, json!({"header": {"revision": "1"}}).to_string());
-    let applied = json!({"header": {"revision": "1"}, "succeeded": true});
-    let server = Scripted::new(vec![
-        // The import reads the current keys. Then it sends each of its three transactions with a
-        // condition that is never true, so that the server checks permissions and limits.
-        empty.clone(),
-        empty.clone(),
-        empty.clone(),
-        empty,
-        // The first transaction succeeds. The connection breaks during the second.
-        Reply::Whole(200, applied.to_string()),
-        Reply::Nothing,
+    // The 300 keys need three transactions. Before it writes, the import sends each of them with a
+    // condition that is never true, so that the server checks permissions and limits.
+    let no_stored_keys = Reply::ok(json!({"header": {"revision": "1"}}));
+    let trial_accepted = no_stored_keys.clone();
+    let first_txn_applied = Reply::ok(json!({"header": {"revision": "1"}, "succeeded": true}));
+    let server = MockServer::with_replies(vec![
+        no_stored_keys,
+        trial_accepted.clone(),
+        trial_accepted.clone(),
+        trial_accepted,
+        first_txn_applied,
+        Reply::Disconnect,
     ]);
 
     let file = export_file("k/", &numbered_entries("k/", 300));
-    let result = import(&Cli::new().endpoint(server.address), file, "");
+    let result = run_import(&Cli::new().endpoint(server.address), file);
 
     result.assert_error("outcome-unknown");
     assert_eq!(result.report["created"], KEYS_PER_TXN);

@@ -46,7 +46,12 @@ fn stored_value(server: &Server, key: &str) -> Option<String> {
 
 /// Runs `solder import` with `file` as its standard input, whatever the result.
 #[track_caller]
-fn import(cli: &Cli, file: impl AsRef<[u8]>, flags: &str) -> ImportResult {
+fn run_import(cli: &Cli, file: impl AsRef<[u8]>) -> ImportResult {
+    run_import_with_flags(cli, file, "")
+}
+
+#[track_caller]
+fn run_import_with_flags(cli: &Cli, file: impl AsRef<[u8]>, flags: &str) -> ImportResult {
     let output = cli.clone().stdin(file).run(format!("import - -w json {flags}"));
 
     let report = if output.stdout.is_empty() { Value::Null } else { output.json() };

@@ -1,9 +1,6 @@
-//! What an export contains, and that an import reproduces it exactly.
-//!
-//! `solder export` prints keys as TOML or JSON, and `solder import` applies such a file. With
-//! `--prune`, it also deletes the keys below the file's prefix that the file lacks. The helper
-//! `import` passes a file on standard input, and returns the JSON report. `export_file` builds a
-//! file from a prefix and entries.
+//! What `solder export` writes to its TOML or JSON file, and that `solder import` reproduces it
+//! exactly. With `--prune`, an import also deletes the keys below the file's prefix that the file
+//! lacks.
 
 use std::fs;
 
@@ -12,12 +9,13 @@ use serde_json::json;
 use test_support::{Server, assert_contains, repo_path};
 
 use super::{
-    Changes, Keys, NO_CHANGES, export_file, import, numbered_entries, stored_keys, stored_value,
+    Changes, Keys, NO_CHANGES, export_file, numbered_entries, run_import, run_import_with_flags,
+    stored_keys, stored_value,
 };
 use crate::cli::inspect::current_revision;
 
 /// Pieces of keys and values that quoting, line endings or encodings could damage.
-const PIECES: [&[u8]; 20] = [
+const AWKWARD_PIECES: [&[u8]; 20] = [
     b"\n",
     b"\r",
     b"\r\n",
@@ -43,12 +41,12 @@ const PIECES: [&[u8]; 20] = [
 fn random_pieces(rng: &mut Rng, count_max: usize) -> Vec<u8> {
     let mut text = Vec::new();
     for _ in 0..rng.usize(0..=count_max) {
-        text.extend(PIECES[rng.usize(..PIECES.len())]);
+        text.extend(AWKWARD_PIECES[rng.usize(..AWKWARD_PIECES.len())]);
     }
     text
 }
 
-/// Returns keys below `k/` that are made of [`PIECES`], and some that are random bytes.
+/// Returns keys below `k/` that are made of [`AWKWARD_PIECES`], and some that are random bytes.
 fn awkward_keys() -> Keys {
     let mut rng = Rng::with_seed(1);
     let mut keys = Keys::new();
@@ -89,7 +87,7 @@ fn any_bytes_survive_git_editors_and_json() {
     let target = Server::new().started();
     for file in [toml.as_bytes(), windows.as_bytes(), &utf16, json.as_bytes()] {
         target.cli().ok("del k/ --prefix");
-        let result = import(&target.cli(), file, "");
+        let result = run_import(&target.cli(), file);
         result.assert_changes(Changes { created: keys.len(), ..NO_CHANGES });
         assert_eq!(stored_keys(&target, "k/"), keys);
     }
@@ -128,7 +126,7 @@ and go
 }
 
 /// Keys in Solder's own namespaces that users configure.
-const CONFIGURATION: [&str; 5] = [
+const CONFIGURATION_KEYS: [&str; 5] = [
     "devices/hall/lamp/label",
     "mqtt/broker",
     "queues/photos/config",
@@ -137,7 +135,7 @@ const CONFIGURATION: [&str; 5] = [
 ];
 
 /// Keys in Solder's own namespaces that hold live state, commands or secrets.
-const OMITTED: [&str; 22] = [
+const UNEXPORTED_KEYS: [&str; 22] = [
     "/_etcd/registry/1f/_config/size",
     "/_etcd/tokens/1f",
     "demo/cut-off",
@@ -166,7 +164,7 @@ const OMITTED: [&str; 22] = [
 fn state_commands_and_secrets_are_not_exported_imported_or_pruned() {
     let server = Server::new().started();
     let cli = server.cli();
-    for key in CONFIGURATION.iter().chain(&OMITTED) {
+    for key in CONFIGURATION_KEYS.iter().chain(&UNEXPORTED_KEYS) {
         server.client().put(key.as_bytes(), b"on").unwrap();
     }
     // A key with a lease is live state too.
@@ -174,18 +172,18 @@ fn state_commands_and_secrets_are_not_exported_imported_or_pruned() {
 
     let exported = cli.json("export");
     let exported_keys: Vec<&String> = exported["keys"].as_object().unwrap().keys().collect();
-    assert_eq!(exported_keys, CONFIGURATION);
+    assert_eq!(exported_keys, CONFIGURATION_KEYS);
 
     // A file may not list any of those keys, nor a key that is leased in the store or that holds an
     // access token.
-    for key in OMITTED.iter().chain(&["leased", "/_solder/access/phone"]) {
-        let result = import(&cli, export_file("", &[(key, "off")]), "");
+    for key in UNEXPORTED_KEYS.iter().chain(&["leased", "/_solder/access/phone"]) {
+        let result = run_import(&cli, export_file("", &[(key, "off")]));
         assert_contains(result.assert_error("invalid-input"), key);
     }
 
-    let pruned = import(&cli, export_file("", &[("new", "1")]), "--prune");
-    pruned.assert_changes(Changes { created: 1, updated: 0, deleted: CONFIGURATION.len() });
-    for key in OMITTED.iter().chain(&["leased"]) {
+    let pruned = run_import_with_flags(&cli, export_file("", &[("new", "1")]), "--prune");
+    pruned.assert_changes(Changes { created: 1, updated: 0, deleted: CONFIGURATION_KEYS.len() });
+    for key in UNEXPORTED_KEYS.iter().chain(&["leased"]) {
         assert!(stored_value(&server, key).is_some(), "{key}");
     }
 }
@@ -201,7 +199,7 @@ fn imports_only_differences_within_the_prefix() {
     let file = export_file("a/", &[("a/added", "new"), ("a/changed", "new"), ("a/same", "old")]);
     let revision_before = current_revision(&cli);
 
-    let dry_run = import(&cli, &file, "--prune --dry-run");
+    let dry_run = run_import_with_flags(&cli, &file, "--prune --dry-run");
     // `weakens_limit` is about the safety limits of devices, so it is false for ordinary keys.
     let expected = json!([
         { "action": "create", "key": "a/added", "weakens_limit": false },
@@ -212,11 +210,12 @@ fn imports_only_differences_within_the_prefix() {
     assert_eq!(current_revision(&cli), revision_before);
 
     // The first import is one transaction, and the second writes nothing.
-    import(&cli, &file, "").assert_changes(Changes { created: 1, updated: 1, deleted: 0 });
-    import(&cli, &file, "").assert_changes(NO_CHANGES);
+    run_import(&cli, &file).assert_changes(Changes { created: 1, updated: 1, deleted: 0 });
+    run_import(&cli, &file).assert_changes(NO_CHANGES);
     assert_eq!(current_revision(&cli), revision_before + 1);
 
-    import(&cli, &file, "--prune").assert_changes(Changes { deleted: 1, ..NO_CHANGES });
+    run_import_with_flags(&cli, &file, "--prune")
+        .assert_changes(Changes { deleted: 1, ..NO_CHANGES });
     let remaining: Vec<Vec<u8>> = stored_keys(&server, "a").into_keys().collect();
     assert_eq!(remaining, ["a", "a/added", "a/changed", "a/same", "a0"].map(str::as_bytes));
 }
@@ -230,7 +229,7 @@ fn a_large_backup_exports_the_same_file_as_its_server() {
     for index in 0..3 {
         entries.push((format!("large/{index}"), &large));
     }
-    let result = import(&cli, export_file("", &entries), "");
+    let result = run_import(&cli, export_file("", &entries));
     result.assert_changes(Changes { created: 3003, ..NO_CHANGES });
 
     // The backup also holds a deleted key, a leased key and an old value. None is exported.
@@ -260,7 +259,7 @@ fn exports_a_snapshot_of_etcd() {
     let cli = server.cli();
 
     let exported = cli.ok(["export", "--backup", snapshot.to_str().unwrap()]);
-    let result = import(&cli, &exported, "");
+    let result = run_import(&cli, &exported);
 
     result.assert_ok();
     assert_ne!(result.report["created"], 0);

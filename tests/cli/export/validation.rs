@@ -1,17 +1,16 @@
 //! `solder import` checks the whole file, the server's limits and the user's permissions before it
 //! writes anything.
 //!
-//! The file is TOML with a `format`, a `prefix`, a table `[keys]`, and the last line `[end]`.
-//! `export_file` builds one, with its first entry on line 4. `import` runs the command on a file,
-//! and returns the JSON report and error. `--prune` also deletes the keys below the prefix that the
-//! file lacks.
+//! The file is TOML: a `format` line, a `prefix` line, the table `[keys]`, and the last line
+//! `[end]`. With `--prune`, an import also deletes the keys below the prefix that the file lacks.
 
 use test_support::{Server, assert_contains, golden};
 
 use super::{
-    Changes, NO_CHANGES, empty_export_file, export_file, import, numbered_entries, stored_keys,
+    Changes, NO_CHANGES, empty_export_file, export_file, numbered_entries, run_import,
+    run_import_with_flags, stored_keys,
 };
-use crate::cli::access::{create_token, start_kitchen};
+use crate::cli::access::{create_token_for_prefix, start_kitchen_board};
 use crate::cli::inspect::current_revision;
 
 #[test]
@@ -31,7 +30,8 @@ fn a_truncated_file_prunes_nothing() {
         let mut lengths: Vec<usize> = complete.match_indices('\n').map(|(at, _)| at + 1).collect();
         lengths.extend([0, complete.len() / 2, complete.len() - 1]);
         for length in lengths {
-            import(&cli, &complete[..length], "--prune").assert_error("invalid-input");
+            run_import_with_flags(&cli, &complete[..length], "--prune")
+                .assert_error("invalid-input");
         }
     }
     assert_eq!(current_revision(&cli), revision_before);
@@ -42,7 +42,8 @@ fn an_empty_file_cannot_prune_the_whole_store() {
     let server = Server::new().started();
     server.cli().ok("put a 1");
 
-    import(&server.cli(), empty_export_file(""), "--prune").assert_error("invalid-input");
+    run_import_with_flags(&server.cli(), empty_export_file(""), "--prune")
+        .assert_error("invalid-input");
 
     assert_eq!(stored_keys(&server, "a").len(), 1);
 }
@@ -78,7 +79,7 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
         let file = valid.replace("[end]", &format!("{entry}\n[end]"));
         // The device `hall/lamp` does not exist. The flag allows that, so that only the invalid
         // value can cause the error.
-        let result = import(&cli, file, "--allow-missing-devices");
+        let result = run_import_with_flags(&cli, file, "--allow-missing-devices");
         assert_contains(result.assert_error("invalid-input"), "line 204: ");
     }
     assert_eq!(current_revision(&cli), revision_before);
@@ -109,7 +110,7 @@ fn rejects_a_file_with_an_invalid_structure() {
         appended_entry,
         duplicate_in_json,
     ] {
-        import(&cli, file, "").assert_error("invalid-input");
+        run_import(&cli, file).assert_error("invalid-input");
     }
     assert_eq!(current_revision(&cli), revision_before);
 }
@@ -129,19 +130,19 @@ fn adapts_to_a_server_with_lower_limits() {
     entries.push(("c".to_owned(), &too_large));
     let with_too_large_entry = export_file("", &entries);
 
-    import(&server.cli(), with_too_large_entry, "").assert_error("invalid-input");
-    import(&server.cli(), splittable, "").assert_changes(Changes { created: 35, ..NO_CHANGES });
+    run_import(&server.cli(), with_too_large_entry).assert_error("invalid-input");
+    run_import(&server.cli(), splittable).assert_changes(Changes { created: 35, ..NO_CHANGES });
 }
 
 #[test]
 fn an_access_token_works_within_its_prefix() {
-    let server = start_kitchen();
+    let server = start_kitchen_board();
     server.cli().ok("put hall/old 1");
     // The URL of an access token serves as the endpoint, and restricts the client to `hall/`.
-    let guest = server.cli().endpoint(create_token(&server, "--prefix hall/"));
+    let guest = server.cli().endpoint(create_token_for_prefix(&server, "hall/"));
 
     let hall = export_file("hall/", &numbered_entries("hall/", 200));
-    import(&guest, hall, "--prune").assert_changes(Changes {
+    run_import_with_flags(&guest, hall, "--prune").assert_changes(Changes {
         created: 200,
         updated: 0,
         deleted: 1,
@@ -149,7 +150,7 @@ fn an_access_token_works_within_its_prefix() {
     assert_eq!(guest.ok("export hall/"), server.cli().ok("export hall/"));
 
     let attic = export_file("attic/", &[("attic/a", "1")]);
-    import(&guest, attic, "--prune").assert_error("permission-denied");
+    run_import_with_flags(&guest, attic, "--prune").assert_error("permission-denied");
     guest.fails("export");
 }
 
@@ -168,7 +169,7 @@ fn a_missing_permission_for_the_last_key_prevents_all_writes() {
 
     // The permitted keys fill more than the first transaction.
     let entries = [numbered_entries("site/a/", 200), numbered_entries("site/b/", 1)].concat();
-    let result = import(&cli, export_file("site/", &entries), "--user ada:secret");
+    let result = run_import_with_flags(&cli, export_file("site/", &entries), "--user ada:secret");
 
     result.assert_error("permission-denied");
     cli.ok("auth disable --user root:secret");
@@ -190,7 +191,7 @@ fn explains_why_a_device_key_cannot_be_imported() {
         "devices/hall/lamp/info",
         "devices/hall",
     ] {
-        let result = import(&server.cli(), export_file("", &[(key, "on")]), "");
+        let result = run_import(&server.cli(), export_file("", &[(key, "on")]));
         golden::assert_message(key, result.assert_error("invalid-input"));
     }
 }

@@ -1,68 +1,57 @@
-//! Runs every command with JSON output against real servers. [`Script`] checks each step.
+//! Runs every command with JSON output against real servers. Each step must succeed and print only
+//! JSON. Steps run in order, and later steps use what earlier steps have created.
 //!
-//! A new command needs a step here, or an exemption. The steps are constants so that
-//! `every_command_has_a_step_or_an_exemption` can compare them with the list of commands.
+//! | Step | Runs the command |
+//! |---|---|
+//! | `Client` | Once, and then without a server, which must give a JSON error |
+//! | `RetriedClient` | Like `Client`, but repeats it until the cluster is ready |
+//! | `Streaming` | Until it has printed its first line |
+//! | `Local` | Once. It does not use `--endpoints` |
 //!
-//! A step must succeed and print only JSON. `Run` is a client command, which must also report a
-//! JSON error when it is repeated without a server. `Retry` is like `Run`, but is repeated until it
-//! succeeds. `Follow` keeps running, and is stopped after its first line. `Local` ignores
-//! `--endpoints`. `$NAME` is a variable that the test sets with `Script::set`.
-//!
-//! `start_board` starts a server under a simulated systemd, with extra lines for its config file.
-//! Steps run in order, and later steps use what earlier steps have created.
+//! The steps are constants, so that the last test can check that every command has one.
 
 use serde_json::json;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, skip};
 
-use super::script::Step::{Follow, Local, Retry, Run};
+use super::json_cli;
+use super::script::Step::{Client, Local, RetriedClient, Streaming};
 use super::script::{Script, Step};
-use super::{json_cli, validated_error_code};
-use crate::cli::recovery::{invite, start_board, wait_for_condition};
+use crate::cli::helpers::txn_input;
+use crate::cli::recovery::{invite, start_board, start_board_with_config, wait_for_condition};
 
-/// The commands that have no step, each with the reason.
-const EXEMPTIONS: &[(&str, &str)] = &[
-    ("completion", "prints a shell script"),
-    ("serve", "prints a log, whose format is set by --log-format"),
-    ("discovery serve", "prints a log, whose format is set by --log-format"),
-    ("singleton", "is a step of a systemd unit, and prints only to the unit's log"),
-    ("copy-config", "needs the files under /run that only the real solder.service has"),
-    ("fail-safe", "has a result only after a crash, which tests/devices/json_output.rs covers"),
-    ("service run", "leaves standard output to its child"),
-];
-
-const GRANT_LEASE: Step = Run("lease grant 10min");
-const KEYS: &[Step] = &[
-    Run("put k v"),
-    Run("put log/ v --in-order"),
-    Run("get k"),
-    Run("get k --count-only"),
-    Run("get k --print-value-only"),
-    Run("ls"),
-    Run("txn transaction"),
-    Follow("watch k --rev 1"),
-    Follow("watch k --now"),
-    Run("lease list"),
-    Run("lease timetolive $LEASE"),
-    Run("lease keep-alive $LEASE --once"),
-    Follow("lease keep-alive $LEASE"),
-    Run("lease revoke $LEASE"),
-    Follow("lock door"),
-    Follow("elect chair me"),
-    Run("queue put jobs x"),
-    Run("queue list"),
-    Run("queue list jobs"),
-    Run("queue take jobs"),
-    Run("queue retry jobs"),
-    Run("render template rendered --once"),
-    Follow("render template rendered"),
-    Run("mirror $SOURCE --prefix remote/ --once"),
-    Follow("mirror $SOURCE --prefix remote/"),
-    Run("export"),
-    Run("import keys.toml --dry-run"),
-    Run("import keys.toml"),
-    Run("del k"),
-    Run("compaction 2"),
+const GRANT_LEASE: Step = Client("lease grant 10min");
+const KEY_STEPS: &[Step] = &[
+    Client("put k v"),
+    Client("put log/ v --in-order"),
+    Client("get k"),
+    Client("get k --count-only"),
+    Client("get k --print-value-only"),
+    Client("ls"),
+    Client("txn transaction"),
+    Streaming("watch k --rev 1"),
+    Streaming("watch k --now"),
+    Client("lease list"),
+    Client("lease timetolive $LEASE"),
+    Client("lease keep-alive $LEASE --once"),
+    Streaming("lease keep-alive $LEASE"),
+    Client("lease revoke $LEASE"),
+    Streaming("lock door"),
+    Streaming("elect chair me"),
+    Client("queue put jobs x"),
+    Client("queue list"),
+    Client("queue list jobs"),
+    Client("queue take jobs"),
+    Client("queue retry jobs"),
+    Client("render template rendered --once"),
+    Streaming("render template rendered"),
+    Client("mirror $SOURCE --prefix remote/ --once"),
+    Streaming("mirror $SOURCE --prefix remote/"),
+    Client("export"),
+    Client("import keys.toml --dry-run"),
+    Client("import keys.toml"),
+    Client("del k"),
+    Client("compaction 2"),
 ];
 
 #[test]
@@ -72,39 +61,37 @@ fn key_commands_print_json() {
     source.cli().ok("put remote/k v");
 
     let mut script = Script::new(server.cli());
-    // As in etcdctl, a transaction has three sections that each end with an empty line: the
-    // comparisons, the requests on success, and the requests on failure. Only the second is used.
-    script.write("transaction", "\nget k\n\n\n");
+    script.write_file("transaction", &txn_input("get k"));
     // This is the format of `solder export`. The line `[end]` shows that the file is complete.
-    script.write("keys.toml", "format = 1\nprefix = ''\n[keys]\nimported = 'v'\n[end]\n");
-    script.write("template", "{{ get('k') }}\n");
-    script.set("$SOURCE", source.address());
+    script.write_file("keys.toml", "format = 1\nprefix = ''\n[keys]\nimported = 'v'\n[end]\n");
+    script.write_file("template", "{{ get('k') }}\n");
+    script.set_variable("$SOURCE", source.address());
 
     let lease = script.run(GRANT_LEASE)["ID"].as_i64().unwrap();
-    script.set("$LEASE", format!("{lease:x}"));
-    script.run_all(KEYS);
+    script.set_variable("$LEASE", format!("{lease:x}"));
+    script.run_all(KEY_STEPS);
 }
 
-const USERS: &[Step] = &[
-    Run("role add reader"),
-    Run("role grant-permission reader read k"),
-    Run("role get reader"),
-    Run("role list"),
-    Run("user add ann:secret"),
-    Run("user grant-role ann reader"),
-    Run("user get ann"),
-    Run("user get ann --detail"),
-    Run("user list"),
-    Run("user revoke-role ann reader"),
-    Run("role revoke-permission reader k"),
-    Run("role delete reader"),
-    Run("user delete ann"),
-    Run("user add root:secret"),
-    Run("user grant-role root root"),
-    Run("auth status"),
-    Run("auth enable"),
-    Run("auth disable --user root:secret"),
-    Run("user passwd root --interactive=false"),
+const USER_STEPS: &[Step] = &[
+    Client("role add reader"),
+    Client("role grant-permission reader read k"),
+    Client("role get reader"),
+    Client("role list"),
+    Client("user add ann:secret"),
+    Client("user grant-role ann reader"),
+    Client("user get ann"),
+    Client("user get ann --detail"),
+    Client("user list"),
+    Client("user revoke-role ann reader"),
+    Client("role revoke-permission reader k"),
+    Client("role delete reader"),
+    Client("user delete ann"),
+    Client("user add root:secret"),
+    Client("user grant-role root root"),
+    Client("auth status"),
+    Client("auth enable"),
+    Client("auth disable --user root:secret"),
+    Client("user passwd root --interactive=false"),
 ];
 
 #[test]
@@ -112,63 +99,63 @@ fn user_commands_print_json() {
     let server = Server::new().args("--bcrypt-cost=4").started();
     let script = Script::new(server.cli().stdin("new-password\n"));
 
-    script.run_all(USERS);
+    script.run_all(USER_STEPS);
 }
 
-const CREATE_INVITATION: Step = Run("invite add");
-const CREATE_TOKEN: Step = Run("access new laptop");
-const ADMINISTRATION: &[Step] = &[
-    Retry("status"),
+const CREATE_INVITATION: Step = Client("invite add");
+const CREATE_TOKEN: Step = Client("access new laptop");
+const ADMIN_STEPS: &[Step] = &[
+    RetriedClient("status"),
     Local("version"),
     Local("man pages"),
     Local("check-config"),
-    Run("check perf"),
-    Run("endpoint health"),
-    Run("endpoint status"),
-    Run("endpoint hashkv"),
-    Run("alarm list"),
-    Run("alarm disarm"),
-    Run("defrag"),
-    Run("cluster get"),
-    Run("cluster set --voters 5"),
-    Run("member renew-key"),
-    Run("discovery new"),
-    Run("invite"),
-    Run("invite --card boot --name shed"),
-    Run("invite list"),
-    Run("invite remove $INVITATION"),
-    Run("access list"),
+    Client("check perf"),
+    Client("endpoint health"),
+    Client("endpoint status"),
+    Client("endpoint hashkv"),
+    Client("alarm list"),
+    Client("alarm disarm"),
+    Client("defrag"),
+    Client("cluster get"),
+    Client("cluster set --voters 5"),
+    Client("member renew-key"),
+    Client("discovery new"),
+    Client("invite"),
+    Client("invite --card boot --name shed"),
+    Client("invite list"),
+    Client("invite remove $INVITATION"),
+    Client("access list"),
     Local("login $TOKEN"),
     Local("login --forget-boards"),
     Local("logout"),
-    Run("access revoke laptop"),
-    Run("backup backup.db"),
-    Run("snapshot save snapshot.db"),
+    Client("access revoke laptop"),
+    Client("backup backup.db"),
+    Client("snapshot save snapshot.db"),
     Local("snapshot status snapshot.db"),
     Local("snapshot restore snapshot.db --data-dir restored"),
     Local("defrag --data-dir restored"),
     Local("restore backup.db --accesses none"),
 ];
-const WAL_TOOLS: &[Step] =
+const WAL_STEPS: &[Step] =
     &[Local("wal dump $DATA"), Local("wal verify $DATA"), Local("wal salvage $DATA")];
 
 #[test]
 fn administrative_commands_print_json() {
-    let service = start_board("kitchen", "");
+    let service = start_board("kitchen");
     let mut script = Script::new(service.cli());
     // This makes `boot` look like the boot partition of an SD card, for `invite --card`.
-    script.write("boot/config.txt", "");
-    script.set("$DATA", service.path("data").display());
+    script.write_file("boot/config.txt", "");
+    script.set_variable("$DATA", service.path("data").display());
 
     let invitation = script.run(CREATE_INVITATION);
-    script.set("$INVITATION", invitation["id"].as_str().unwrap());
+    script.set_variable("$INVITATION", invitation["id"].as_str().unwrap());
     let token = script.run(CREATE_TOKEN);
-    script.set("$TOKEN", token["url"].as_str().unwrap());
-    script.run_all(ADMINISTRATION);
+    script.set_variable("$TOKEN", token["url"].as_str().unwrap());
+    script.run_all(ADMIN_STEPS);
 
     // These commands need the data directory for themselves.
     service.systemctl("stop");
-    script.run_all(WAL_TOOLS);
+    script.run_all(WAL_STEPS);
 }
 
 const RELOAD: Step = Local("reload");
@@ -179,7 +166,7 @@ fn reload_prints_json() {
         return;
     }
 
-    let service = start_board("kitchen", "");
+    let service = start_board("kitchen");
     Script::new(service.cli()).run(RELOAD);
 }
 
@@ -188,11 +175,11 @@ const RECOVER: Step = Local("recover --yes");
 
 #[test]
 fn join_and_recover_print_json() {
-    let kitchen = start_board("kitchen", "");
-    let hall = start_board("hall", "");
+    let kitchen = start_board("kitchen");
+    let hall = start_board("hall");
     let mut script = Script::new(hall.cli());
 
-    script.set("$INVITE_URL", invite(&kitchen));
+    script.set_variable("$INVITE_URL", invite(&kitchen));
     assert_eq!(script.run(JOIN)["joined"], true);
 
     // `recover` works only on a board whose cluster has lost its quorum.
@@ -204,13 +191,13 @@ fn join_and_recover_print_json() {
     assert_eq!(result, json!({ "old_data": newest_backup }));
 }
 
-const PROMOTE: Step = Retry("member promote m1");
-const ADD_MEMBER: Step = Retry("member add m2 --learner --peer-urls $UNUSED");
-const MEMBERS: &[Step] = &[
-    Run("member list"),
-    Run("member update m1 --peer-urls $PEER"),
-    Retry("member remove $ADDED"),
-    Retry("move-leader m1"),
+const PROMOTE: Step = RetriedClient("member promote m1");
+const ADD_MEMBER: Step = RetriedClient("member add m2 --learner --peer-urls $UNUSED");
+const MEMBER_STEPS: &[Step] = &[
+    Client("member list"),
+    Client("member update m1 --peer-urls $PEER"),
+    RetriedClient("member remove $ADDED"),
+    RetriedClient("move-leader m1"),
 ];
 
 #[test]
@@ -221,16 +208,16 @@ fn member_commands_print_json() {
     let endpoints = format!("{},{}", cluster.address(0), cluster.address(learner));
 
     let mut script = Script::new(Cli::new().endpoint(endpoints));
-    script.set("$PEER", cluster.peer_url(learner));
-    script.set("$UNUSED", format!("http://{}", free_address()));
+    script.set_variable("$PEER", cluster.peer_url(learner));
+    script.set_variable("$UNUSED", format!("http://{}", free_address()));
 
     script.run(PROMOTE);
     let added = script.run(ADD_MEMBER)["member"]["ID"].as_u64().unwrap();
-    script.set("$ADDED", format!("{added:016x}"));
-    script.run_all(MEMBERS);
+    script.set_variable("$ADDED", format!("{added:016x}"));
+    script.run_all(MEMBER_STEPS);
 }
 
-const DEMO: Step = Follow("demo --size 1 --verbose");
+const DEMO: Step = Streaming("demo --size 1 --verbose");
 
 #[test]
 fn the_demo_prints_json() {
@@ -239,78 +226,90 @@ fn the_demo_prints_json() {
     assert!(first_event["event"].is_string());
 }
 
-const SERVICES: &[Step] = &[
-    Retry("service add web --port 80 --check off"),
-    Run("service add backup --check heartbeat --interval 1min"),
-    Run("service pass backup"),
-    Run("service fail backup"),
-    Retry("service resolve web"),
-    Run("service list"),
-    Follow("service watch"),
-    Run("service drain web"),
-    Run("service undrain web"),
-    Run("service remove web"),
+const SERVICE_STEPS: &[Step] = &[
+    RetriedClient("service add web --port 80 --check off"),
+    Client("service add backup --check heartbeat --interval 1min"),
+    Client("service pass backup"),
+    Client("service fail backup"),
+    RetriedClient("service resolve web"),
+    Client("service list"),
+    Streaming("service watch"),
+    Client("service drain web"),
+    Client("service undrain web"),
+    Client("service remove web"),
 ];
 
 #[test]
 fn service_commands_print_json() {
-    let service = start_board("kitchen", "");
-    Script::new(service.cli()).run_all(SERVICES);
+    let service = start_board("kitchen");
+    Script::new(service.cli()).run_all(SERVICE_STEPS);
 }
 
-const DEVICES: &[Step] = &[
+const DEVICE_STEPS: &[Step] = &[
     Local("gpio add lamp --line GPIO17 --output"),
     Local("gpio add button --line GPIO27 --input"),
-    Run("gpio list"),
-    Retry("gpio get kitchen/lamp"),
-    Run("gpio set kitchen/lamp on"),
-    Run("gpio why kitchen/lamp"),
+    Client("gpio list"),
+    RetriedClient("gpio get kitchen/lamp"),
+    Client("gpio set kitchen/lamp on"),
+    Client("gpio why kitchen/lamp"),
     Local("gpio add door --line GPIO23 --output --pulse 100ms"),
-    Run("gpio pulse kitchen/door"),
-    Run("gpio press kitchen/button"),
-    Run("gpio wire kitchen/button kitchen/lamp"),
-    Run("gpio wires list"),
-    Run("gpio wires remove kitchen/button kitchen/lamp"),
-    Run("gpio wires add kitchen/button kitchen/lamp"),
-    Run("gpio automations remove kitchen/button kitchen/lamp"),
-    Run("gpio automations add wire kitchen/button kitchen/lamp"),
-    Run("gpio combine kitchen/lamp any"),
-    Run("gpio schedule kitchen/lamp --from 18:00 --to 23:00"),
-    Run("gpio automations add schedule kitchen/lamp --from 19:00 --to 23:00"),
-    Run("gpio automations list"),
-    Run("gpio limit kitchen/lamp --while 'kitchen/button off'"),
+    Client("gpio pulse kitchen/door"),
+    Client("gpio press kitchen/button"),
+    Client("gpio wire kitchen/button kitchen/lamp"),
+    Client("gpio wires list"),
+    Client("gpio wires remove kitchen/button kitchen/lamp"),
+    Client("gpio wires add kitchen/button kitchen/lamp"),
+    Client("gpio automations remove kitchen/button kitchen/lamp"),
+    Client("gpio automations add wire kitchen/button kitchen/lamp"),
+    Client("gpio combine kitchen/lamp any"),
+    Client("gpio schedule kitchen/lamp --from 18:00 --to 23:00"),
+    Client("gpio automations add schedule kitchen/lamp --from 19:00 --to 23:00"),
+    Client("gpio automations list"),
+    Client("gpio limit kitchen/lamp --while 'kitchen/button off'"),
     Local("gpio add fan --line GPIO22 --output"),
     Local("gpio remove fan"),
 ];
-const DEVICES_STOPPED: &[Step] = &[Local("run-device blinds on")];
+const STOPPED_SERVER_STEPS: &[Step] = &[Local("run-device blinds on")];
 
 #[test]
 #[cfg(feature = "gpio")]
 fn device_commands_print_json() {
     let config = "gpio = 'simulated'\n[devices.blinds]\ncommand = '/bin/true'\n";
-    let service = start_board("kitchen", config);
+    let service = start_board_with_config("kitchen", config);
     let script = Script::new(service.cli());
-    script.run_all(DEVICES);
+    script.run_all(DEVICE_STEPS);
 
     service.systemctl("stop");
-    script.run_all(DEVICES_STOPPED);
+    script.run_all(STOPPED_SERVER_STEPS);
 }
 
-const OFFLINE_DEVICE: &[Step] =
-    &[Retry("gpio set shed/lamp on --when-back"), Run("gpio cancel shed/lamp")];
+const OFFLINE_BOARD_STEPS: &[Step] =
+    &[RetriedClient("gpio set shed/lamp on --when-back"), Client("gpio cancel shed/lamp")];
 
 #[test]
 #[cfg(feature = "gpio")]
 fn commands_for_an_offline_board_print_json() {
-    let kitchen = start_board("kitchen", "gpio = 'simulated'\n");
+    let kitchen = start_board_with_config("kitchen", "gpio = 'simulated'\n");
     let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
-    let shed = start_board("shed", &format!("discovery = '{}'\n{lamp}", invite(&kitchen)));
+    let shed =
+        start_board_with_config("shed", &format!("discovery = '{}'\n{lamp}", invite(&kitchen)));
     let script = Script::new(kitchen.cli());
-    script.run(Retry("gpio get shed/lamp"));
+    script.run(RetriedClient("gpio get shed/lamp"));
 
     shed.systemctl("stop");
-    script.run_all(OFFLINE_DEVICE);
+    script.run_all(OFFLINE_BOARD_STEPS);
 }
+
+/// The commands that have no step, each with the reason.
+const EXEMPTIONS: &[(&str, &str)] = &[
+    ("completion", "prints a shell script"),
+    ("serve", "prints a log, whose format is set by --log-format"),
+    ("discovery serve", "prints a log, whose format is set by --log-format"),
+    ("singleton", "is a step of a systemd unit, and prints only to the unit's log"),
+    ("copy-config", "needs the files under /run that only the real solder.service has"),
+    ("fail-safe", "has a result only after a crash, which tests/devices/json_output.rs covers"),
+    ("service run", "leaves standard output to its child"),
+];
 
 /// Returns the steps of all tests in this file.
 fn all_steps() -> Vec<Step> {
@@ -327,15 +326,15 @@ fn all_steps() -> Vec<Step> {
     ];
     [
         &single_steps,
-        KEYS,
-        USERS,
-        ADMINISTRATION,
-        WAL_TOOLS,
-        MEMBERS,
-        SERVICES,
-        DEVICES,
-        DEVICES_STOPPED,
-        OFFLINE_DEVICE,
+        KEY_STEPS,
+        USER_STEPS,
+        ADMIN_STEPS,
+        WAL_STEPS,
+        MEMBER_STEPS,
+        SERVICE_STEPS,
+        DEVICE_STEPS,
+        STOPPED_SERVER_STEPS,
+        OFFLINE_BOARD_STEPS,
     ]
     .concat()
 }
@@ -354,22 +353,5 @@ fn every_command_has_a_step_or_an_exemption() {
     }
     for (exempt, _) in EXEMPTIONS {
         assert!(commands.iter().any(|command| command == exempt), "`{exempt}` is not a command");
-    }
-}
-
-#[test]
-fn every_command_reports_an_unknown_flag_in_json() {
-    for command in solder_cli::leaf_commands() {
-        let output = json_cli().run(format!("{command} --no-such-flag"));
-        assert_eq!(validated_error_code(&output).as_deref(), Ok("usage"), "{command}");
-    }
-}
-
-/// `Script` repeats `Run` and `Retry` steps without a server, but not `Follow` steps such as these.
-#[test]
-fn streams_and_locks_report_an_unreachable_server_in_json() {
-    for line in ["watch k", "lock door", "elect chair me", "lease keep-alive 1"] {
-        let output = json_cli().run(line);
-        assert_eq!(validated_error_code(&output).as_deref(), Ok("unreachable"), "{line}");
     }
 }

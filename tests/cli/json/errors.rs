@@ -1,9 +1,7 @@
 //! With JSON output, a failed command prints its error as JSON, with a code that scripts can match.
 //! These tests check the codes and exit statuses, and the cases in which errors stay text.
 //!
-//! `json_cli` sets `SOLDER_WRITE_OUT=json`, which has the effect of the flag `-w json`. Nothing
-//! listens at its default endpoint. `validated_error_code` checks that standard error is exactly
-//! one well-formed JSON error, and returns its code.
+//! `json_cli` sets `SOLDER_WRITE_OUT=json`, and nothing listens at its default endpoint.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -14,11 +12,16 @@ use test_support::cli::Output;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server};
 
-use super::{json_cli, validated_error_code};
+use super::{json_cli, json_error_code};
+use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, EXIT_PARSE_ERROR};
+
+// Two more exit statuses of etcdctl.
+const EXIT_BAD_CONNECTION: i32 = 2;
+const EXIT_INVALID_INPUT: i32 = 3;
 
 #[track_caller]
 fn assert_json_error(output: &Output, code: &str, status: i32) {
-    assert_eq!(validated_error_code(output).as_deref(), Ok(code), "{output:?}");
+    assert_eq!(json_error_code(output).as_deref(), Ok(code), "{output:?}");
     assert_eq!(output.code, Some(status), "{output:?}");
 }
 
@@ -37,31 +40,28 @@ fn codes_tell_failures_apart() {
     cli.ok("compaction 3");
     cli.ok("role add reader");
 
-    // The statuses follow etcdctl: 1 is a general error, 2 a bad connection, 3 invalid input, 5 an
-    // interruption, and 128 bad arguments. The argument parser also exits with 2, and `lock` passes
-    // on the status of its command.
     for (line, code, status) in [
-        ("", "usage", 2),
-        ("member", "usage", 2),
-        ("no-such-command", "usage", 2),
-        ("get", "usage", 128),
-        ("render @/no/such/file", "usage", 128),
-        ("txn", "invalid-input", 3),
-        ("check-config --election-timeout soon", "invalid-config", 1),
-        ("wal dump /no/such/directory", "not-found", 1),
-        ("lease revoke 1", "not-found", 1),
-        ("lease keep-alive 1 --once", "not-found", 2),
-        ("member remove nobody", "not-found", 128),
-        ("user get nobody", "not-found", 1),
-        ("role add reader", "already-exists", 1),
-        ("put k 3 --if-absent", "condition-failed", 1),
-        ("get k --rev 2", "out-of-range", 1),
-        ("watch k --rev 2", "out-of-range", 5),
+        ("", "usage", EXIT_PARSE_ERROR),
+        ("member", "usage", EXIT_PARSE_ERROR),
+        ("no-such-command", "usage", EXIT_PARSE_ERROR),
+        ("get", "usage", EXIT_BAD_ARGUMENTS),
+        ("render @/no/such/file", "usage", EXIT_BAD_ARGUMENTS),
+        ("txn", "invalid-input", EXIT_INVALID_INPUT),
+        ("check-config --election-timeout soon", "invalid-config", EXIT_ERROR),
+        ("wal dump /no/such/directory", "not-found", EXIT_ERROR),
+        ("lease revoke 1", "not-found", EXIT_ERROR),
+        ("lease keep-alive 1 --once", "not-found", EXIT_BAD_CONNECTION),
+        ("member remove nobody", "not-found", EXIT_BAD_ARGUMENTS),
+        ("user get nobody", "not-found", EXIT_ERROR),
+        ("role add reader", "already-exists", EXIT_ERROR),
+        ("put k 3 --if-absent", "condition-failed", EXIT_ERROR),
+        ("get k --rev 2", "out-of-range", EXIT_ERROR),
+        ("watch k --rev 2", "out-of-range", EXIT_INTERRUPTED),
         // Authentication needs a user called root.
-        ("auth enable", "rejected", 1),
-        ("queue take jobs --wait 10ms", "timeout", 1),
+        ("auth enable", "rejected", EXIT_ERROR),
+        ("queue take jobs --wait 10ms", "timeout", EXIT_ERROR),
         ("lock door -- sh -c 'exit 7'", "command-failed", 7),
-        ("watch k --rev 3 -- false", "command-failed", 1),
+        ("watch k --rev 3 -- false", "command-failed", EXIT_ERROR),
     ] {
         assert_json_error(&cli.run(line), code, status);
     }
@@ -76,10 +76,10 @@ fn a_missing_login_differs_from_a_missing_permission() {
     cli.ok("user add ann:b");
     cli.ok("auth enable");
 
-    assert_json_error(&cli.run("get k"), "login-required", 1);
-    assert_json_error(&cli.run("get k --user ann:wrong"), "login-required", 1);
-    assert_json_error(&cli.run("get k --user ann:b"), "permission-denied", 1);
-    assert_json_error(&cli.run("watch k --user ann:b"), "permission-denied", 5);
+    assert_json_error(&cli.run("get k"), "login-required", EXIT_ERROR);
+    assert_json_error(&cli.run("get k --user ann:wrong"), "login-required", EXIT_ERROR);
+    assert_json_error(&cli.run("get k --user ann:b"), "permission-denied", EXIT_ERROR);
+    assert_json_error(&cli.run("watch k --user ann:b"), "permission-denied", EXIT_INTERRUPTED);
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn only_a_write_that_times_out_has_an_unknown_outcome() {
     // A paused server accepts connections but never responds. It may still apply the put later.
     server.pause();
 
-    assert_json_error(&cli.run("get k --command-timeout 100ms"), "timeout", 1);
-    assert_json_error(&cli.run("put k v --command-timeout 100ms"), "outcome-unknown", 1);
+    assert_json_error(&cli.run("get k --command-timeout 100ms"), "timeout", EXIT_ERROR);
+    assert_json_error(&cli.run("put k v --command-timeout 100ms"), "outcome-unknown", EXIT_ERROR);
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn a_lost_quorum_has_its_own_code() {
     cluster.kill(1);
     cluster.server(0).wait_for_condition("no-quorum");
 
-    assert_json_error(&cli.run("get k --command-timeout 1s"), "no-quorum", 1);
-    assert_json_error(&cli.run("put k v --command-timeout 1s"), "no-quorum", 1);
+    assert_json_error(&cli.run("get k --command-timeout 1s"), "no-quorum", EXIT_ERROR);
+    assert_json_error(&cli.run("put k v --command-timeout 1s"), "no-quorum", EXIT_ERROR);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn the_flag_overrides_the_variable_even_if_the_command_line_is_invalid() {
     let table_cli = json_cli().env("SOLDER_WRITE_OUT", "table");
 
     for flag in ["-w json", "-wjson", "-w=JSON", "--write-out json", "--write-out=json"] {
-        assert_json_error(&table_cli.run(format!("{flag} get --wrong")), "usage", 2);
-        assert_json_error(&table_cli.run(format!("get --wrong {flag}")), "usage", 2);
+        assert_json_error(&table_cli.run(format!("{flag} get --wrong")), "usage", EXIT_PARSE_ERROR);
+        assert_json_error(&table_cli.run(format!("get --wrong {flag}")), "usage", EXIT_PARSE_ERROR);
     }
     assert_text_error(&json_cli().run("get --wrong -w simple"));
 }
@@ -130,7 +130,7 @@ fn a_json_error_hides_secrets() {
     // `status` takes no argument, so the error quotes the URL.
     let output = json_cli().run(["status", &invite_url]);
 
-    assert_eq!(validated_error_code(&output).as_deref(), Ok("usage"));
+    assert_eq!(json_error_code(&output).as_deref(), Ok("usage"));
     assert!(!output.stderr.contains(&secret), "{output:?}");
 }
 
@@ -147,7 +147,7 @@ fn a_result_that_cannot_be_written_is_a_json_error() {
         stderr: String::from_utf8(result.stderr).unwrap(),
     };
     // A full disk has this code.
-    assert_json_error(&output, "limit-reached", 1);
+    assert_json_error(&output, "limit-reached", EXIT_ERROR);
 }
 
 /// Solder imitates etcdctl when it is invoked by that name.
@@ -180,5 +180,21 @@ fn the_variable_does_not_affect_the_server() {
 
         let log = server.stderr();
         assert!(!log.contains("SOLDER_WRITE_OUT") && !log.starts_with('{'), "{log}");
+    }
+}
+
+#[test]
+fn every_command_reports_an_unknown_flag_in_json() {
+    for command in solder_cli::leaf_commands() {
+        let output = json_cli().run(format!("{command} --no-such-flag"));
+        assert_eq!(json_error_code(&output).as_deref(), Ok("usage"), "{command}");
+    }
+}
+
+#[test]
+fn streams_and_locks_report_an_unreachable_server_in_json() {
+    for line in ["watch k", "lock door", "elect chair me", "lease keep-alive 1"] {
+        let output = json_cli().run(line);
+        assert_eq!(json_error_code(&output).as_deref(), Ok("unreachable"), "{line}");
     }
 }

@@ -24,7 +24,7 @@ fn parse_json_lines(text: &str) -> Result<Vec<Value>, String> {
 
 /// Returns the code of a failed command. This is stricter than [`Output::error_code`]: standard
 /// output must be JSON, and standard error must be exactly one well-formed error.
-fn validated_error_code(output: &Output) -> Result<String, String> {
+fn json_error_code(output: &Output) -> Result<String, String> {
     parse_json_lines(&output.stdout)?;
     let [line] = &parse_json_lines(&output.stderr)?[..] else {
         return Err(format!("not exactly one error: {output:?}"));

@@ -7,6 +7,7 @@ use tempfile::TempDir;
 use test_support::Server;
 
 use super::json_cli;
+use crate::cli::helpers::txn_input;
 
 /// A job is an item in a work queue. `queue put` reads the job's content from standard input.
 #[test]
@@ -48,8 +49,7 @@ fn check_config_gives_typed_settings_and_their_origins() {
 #[test]
 fn the_prompts_of_an_interactive_transaction_stay_out_of_the_result() {
     let server = Server::new().started();
-    // Empty lines end the comparisons, the success requests and the failure requests.
-    let transaction = "\nget k\n\n\n";
+    let transaction = txn_input("get k");
 
     let result = server.cli().stdin(transaction).json("txn --interactive");
 

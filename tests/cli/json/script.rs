@@ -1,7 +1,7 @@
 //! Runs a list of commands with `SOLDER_WRITE_OUT=json`, as a user's script would.
 //!
-//! Each command must succeed, and print only JSON on standard output. The command of a `Run` or
-//! `Retry` step then runs a second time without a server, and must report that as a JSON error.
+//! Each command must succeed, and print only JSON on standard output. A client command with one
+//! result then runs a second time without a server, and must report that as a JSON error.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,24 +12,27 @@ use test_support::Cli;
 use test_support::server::free_address;
 use test_support::wait::{self, TIMEOUT};
 
-use super::{parse_json_lines, validated_error_code};
+use super::{json_error_code, parse_json_lines};
 
 /// A command line, in which `$NAME` is a variable of the script.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
     /// A client command with one result.
-    Run(&'static str),
-    /// Like `Run`, but repeated until the cluster is ready for it.
-    Retry(&'static str),
+    Client(&'static str),
+    /// Like `Client`, but repeated until the cluster is ready for it.
+    RetriedClient(&'static str),
     /// A client command that keeps running. It is stopped after its first event.
-    Follow(&'static str),
+    Streaming(&'static str),
     /// A command that ignores `--endpoints`, with one result or several.
     Local(&'static str),
 }
 
 impl Step {
     pub(super) fn line(self) -> &'static str {
-        let (Step::Run(line) | Step::Retry(line) | Step::Follow(line) | Step::Local(line)) = self;
+        let (Step::Client(line)
+        | Step::RetriedClient(line)
+        | Step::Streaming(line)
+        | Step::Local(line)) = self;
         line
     }
 }
@@ -48,13 +51,13 @@ impl Script {
         Script { cli, dir, variables: BTreeMap::new() }
     }
 
-    /// Sets a variable. Its name includes the `$`.
-    pub(super) fn set(&mut self, variable: &'static str, value: impl ToString) {
+    /// The name of the variable includes the `$`.
+    pub(super) fn set_variable(&mut self, variable: &'static str, value: impl ToString) {
         self.variables.insert(variable, value.to_string());
     }
 
     /// Creates a file in the working directory.
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(super) fn write_file(&self, name: &str, text: &str) {
         let path = self.dir.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
@@ -84,10 +87,10 @@ impl Script {
     fn check(&self, step: Step) -> Result<Vec<Value>, String> {
         let line = self.expand_variables(step.line());
         let results = match step {
-            Step::Run(_) => self.run_to_end(&line)?,
-            Step::Retry(_) => wait::until_ok(TIMEOUT, || self.run_to_end(&line)),
+            Step::Client(_) => self.run_to_end(&line)?,
+            Step::RetriedClient(_) => wait::until_ok(TIMEOUT, || self.run_to_end(&line)),
             // These two kinds may print several results, and are not repeated without a server.
-            Step::Follow(_) => return self.run_until_first_event(&line),
+            Step::Streaming(_) => return self.run_until_first_event(&line),
             Step::Local(_) => return self.run_to_end(&line),
         };
         if results.len() > 1 {
@@ -128,7 +131,7 @@ impl Script {
         output.stderr = output.stderr.lines().last().unwrap_or_default().to_owned();
 
         // The helper requires a known code, a message, and a `status` equal to the exit status.
-        match validated_error_code(&output)?.as_str() {
+        match json_error_code(&output)?.as_str() {
             "unreachable" => Ok(()),
             "unhealthy" if line == "endpoint health" => Ok(()),
             _ => Err(format!("the wrong code without a server: {output:?}")),

@@ -1,19 +1,17 @@
 //! The lists of devices, wires and automations. `solder device` is an alias of `solder gpio`.
 //!
-//! A device is a GPIO line that has a name in the config file. All other lines are free lines.
-//!
-//! A *wire* is a rule by which an input switches an output. The *automations* are the wires and the
-//! schedules. On a terminal, `gpio list` only counts the free lines.
-//!
-//! `list_size(cli, command, pointer)` runs a list command in each format, and counts the table's
-//! rows and the JSON items at `pointer`. An empty pointer means the whole result.
+//! A device is a GPIO line that has a name in the config file, and all other lines are *free
+//! lines*. A *wire* is a rule by which an input switches an output. The *automations* are the wires
+//! and the schedules.
 
 use serde_json::{Value, json};
 use test_support::golden::assert_message;
 use test_support::{Cli, Server, assert_contains};
 
-use super::{ListSize, board_of_each_row, list_size, wait_for_list_size};
+use super::{List, ListSize, board_of_each_row, list_size, wait_for_list_size};
 use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
+
+const DEVICE_LIST: List = List::new("gpio list").with_items_at("/devices");
 
 /// Starts the board `hall` with simulated lines, and waits until it has published its two devices.
 fn server_with_lamp_and_button() -> Server {
@@ -42,7 +40,7 @@ fn output_on_terminal(cli: &Cli, command: &str) -> String {
 fn an_empty_device_list_suggests_simulated_lines() {
     let server = Server::new().started();
 
-    assert_eq!(list_size(&server.cli(), "gpio list", "/devices"), ListSize::of(0));
+    assert_eq!(list_size(&server.cli(), DEVICE_LIST), ListSize::of(0));
     assert_contains(&server.cli().run("gpio list").stderr, "--gpio simulated");
 }
 
@@ -57,7 +55,7 @@ fn free_lines_follow_the_devices_and_are_only_counted_on_a_terminal() {
     assert_eq!(names[..2], ["hall/button", "hall/lamp"]);
     // In JSON, `devices` has only the two devices. The table also has the free lines.
     let expected = ListSize { json_items: 2, table_rows: names.len() };
-    assert_eq!(list_size(&cli, "gpio list", "/devices"), expected);
+    assert_eq!(list_size(&cli, DEVICE_LIST), expected);
     let free_lines = piped.matches("hall/GPIO").count();
 
     let short = output_on_terminal(&cli, "gpio list");
@@ -107,9 +105,9 @@ fn listing_an_unknown_board_names_the_known_boards() {
 fn automations_are_listed_added_and_removed() {
     let server = server_with_lamp_and_button();
     let cli = server.cli();
-    // The automations are the wires and the schedules.
-    let wait_for_wires = |count| wait_for_list_size(&cli, "gpio wires list", "", count);
-    let wait_for_automations = |count| wait_for_list_size(&cli, "gpio automations list", "", count);
+    let wait_for_wires = |count| wait_for_list_size(&cli, List::new("gpio wires list"), count);
+    let wait_for_automations =
+        |count| wait_for_list_size(&cli, List::new("gpio automations list"), count);
     wait_for_wires(0);
     wait_for_automations(0);
     assert_eq!(cli.ok("gpio automations list"), "INPUT  OUTPUT  RULE  STATUS\n");
@@ -120,10 +118,10 @@ fn automations_are_listed_added_and_removed() {
     wait_for_automations(2);
 
     // The verb is optional, and a board's name filters the list.
-    assert_eq!(list_size(&cli, "gpio wires", ""), ListSize::of(1));
-    assert_eq!(list_size(&cli, "gpio wires hall", ""), ListSize::of(1));
-    assert_eq!(list_size(&cli, "gpio wires shed", ""), ListSize::of(0));
-    assert_eq!(list_size(&cli, "gpio automations ls shed", ""), ListSize::of(0));
+    assert_eq!(list_size(&cli, List::new("gpio wires")), ListSize::of(1));
+    assert_eq!(list_size(&cli, List::new("gpio wires hall")), ListSize::of(1));
+    assert_eq!(list_size(&cli, List::new("gpio wires shed")), ListSize::of(0));
+    assert_eq!(list_size(&cli, List::new("gpio automations ls shed")), ListSize::of(0));
 
     cli.ok("device wires rm hall/button hall/lamp");
     cli.ok("device automations remove schedule hall/lamp");

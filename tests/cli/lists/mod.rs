@@ -9,29 +9,38 @@ use test_support::golden::assert_message;
 use test_support::{Cli, Server, assert_contains, wait};
 
 use super::help_text::Help;
-use super::helpers::etcdctl;
+use super::helpers::solder_as_etcdctl;
 
-struct ListCase {
-    /// The list command.
-    list: &'static str,
-    /// The JSON pointer to the items in the result. It is empty if they are the whole result.
-    items: &'static str,
-    /// A command that adds one item.
-    add: &'static str,
+/// A list command, and the location of the items in its JSON result.
+#[derive(Clone, Copy)]
+struct List {
+    command: &'static str,
+    json_pointer: &'static str,
 }
 
-/// The lists that start empty, and to which a single command adds an item.
-const SIMPLE_LISTS: [ListCase; 10] = [
-    ListCase { list: "ls fruit", items: "", add: "put fruit/apple 1" },
-    ListCase { list: "lease list", items: "/leases", add: "lease add 10min" },
-    ListCase { list: "queue list", items: "", add: "queue add photos cat.jpg" },
-    ListCase { list: "queue list mail", items: "", add: "queue add mail hello" },
-    ListCase { list: "service list", items: "", add: "service add web --port 8080 --check off" },
-    ListCase { list: "service list db", items: "", add: "service add db --port 5432 --check off" },
-    ListCase { list: "user list", items: "/users", add: "user add alice:secret" },
-    ListCase { list: "role list", items: "/roles", add: "role add kitchen" },
-    ListCase { list: "invite list", items: "/invites", add: "invite add" },
-    ListCase { list: "access list", items: "/accesses", add: "access add laptop" },
+impl List {
+    /// A command whose whole JSON result is the items.
+    const fn new(command: &'static str) -> List {
+        List { command, json_pointer: "" }
+    }
+
+    const fn with_items_at(self, json_pointer: &'static str) -> List {
+        List { json_pointer, ..self }
+    }
+}
+
+/// The lists that start empty, each with a command that adds one item.
+const SIMPLE_LISTS: [(List, &str); 10] = [
+    (List::new("ls fruit"), "put fruit/apple 1"),
+    (List::new("lease list").with_items_at("/leases"), "lease add 10min"),
+    (List::new("queue list"), "queue add photos cat.jpg"),
+    (List::new("queue list mail"), "queue add mail hello"),
+    (List::new("service list"), "service add web --port 8080 --check off"),
+    (List::new("service list db"), "service add db --port 5432 --check off"),
+    (List::new("user list").with_items_at("/users"), "user add alice:secret"),
+    (List::new("role list").with_items_at("/roles"), "role add kitchen"),
+    (List::new("invite list").with_items_at("/invites"), "invite add"),
+    (List::new("access list").with_items_at("/accesses"), "access add laptop"),
 ];
 
 /// The list commands that have their own tests in this module.
@@ -51,21 +60,22 @@ impl ListSize {
     }
 }
 
-/// Runs a list command in each format, and counts its items. `items` is a JSON pointer to them.
+/// Runs a list command in each format, and counts its items.
 #[track_caller]
-fn list_size(cli: &Cli, list: &str, items: &str) -> ListSize {
-    cli.ok(list);
+fn list_size(cli: &Cli, list: List) -> ListSize {
+    let List { command, json_pointer } = list;
+    cli.ok(command);
 
-    let json: Value = serde_json::from_str(&cli.ok(format!("{list} -w json"))).unwrap();
-    let json_items = match json.pointer(items) {
+    let json: Value = serde_json::from_str(&cli.ok(format!("{command} -w json"))).unwrap();
+    let json_items = match json.pointer(json_pointer) {
         Some(Value::Array(items)) => items.len(),
         Some(Value::Object(items)) => items.len(),
         // Like etcdctl, Solder omits an empty list.
         _ => 0,
     };
 
-    let table = cli.ok(format!("{list} -w table"));
-    assert!(table.starts_with('┌') && table.contains("┘\n"), "{list}: {table}");
+    let table = cli.ok(format!("{command} -w table"));
+    assert!(table.starts_with('┌') && table.contains("┘\n"), "{command}: {table}");
     let rows_with_heading = table.lines().filter(|line| line.starts_with('│')).count();
 
     ListSize { json_items, table_rows: rows_with_heading - 1 }
@@ -73,10 +83,14 @@ fn list_size(cli: &Cli, list: &str, items: &str) -> ListSize {
 
 /// Waits until a list has `count` items in each format. Some items are published asynchronously.
 #[track_caller]
-fn wait_for_list_size(cli: &Cli, list: &str, items: &str, count: usize) {
+fn wait_for_list_size(cli: &Cli, list: List, count: usize) {
     wait::until_ok(wait::TIMEOUT, || {
-        let size = list_size(cli, list, items);
-        if size == ListSize::of(count) { Ok(()) } else { Err(format!("{list}: {size:?}")) }
+        let size = list_size(cli, list);
+        if size == ListSize::of(count) {
+            Ok(())
+        } else {
+            Err(format!("{}: {size:?}", list.command))
+        }
     });
 }
 
@@ -88,7 +102,7 @@ fn board_of_each_row(list: &str) -> Vec<&str> {
 
 #[test]
 fn every_list_command_has_a_test() {
-    let mut tested = SIMPLE_LISTS.map(|case| case.list).to_vec();
+    let mut tested = SIMPLE_LISTS.map(|(list, _)| list.command).to_vec();
     tested.extend(OTHER_LISTS);
 
     for help in Help::of_all_commands() {
@@ -103,35 +117,39 @@ fn lists_show_an_added_item_in_every_format() {
     let server = Server::new().args("--no-mdns").started();
     let cli = server.cli();
 
-    for case in SIMPLE_LISTS {
-        assert_eq!(list_size(&cli, case.list, case.items), ListSize::of(0), "{}", case.list);
-        cli.ok(case.add);
-        wait_for_list_size(&cli, case.list, case.items, 1);
+    for (list, add_item) in SIMPLE_LISTS {
+        assert_eq!(list_size(&cli, list), ListSize::of(0), "{}", list.command);
+        cli.ok(add_item);
+        wait_for_list_size(&cli, list, 1);
     }
 
     assert_eq!(cli.ok("ls fruit -w json"), "[\"fruit/apple\"]\n");
-    assert_eq!(list_size(&cli, "member list", "/members"), ListSize::of(1));
+    assert_eq!(
+        list_size(&cli, List::new("member list").with_items_at("/members")),
+        ListSize::of(1)
+    );
 }
 
 #[test]
 fn alarm_list_shows_an_alarm_until_it_is_removed() {
     let server = Server::new().started();
     let cli = server.cli();
-    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(0));
+    let alarms = List::new("alarm list").with_items_at("/alarms");
+    assert_eq!(list_size(&cli, alarms), ListSize::of(0));
 
     let alarm = json!({ "action": "ACTIVATE", "memberID": "7", "alarm": "NOSPACE" });
     server.client().call("/v3/maintenance/alarm", &alarm).unwrap();
-    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(1));
+    assert_eq!(list_size(&cli, alarms), ListSize::of(1));
 
     cli.ok("alarm remove");
-    assert_eq!(list_size(&cli, "alarm list", "/alarms"), ListSize::of(0));
+    assert_eq!(list_size(&cli, alarms), ListSize::of(0));
 }
 
 #[test]
 fn etcdctl_mode_rejects_the_tables_that_etcdctl_lacks() {
     const EXIT_UNSUPPORTED_FEATURE: i32 = 4;
     let server = Server::new().started();
-    let etcdctl = etcdctl(server.dir());
+    let etcdctl = solder_as_etcdctl(server.dir());
 
     for group in ["lease", "alarm", "user", "role"] {
         let command = format!("{group} list -w table --endpoints {}", server.address());

@@ -12,7 +12,7 @@ use test_support::Server;
 use test_support::golden::assert_message;
 
 use super::{assert_clean_exit, wait_for_contenders};
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, first_lines};
+use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, first_lines, solder_as_etcdctl};
 
 #[test]
 fn the_next_candidate_leads_when_the_leader_resigns() {
@@ -55,11 +55,11 @@ fn a_leader_exits_when_it_cannot_renew_its_lease() {
     assert_message("error", &output.stderr);
 }
 
-/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_omits_the_fencing_revision() {
     let server = Server::new().started();
-    let etcdctl = etcdctl(server.dir()).env("ETCDCTL_ENDPOINTS", server.address().to_string());
+    let etcdctl =
+        solder_as_etcdctl(server.dir()).env("ETCDCTL_ENDPOINTS", server.address().to_string());
 
     let leader = etcdctl.spawn("elect door hall");
 

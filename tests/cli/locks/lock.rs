@@ -14,7 +14,7 @@ use test_support::golden::assert_message;
 use test_support::{Cli, Cluster, Server, assert_contains};
 
 use super::{HeldLock, assert_clean_exit, wait_for_contenders};
-use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, etcdctl, first_lines, solder_path};
+use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, first_lines, solder_as_etcdctl, solder_path};
 
 /// Returns the keys of all contenders for the lock `door`.
 fn contender_keys(cli: &Cli) -> Vec<String> {
@@ -145,11 +145,11 @@ fn wait_includes_waiting_for_the_server_to_start() {
     assert_eq!(output.stdout, "held\n");
 }
 
-/// Solder imitates etcdctl when it is invoked by that name.
 #[test]
 fn etcdctl_mode_prints_an_empty_line_instead_of_the_fencing_revision() {
     let server = Server::new().started();
-    let etcdctl = etcdctl(server.dir()).env("ETCDCTL_ENDPOINTS", server.address().to_string());
+    let etcdctl =
+        solder_as_etcdctl(server.dir()).env("ETCDCTL_ENDPOINTS", server.address().to_string());
 
     let holder = etcdctl.spawn("lock door");
 

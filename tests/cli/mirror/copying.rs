@@ -1,21 +1,19 @@
-//! A mirror copies every change exactly once, keeps transactions whole, and deletes no key that
-//! another client has written at the target.
+//! `solder mirror` copies every change of a prefix exactly once, keeps transactions whole, and
+//! deletes no key that another client has written at the target cluster.
 //!
-//! `solder mirror` copies a prefix from a *source* cluster to a *target* cluster. It first
-//! *compares* both sides and writes the differences. Then it follows the source's changes. It
-//! stores a *checkpoint* at the target, from which the next run replays the changes that it has
-//! missed.
-//!
-//! `spawn_mirror` starts a mirror of `s/` that prints JSON events, such as `compared` and `synced`.
-//! Dropping it kills it. `once` builds the command for a single run. `contents` lists the keys
-//! below `s/`, and `compact` deletes a server's whole history.
+//! A mirror first *compares* both sides and writes the differences. Then it follows the source's
+//! changes. It stores a *checkpoint* at the target, from which the next run replays the changes
+//! that it has missed. The tests mirror the prefix `s/`, and run the command at the target.
 
 use serde_json::json;
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Server, assert_contains, assert_fields, golden};
 
-use super::{NO_LEASE, compact, contents, once, put_batch, spawn_mirror, wait_for_event};
-use crate::cli::access::{create_token, start_kitchen};
+use super::{
+    Batch, NO_LEASE, compact_history, mirror_once_with_flags, mirrored_keys, spawn_mirror,
+    wait_for_event,
+};
+use crate::cli::access::{create_token_for_prefix, start_kitchen_board};
 use crate::cli::inspect::{find_condition, line_containing, status};
 
 #[track_caller]
@@ -30,56 +28,70 @@ fn wait_for_value(server: &Server, key: &str, value: &str) {
 fn write_many_keys(server: &Server) {
     let mut client = server.client();
     for batch in 0..3 {
-        put_batch(&mut client, &format!("s/many/{batch}"), 128, "x", NO_LEASE).unwrap();
+        let dir = format!("s/many/{batch}");
+        Batch { dir: &dir, key_count: 128, value: "x", lease: NO_LEASE }.put(&mut client).unwrap();
     }
     // By default, a request may have 1,572,864 bytes (1.5 MiB).
     client.put(b"s/many/largest", &vec![b'x'; 1_572_000]).unwrap();
 }
 
+/// To know which keys it may delete, the mirror records in its checkpoint the ranges of target
+/// revisions that other clients wrote. It keeps at most 32 ranges, and this count exceeds that.
+const UPDATES: i64 = 40;
+
 #[test]
 fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
-    // To know which keys it may delete, the mirror records in its checkpoint the ranges of target
-    // revisions that other clients wrote. It keeps at most 32 ranges, and this test exceeds that.
-    const UPDATES: i64 = 40;
     let source = Server::new().started();
     let target = Server::new().started();
     write_many_keys(&source);
 
+    check_copying_and_following(&source, &target);
+    check_replay_of_missed_changes(&source, &target);
+    check_comparison_after_compaction(&source, &target);
+}
+
+fn check_copying_and_following(source: &Server, target: &Server) {
     // Two mirrors may run concurrently.
-    let mirrors = [spawn_mirror(&source, &target), spawn_mirror(&source, &target)];
+    let mirrors = [spawn_mirror(source, target), spawn_mirror(source, target)];
     for mirror in &mirrors {
         wait_for_event(mirror, "synced");
     }
-    assert!(contents(&source) == contents(&target));
+    assert!(mirrored_keys(source) == mirrored_keys(target));
 
     // Alternate between mirrored changes and the target's own writes.
     target.cli().ok("put s/own kept");
     for update in 0..UPDATES {
         source.client().put(b"s/a", update.to_string().as_bytes()).unwrap();
-        wait_for_value(&target, "s/a", &update.to_string());
+        wait_for_value(target, "s/a", &update.to_string());
         target.client().put(b"other", b"").unwrap();
     }
-    drop(mirrors);
 
-    // A new mirror replays the changes that it has missed. The version counts the writes of a key.
+    // Dropping a process kills it.
+    drop(mirrors);
+}
+
+/// Changes the source while no mirror runs, and then starts one.
+fn check_replay_of_missed_changes(source: &Server, target: &Server) {
     source.cli().ok("del --prefix s/many/");
     for key in ["s/a", "s/a", "s/b", "s/c"] {
         source.cli().ok(["put", key, "1"]);
     }
-    let mirror = spawn_mirror(&source, &target);
-    wait_for_value(&target, "s/c", "1");
-    assert_eq!(contents(&target), "s/a=1 s/b=1 s/c=1 s/own=kept");
-    // Each of the updates and both later puts of `s/a` were copied exactly once.
+    let mirror = spawn_mirror(source, target);
+    wait_for_value(target, "s/c", "1");
+    assert_eq!(mirrored_keys(target), "s/a=1 s/b=1 s/c=1 s/own=kept");
+    // The version counts the puts of a key, so each put of `s/a` was copied exactly once.
     assert_eq!(target.client().get(b"s/a").unwrap().kvs[0].version, UPDATES + 2);
     assert!(mirror.terminate().is_success());
+}
 
-    // Without the history, a new mirror writes only the differences.
+/// Without the source's history, a new mirror writes only the differences.
+fn check_comparison_after_compaction(source: &Server, target: &Server) {
     source.cli().ok("del s/a");
     source.cli().ok("put s/b 2");
-    compact(&source);
-    let mirror = spawn_mirror(&source, &target);
+    compact_history(source);
+    let mirror = spawn_mirror(source, target);
     assert_fields(&wait_for_event(&mirror, "compared"), &json!({"written": 1, "deleted": 1}));
-    assert_eq!(contents(&target), "s/b=2 s/c=1 s/own=kept");
+    assert_eq!(mirrored_keys(target), "s/b=2 s/c=1 s/own=kept");
 
     // The comparison also warns about the key that only the target has.
     let stderr = mirror.wait_for_stderr(|text| text.contains("s/own") && text.ends_with('\n'));
@@ -113,7 +125,10 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
 
     let value = "x".repeat(2000);
     for batch in 0..20 {
-        put_batch(&mut source.client(), &format!("s/{batch}"), 100, &value, NO_LEASE).unwrap();
+        let dir = format!("s/{batch}");
+        Batch { dir: &dir, key_count: 100, value: &value, lease: NO_LEASE }
+            .put(&mut source.client())
+            .unwrap();
     }
     let _mirror = spawn_mirror(&source, &target);
     wait_for_value(&target, "s/19/99", &value);
@@ -132,26 +147,29 @@ fn existing_keys_at_the_target_need_merge_or_overwrite() {
     source.cli().ok("put s/a 1");
     target.cli().ok("put s/own 2");
 
-    golden::assert_message("no flag", &target.cli().fails(once(&source, "--prefix=s/")));
+    golden::assert_message(
+        "no flag",
+        &target.cli().fails(mirror_once_with_flags(&source, "--prefix=s/")),
+    );
 
     // After a merge, a key that both sides had belongs to the mirror. The target's own key stays.
     source.cli().ok("put s/both 3");
     target.cli().ok("put s/both 3");
-    target.cli().ok(once(&source, "--prefix=s/ --merge"));
+    target.cli().ok(mirror_once_with_flags(&source, "--prefix=s/ --merge"));
     source.cli().ok("del s/both");
-    target.cli().ok(once(&source, "--prefix=s/"));
-    assert_eq!(contents(&target), "s/a=1 s/own=2");
+    target.cli().ok(mirror_once_with_flags(&source, "--prefix=s/"));
+    assert_eq!(mirrored_keys(&target), "s/a=1 s/own=2");
 
-    let result = target.cli().json(once(&source, "--prefix=s/ --overwrite"));
+    let result = target.cli().json(mirror_once_with_flags(&source, "--prefix=s/ --overwrite"));
     assert_fields(&result, &json!({"written": 0, "deleted": 1}));
-    assert_eq!(contents(&target), "s/a=1");
+    assert_eq!(mirrored_keys(&target), "s/a=1");
 }
 
 #[test]
 fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     let local = Server::new().started();
-    let remote = start_kitchen();
-    let token = create_token(&remote, "--prefix s/");
+    let remote = start_kitchen_board();
+    let token = create_token_for_prefix(&remote, "s/");
     let cli = local.cli();
     cli.ok("put s/out/a 1");
     remote.cli().ok("put s/in/b 2");
@@ -159,8 +177,8 @@ fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     // The token is a URL for `remote`. With `--to`, that URL is the target instead of the source.
     cli.ok(["mirror", "--to", &token, "--once", "--prefix=s/out/"]);
     cli.ok(["mirror", &token, "--once", "--prefix=s/in/"]);
-    assert_eq!(contents(&local), "s/in/b=2 s/out/a=1");
-    assert_eq!(contents(&remote), "s/in/b=2 s/out/a=1");
+    assert_eq!(mirrored_keys(&local), "s/in/b=2 s/out/a=1");
+    assert_eq!(mirrored_keys(&remote), "s/in/b=2 s/out/a=1");
 
     // The first run above mirrored `s/out/` to `remote`, so mirroring it back would form a cycle.
     // The mirror detects that from the checkpoint on `remote`, which the token can also read.

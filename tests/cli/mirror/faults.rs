@@ -1,10 +1,8 @@
-//! A mirror under crashes, partitions and a slow link. The source and the target each run in a
-//! separate network namespace, so these tests need root.
+//! `solder mirror` copies the prefix `s/` from a source server to a target server, under crashes,
+//! partitions and a slow link. Each server has its own network namespace, so these tests need root.
 //!
-//! `solder mirror` copies the prefix `s/` from the source cluster to the target cluster. After an
-//! interruption, it *replays* the changes that it has missed. If the source has compacted them, it
-//! *compares* all keys instead. `spawn_mirror` starts a mirror that keeps running, and prints
-//! `synced` when it has caught up. `once` builds the command for a single run.
+//! After an interruption, the mirror *replays* the changes that it has missed. If the source has
+//! compacted them, it *compares* all keys instead.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -12,23 +10,27 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 use test_support::client::{CallError, KeyValue, b64};
 use test_support::fault::Network;
 use test_support::random::env_number;
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Client, Process, Server, skip};
 
-use super::{NO_LEASE, compact, once, put_batch, spawn_mirror, wait_for_event};
+use super::{
+    Batch, NO_LEASE, compact_history, mirror_once_with_flags, spawn_mirror, wait_for_event,
+};
 
 /// The positions of the two servers in the network.
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
+/// The mirror needs one operation of each transaction to save its position. So it must split a
+/// transaction of this size in two, and a fault can strike between the parts.
+const TXN_OPERATIONS_MAX: usize = 128;
+
 /// A key that a client writes directly to the target. The mirror must never delete it.
-/// The mirror records which revisions of the target it has not written itself. That is how a
-/// comparison tells this key from a copy whose original was deleted.
-const OWN_KEY: &str = "s/own";
+const TARGET_ONLY_KEY: &str = "s/own";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -76,7 +78,7 @@ impl MirrorFixture {
         let (net, servers) = start_servers()?;
         let mirror = spawn_mirror(&servers[SOURCE], &servers[TARGET]);
         wait_for_event(&mirror, "synced");
-        servers[TARGET].cli().ok(["put", OWN_KEY, ""]);
+        servers[TARGET].cli().ok(["put", TARGET_ONLY_KEY, ""]);
         Some(MirrorFixture { mirror, servers, net })
     }
 
@@ -98,7 +100,7 @@ impl MirrorFixture {
             }
             Fault::KillMirror => self.restart_mirror(),
             Fault::KillMirrorAndCompact => {
-                compact(&self.servers[SOURCE]);
+                compact_history(&self.servers[SOURCE]);
                 self.restart_mirror();
             }
         }
@@ -114,10 +116,13 @@ impl MirrorFixture {
     /// the puts since its creation, and each cluster counts for itself. So equal versions show that
     /// no put was skipped or repeated. Keys of earlier rounds are exempt, because a comparison may
     /// have copied them with a single put.
-    fn check_target(&self, replayed_prefix: Option<&str>) -> Result<(), String> {
+    fn check_target_equals_source(&self, replayed_prefix: Option<&str>) -> Result<(), String> {
         let source = read_keys(&self.servers[SOURCE]).map_err(|error| format!("{error:?}"))?;
         let mut target = read_keys(&self.servers[TARGET]).map_err(|error| format!("{error:?}"))?;
-        assert!(target.remove(OWN_KEY).is_some(), "the mirror has deleted {OWN_KEY}");
+        assert!(
+            target.remove(TARGET_ONLY_KEY).is_some(),
+            "the mirror has deleted {TARGET_ONLY_KEY}"
+        );
 
         if !source.keys().eq(target.keys()) {
             return Err("the two sides have different keys".to_owned());
@@ -152,19 +157,17 @@ fn write_randomly(mut client: Client, prefix: &str, mut rng: Rng) {
         let value = step.to_string();
 
         // A write may fail because of the fault. The check uses whatever the source has stored.
+        let batch = |key_count| Batch { dir: &dir, key_count, value: &value, lease: NO_LEASE };
         let _ = match rng.u8(..20) {
-            0 => {
-                // Delete all keys that sort before `dir`.
-                let range = json!({"key": b64(b"s/"), "range_end": b64(dir.as_bytes())});
-                client.call("/v3/kv/deleterange", &range)
-            }
-            // A batch is one transaction, and the server allows at most 128 operations in it. The
-            // mirror needs one operation of each transaction to save its position. So it must split
-            // this batch into 127 puts and 1, and a fault can strike between the two parts.
-            1..4 => put_batch(&mut client, &dir, 128, &value, NO_LEASE),
-            _ => put_batch(&mut client, &dir, 2, &value, NO_LEASE),
+            0 => delete_keys_before(&mut client, &dir),
+            1..4 => batch(TXN_OPERATIONS_MAX).put(&mut client),
+            _ => batch(2).put(&mut client),
         };
     }
+}
+
+fn delete_keys_before(client: &mut Client, end: &str) -> Result<Value, CallError> {
+    client.call("/v3/kv/deleterange", &json!({"key": b64(b"s/"), "range_end": b64(end.as_bytes())}))
 }
 
 /// By default, each fault is injected once. The variable `ROUNDS` sets more rounds, and
@@ -190,8 +193,9 @@ fn the_target_converges_after_kills_and_partitions_of_both_sides() {
         fixture.repair(fault, &mut rng);
 
         // A comparison copies only the latest value of a key, so the versions may differ.
-        let replayed_prefix = (fault != Fault::KillMirrorAndCompact).then_some(prefix.as_str());
-        wait::until_ok(TIMEOUT, || fixture.check_target(replayed_prefix));
+        let is_replayed = fault != Fault::KillMirrorAndCompact;
+        let replayed_prefix = if is_replayed { Some(prefix.as_str()) } else { None };
+        wait::until_ok(TIMEOUT, || fixture.check_target_equals_source(replayed_prefix));
     }
 }
 
@@ -213,7 +217,7 @@ fn large_values_cross_a_slow_link_in_both_directions() {
         target.cli().ok("del --prefix ''");
         let cli = target.cli().wrapper(net.wrapper(machine));
 
-        let result = cli.json(once(&source, "--command-timeout=2s"));
+        let result = cli.json(mirror_once_with_flags(&source, "--command-timeout=2s"));
 
         assert_eq!(result["written"], 4);
     }

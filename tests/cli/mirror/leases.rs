@@ -1,20 +1,21 @@
 //! `solder mirror --once` also copies leases, so that a whole store can move to a new cluster. It
 //! keeps the order in which leased keys were created, because that order decides a lock's holder.
 //!
-//! The mirror copies from a *source* cluster to a *target* cluster. `once(&source, flags)` builds
-//! that command, which the tests run against the target. Its JSON result counts the keys that it
-//! has `written` and `deleted`, and the `leases`. `contents` lists the keys below `s/`.
+//! The tests run the command at the target. Its JSON result counts the `written` and `deleted`
+//! keys, and the `leases`.
 
 use std::env;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::client::{b64, number};
 use test_support::random::env_number;
 use test_support::{Server, assert_fields, skip};
 
-use super::{NO_LEASE, contents, once, put_batch};
+use super::{Batch, NO_LEASE, mirror_once_from, mirrored_keys};
 
-fn grant(server: &Server, lease: i64, ttl_s: i64) {
+fn grant_lease(server: &Server, lease: i64, ttl: Duration) {
+    let ttl_s = ttl.as_secs();
     server.client().call("/v3/lease/grant", &json!({"ID": lease, "TTL": ttl_s})).unwrap();
 }
 
@@ -22,17 +23,17 @@ fn grant(server: &Server, lease: i64, ttl_s: i64) {
 fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
     let source = Server::new().started();
     let target = Server::new().started();
-    grant(&source, 7, 600);
+    grant_lease(&source, 7, Duration::from_mins(10));
     source.cli().ok("put s/leased 1 --lease=7");
 
     // Revoking the lease at the target deletes the copy. The source still has both, so the second
     // run copies them again.
     for _ in 0..2 {
-        assert_eq!(target.cli().json(once(&source, ""))["written"], 1);
-        assert_eq!(contents(&target), "s/leased=1");
+        assert_eq!(target.cli().json(mirror_once_from(&source))["written"], 1);
+        assert_eq!(mirrored_keys(&target), "s/leased=1");
 
         target.cli().ok("lease revoke 7");
-        assert_eq!(contents(&target), "");
+        assert_eq!(mirrored_keys(&target), "");
     }
 }
 
@@ -64,13 +65,14 @@ fn a_store_moves_in_with_its_leases_while_clients_write() {
     // Each batch has a lease, but only the odd batches attach their keys to it.
     let batches: i64 = env_number("ROUNDS").unwrap_or(10);
     for batch in 1..=batches {
-        grant(&source, batch, 3600);
+        grant_lease(&source, batch, Duration::from_hours(1));
         let lease = if batch % 2 == 1 { batch } else { NO_LEASE };
-        put_batch(&mut client, &format!("s/{batch}"), 100, "value", lease).unwrap();
+        let dir = format!("s/{batch}");
+        Batch { dir: &dir, key_count: 100, value: "value", lease }.put(&mut client).unwrap();
     }
 
     // The source keeps changing during the first run.
-    let mut first_run = target.cli().spawn(once(&source, ""));
+    let mut first_run = target.cli().spawn(mirror_once_from(&source));
     for step in 0..1_000_000 {
         if !first_run.is_running() {
             break;
@@ -83,7 +85,7 @@ fn a_store_moves_in_with_its_leases_while_clients_write() {
     assert!(output.is_success(), "{output:?}");
 
     // The second run completes the move.
-    assert_eq!(target.cli().json(once(&source, ""))["leases"], batches);
+    assert_eq!(target.cli().json(mirror_once_from(&source))["leases"], batches);
     assert!(keys_with_leases(&source) == keys_with_leases(&target));
 
     // Even a lease without keys has moved, with its TTL.
@@ -92,7 +94,7 @@ fn a_store_moves_in_with_its_leases_while_clients_write() {
 
 /// Joins the queue of the lock `lock` with a new lease, as etcd's clients do.
 fn enqueue(server: &Server, lease: i64) {
-    grant(server, lease, 600);
+    grant_lease(server, lease, Duration::from_mins(10));
     server.cli().ok(format!("put lock/{lease} '' --lease={lease:x}"));
 }
 
@@ -114,7 +116,7 @@ fn lock_queue(server: &Server) -> Vec<i64> {
 fn a_lock_keeps_its_holder_and_its_queue_in_every_run() {
     let source = Server::new().started();
     let target = Server::new().started();
-    let mirror = || target.cli().json(once(&source, ""));
+    let mirror = || target.cli().json(mirror_once_from(&source));
     for lease in [3, 1, 2] {
         enqueue(&source, lease);
     }

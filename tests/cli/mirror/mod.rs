@@ -18,18 +18,22 @@ use test_support::{Client, Process, Server};
 
 use super::inspect::current_revision;
 
-fn url(server: &Server) -> String {
+fn client_url(server: &Server) -> String {
     format!("http://{}", server.address())
 }
 
 /// Returns a command for the target that copies from `source` once.
-fn once(source: &Server, flags: &str) -> String {
-    format!("mirror {} --once {flags}", url(source))
+fn mirror_once_from(source: &Server) -> String {
+    mirror_once_with_flags(source, "")
+}
+
+fn mirror_once_with_flags(source: &Server, flags: &str) -> String {
+    format!("mirror {} --once {flags}", client_url(source))
 }
 
 /// Starts a mirror of `s/` that keeps running. It prints its events as JSON.
 fn spawn_mirror(source: &Server, target: &Server) -> Process {
-    target.cli().spawn(["mirror", &url(source), "--prefix=s/", "-w", "json"])
+    target.cli().spawn(["mirror", &client_url(source), "--prefix=s/", "-w", "json"])
 }
 
 /// Waits until the mirror has printed an event of this kind, and returns the event.
@@ -44,7 +48,7 @@ fn wait_for_event(mirror: &Process, kind: &str) -> Value {
 }
 
 /// Returns the keys below `s/` with their values, as in `s/a=1 s/b=2`.
-fn contents(server: &Server) -> String {
+fn mirrored_keys(server: &Server) -> String {
     let mut entries = Vec::new();
     for kv in server.client().get_prefix(b"s/").unwrap().kvs {
         let key = String::from_utf8_lossy(&kv.key);
@@ -57,25 +61,28 @@ fn contents(server: &Server) -> String {
 /// The lease ID of a key without a lease.
 const NO_LEASE: i64 = 0;
 
-/// Writes the keys `DIR/0`, `DIR/1` and so on in one transaction.
-fn put_batch(
-    client: &mut Client,
-    dir: &str,
-    count: usize,
-    value: &str,
+/// One transaction that writes the keys `DIR/0`, `DIR/1` and so on.
+struct Batch<'a> {
+    dir: &'a str,
+    key_count: usize,
+    value: &'a str,
     lease: i64,
-) -> Result<Value, CallError> {
-    let mut puts = Vec::new();
-    for index in 0..count {
-        let key = b64(format!("{dir}/{index}").as_bytes());
-        let value = b64(value.as_bytes());
-        puts.push(json!({"request_put": {"key": key, "value": value, "lease": lease}}));
+}
+
+impl Batch<'_> {
+    fn put(&self, client: &mut Client) -> Result<Value, CallError> {
+        let value = b64(self.value.as_bytes());
+        let mut puts = Vec::new();
+        for index in 0..self.key_count {
+            let key = b64(format!("{}/{index}", self.dir).as_bytes());
+            puts.push(json!({"request_put": {"key": key, "value": value, "lease": self.lease}}));
+        }
+        client.call("/v3/kv/txn", &json!({"success": puts}))
     }
-    client.call("/v3/kv/txn", &json!({"success": puts}))
 }
 
 /// Deletes the server's whole history, so that a mirror cannot resume and must compare again.
-fn compact(server: &Server) {
+fn compact_history(server: &Server) {
     // The extra write moves the compaction past the last change below `s/`.
     let cli = server.cli();
     cli.ok("put elsewhere ''");

@@ -1,18 +1,16 @@
 //! A restored board starts a new cluster. If the other boards still have a quorum, two clusters
-//! accept writes. All boards must report `cluster-split` until one side has joined the other.
+//! accept writes. `solder status` on all boards must report `cluster-split` until one side has
+//! joined the other.
 //!
-//! Each board is a real server under a simulated systemd, and `start_cluster` makes all three
-//! boards voters. `cluster-split` is a condition in `solder status`. `restore` runs `solder
-//! restore`, and returns its notes. `replace_sd_card` restarts a board without its data.
-//! `join_fresh(x, y)` makes `x` discard its data and join the cluster of `y`.
-//!
-//! A backup includes the cluster's certificate authority (CA) only with `--with-authority`.
+//! Each board is a real server under a simulated systemd. A backup includes the cluster's
+//! certificate authority (CA) only with `--with-authority`.
 
 use test_support::{Service, golden};
 
 use super::{
-    join_fresh, replace_sd_card, restore, save_backup, start_cluster, wait_for_condition,
-    wait_for_healthy_status, wait_for_learner_count,
+    discard_data_and_join, restart_with_new_sd_card, restore_backup, save_backup,
+    save_backup_with_flags, start_cluster, wait_for_condition, wait_for_healthy_status,
+    wait_for_learner_count,
 };
 use crate::cli::inspect::line_containing;
 
@@ -34,14 +32,14 @@ fn wait_until_all_healthy(boards: &[Service]) {
 fn both_sides_report_the_split_until_the_restored_board_rejoins() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, _] = &boards;
-    let backup = save_backup(b, "backup", "");
+    let backup = save_backup(b, "backup");
 
-    let notes = restore(b, &backup, "");
+    let notes = restore_backup(b, &backup);
     golden::assert_message("other boards", line_containing(&notes, "a, c"));
     wait_until_all_report_split(&boards);
 
     a.cli().ok("member remove b");
-    join_fresh(b, a);
+    discard_data_and_join(b, a);
     wait_until_all_healthy(&boards);
 }
 
@@ -50,14 +48,14 @@ fn both_sides_report_the_split_until_the_restored_board_rejoins() {
 fn a_board_with_a_new_sd_card_reports_the_split_until_the_others_join_it() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, c] = &boards;
-    let backup = save_backup(a, "backup", "");
+    let backup = save_backup(a, "backup");
 
-    replace_sd_card(a);
-    restore(a, &backup, "");
+    restart_with_new_sd_card(a);
+    restore_backup(a, &backup);
     wait_until_all_report_split(&boards);
 
-    join_fresh(b, a);
-    join_fresh(c, a);
+    discard_data_and_join(b, a);
+    discard_data_and_join(c, a);
     wait_until_all_healthy(&boards);
 }
 
@@ -65,18 +63,18 @@ fn a_board_with_a_new_sd_card_reports_the_split_until_the_others_join_it() {
 fn restoring_the_same_backup_a_second_time_also_reports_the_split() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, c] = &boards;
-    let backup = save_backup(a, "backup", "--with-authority");
+    let backup = save_backup_with_flags(a, "backup", "--with-authority");
 
     // All boards move to a restored cluster, which the backup knows nothing about.
-    restore(a, &backup, "");
-    join_fresh(b, a);
-    join_fresh(c, a);
+    restore_backup(a, &backup);
+    discard_data_and_join(b, a);
+    discard_data_and_join(c, a);
     // A new board is a learner at first. Wait until all three are voters again.
     for board in &boards {
         wait_for_learner_count(board, 0);
     }
 
-    replace_sd_card(a);
-    restore(a, &backup, "");
+    restart_with_new_sd_card(a);
+    restore_backup(a, &backup);
     wait_until_all_report_split(&boards);
 }

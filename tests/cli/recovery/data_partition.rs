@@ -1,14 +1,11 @@
-//! Replacing the data when the data directory is a separate partition.
+//! `solder restore`, `solder recover` and `solder join --fresh` when the data directory is a
+//! separate partition. These tests need root to mount file systems.
 //!
-//! Solder usually builds the new data next to the data directory, and exchanges the two. A mount
-//! point cannot be renamed, so there Solder swaps the files one by one. It works in subdirectories
-//! called `replace.*`, and keeps the old data in `solder.old-*`.
+//! Solder usually builds the new data next to the data directory, and *exchanges* the two. A mount
+//! point cannot be renamed, so there Solder *swaps* the files one by one. It works in
+//! subdirectories called `replace.*`, and keeps the old data in `solder.old-*`.
 //!
-//! These tests need root to mount file systems.
-//!
-//! `solder restore`, `solder recover` and `solder join --fresh` all replace the data. A `Service`
-//! is a real server under a simulated systemd, whose data directory is `data`. The last tests cover
-//! how the Debian package deletes the data in the same layouts.
+//! A `Service` is a real server under a simulated systemd, whose data directory is `data`.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown, symlink};
@@ -17,10 +14,12 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use test_support::fault::{CRASH_AT, SmallDisk};
 use test_support::files::file_names;
-use test_support::{Cli, Service, golden, repo_path, skip};
+use test_support::{Cli, Service, golden};
 
+use super::bind_mount::BindMount;
 use super::{
-    join_fresh, restore, save_backup, start_board, start_cluster, value_of, wait_for_condition,
+    discard_data_and_join, restore_backup, save_backup, start_board, start_cluster, value_of,
+    wait_for_condition,
 };
 use crate::cli::inspect::line_containing;
 
@@ -48,52 +47,6 @@ const COMMITTED_STEPS: [&str; 6] = [
     "swap-in-member.toml",
 ];
 
-/// A directory that is bind-mounted onto itself. It keeps its parent's device number, so this is
-/// the hardest kind of mount point to detect.
-struct BindMount {
-    dir: PathBuf,
-}
-
-impl BindMount {
-    /// Returns `None` if the test must be skipped.
-    fn new(dir: &Path, options: &str) -> Option<BindMount> {
-        if !skip::require_root("to mount a file system") {
-            return None;
-        }
-        let path = dir.to_str().unwrap();
-        if !Cli::new().program("mount").run(["-o", options, path, path]).is_success() {
-            skip::unsupported("the kernel does not allow bind mounts");
-            return None;
-        }
-        Some(BindMount { dir: dir.to_owned() })
-    }
-
-    /// Makes `dir` a mount point that also has files which are not Solder's.
-    fn partition(dir: &Path) -> Option<BindMount> {
-        fs::create_dir_all(dir.join("lost+found/#12")).unwrap();
-        fs::write(dir.join("notes.txt"), "mine").unwrap();
-        BindMount::new(dir, "bind")
-    }
-
-    /// Checks that the partition has this many copies of old data, no temporary directories, and
-    /// still the files that are not Solder's.
-    #[track_caller]
-    fn assert_clean_with_backups(&self, backups: usize) {
-        let names = file_names(&self.dir);
-        let old_data = names.iter().filter(|name| name.starts_with("solder.old-"));
-        assert_eq!(old_data.count(), backups, "{names:?}");
-        assert!(!names.iter().any(|name| name.starts_with("replace.")), "{names:?}");
-        assert!(self.dir.join("lost+found/#12").exists(), "{names:?}");
-        assert!(self.dir.join("notes.txt").exists(), "{names:?}");
-    }
-}
-
-impl Drop for BindMount {
-    fn drop(&mut self) {
-        Cli::new().program("umount").run(["--lazy", self.dir.to_str().unwrap()]);
-    }
-}
-
 /// Returns a service in which `key` is "current", and a backup in which `key` is "restored".
 fn service_with_backup() -> (Service, String) {
     let service = Service::start();
@@ -101,7 +54,7 @@ fn service_with_backup() -> (Service, String) {
     cli.ok("put key restored");
     // This creates `services.toml`, which a restore must carry over.
     cli.ok("service add web --port 8080 --check off");
-    let backup = save_backup(&service, "backup", "");
+    let backup = save_backup(&service, "backup");
     cli.ok("put key current");
     (service, backup)
 }
@@ -129,7 +82,7 @@ fn restores_and_rolls_back_at_a_mount_point() {
     partition.assert_clean_with_backups(0);
 
     for backups in 1..=2 {
-        restore(&service, &backup, "");
+        restore_backup(&service, &backup);
         assert_eq!(value_of(&service, "key"), "restored");
         partition.assert_clean_with_backups(backups);
     }
@@ -147,9 +100,9 @@ fn recovers_and_rejoins_at_a_mount_point() {
     assert_eq!(value_of(&hall, "key"), "first-cluster");
     partition.assert_clean_with_backups(1);
 
-    let attic = start_board("attic", "");
+    let attic = start_board("attic");
     attic.cli().ok("put key second-cluster");
-    join_fresh(&hall, &attic);
+    discard_data_and_join(&hall, &attic);
     assert_eq!(value_of(&hall, "key"), "second-cluster");
     partition.assert_clean_with_backups(2);
 }
@@ -204,7 +157,7 @@ fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
     service.cli().ok("put key current");
     crash_restore(&service, &backup, "swap-out-db");
     crash_restore(&service, &backup, "swap-in-db");
-    restore(&service, &backup, "");
+    restore_backup(&service, &backup);
 
     assert_eq!(value_of(&service, "key"), "restored");
     // Each committed swap has kept a copy of the old data, and so has the last restore.
@@ -228,7 +181,7 @@ fn a_full_partition_keeps_its_data() {
     disk.free();
     assert_eq!(value_of(&service, "key"), "current");
 
-    restore(&service, &backup, "");
+    restore_backup(&service, &backup);
     assert_eq!(value_of(&service, "key"), "restored");
     assert!(service.path("data").is_symlink());
 }
@@ -246,7 +199,7 @@ fn restores_below_a_read_only_parent() {
     let Some(_read_only) = BindMount::new(parent.path(), "rbind,ro") else { return };
     assert!(fs::write(parent.path().join("file"), "").is_err());
 
-    restore(&service, &backup, "");
+    restore_backup(&service, &backup);
 
     assert_eq!(value_of(&service, "key"), "restored");
     partition.assert_clean_with_backups(1);
@@ -282,7 +235,7 @@ fn root_does_not_follow_links_in_the_data_directory() {
     // The restore would have to copy `services.toml`, so it fails until that link is removed.
     golden::assert_message("linked file", &service.cli().fails(["restore", &backup]));
     fs::remove_file(data.join("services.toml")).unwrap();
-    restore(&service, &backup, "");
+    restore_backup(&service, &backup);
 
     assert_eq!(fs::metadata(data.join("db")).unwrap().uid(), NOBODY);
     partition.assert_clean_with_backups(1);
@@ -302,54 +255,4 @@ fn snapshot_restore_does_not_delete_files_outside_the_data_directory() {
     service.cli().ok(format!("snapshot restore {backup} --data-dir {}", data_dir.display()));
 
     assert_eq!(file_names(&private), ["file"]);
-}
-
-/// Runs the shell function `purge_data` of the Debian package on `parent/solder`, as `apt purge`
-/// does.
-fn purge(parent: &Path) {
-    let postrm = fs::read_to_string(repo_path("packaging/debian/postrm")).unwrap();
-    let (_, rest) = postrm.split_once("purge_data() {\n").unwrap();
-    let (body, _) = rest.split_once("\n}\n").unwrap();
-
-    let data_dir = parent.join("solder");
-    Cli::new().program("sh").ok(["-ec", body, "postrm", data_dir.to_str().unwrap()]);
-}
-
-fn temp_dir_with(subdirs: &[&str]) -> TempDir {
-    let parent = TempDir::new().unwrap();
-    for subdir in subdirs {
-        fs::create_dir_all(parent.path().join(subdir)).unwrap();
-    }
-    parent
-}
-
-#[test]
-fn purge_deletes_a_plain_directory_and_its_backups() {
-    let parent = temp_dir_with(&["solder/db", "solder.old-2026-12-24/db"]);
-
-    purge(parent.path());
-
-    assert!(file_names(parent.path()).is_empty());
-}
-
-#[test]
-fn purge_deletes_only_solders_files_behind_a_link() {
-    let parent = temp_dir_with(&["usb/db", "usb/tls", "usb/photos", "usb.old-2026-12-24/db"]);
-    symlink("usb", parent.path().join("solder")).unwrap();
-
-    purge(parent.path());
-
-    assert_eq!(file_names(parent.path()), ["usb"]);
-    assert_eq!(file_names(&parent.path().join("usb")), ["photos"]);
-}
-
-#[test]
-fn purge_empties_a_mount_point() {
-    let parent = temp_dir_with(&["solder/db", "solder/solder.old-2026-12-24/db"]);
-    let Some(partition) = BindMount::partition(&parent.path().join("solder")) else { return };
-
-    purge(parent.path());
-
-    // Unlike the target of a link, the data directory itself is emptied even of `notes.txt`.
-    assert_eq!(file_names(&partition.dir), ["lost+found"]);
 }

@@ -6,13 +6,16 @@
 //!
 //! Each board is a [`Service`]. `tests/system/recover.sh` repeats the main cases with real systemd.
 
+mod access_tokens;
+mod bind_mount;
 mod cluster_split;
-mod credentials;
 mod data_partition;
+mod purge;
 mod recover;
 mod restore;
 mod safe_outputs;
 mod snapshot_flags;
+mod users;
 
 use std::fs;
 
@@ -22,8 +25,13 @@ use test_support::wait::{self, TIMEOUT};
 
 use super::inspect::{find_condition, status};
 
-/// Starts a board that other boards can reach, with these additional lines in its config file.
-pub(super) fn start_board(name: &str, config: &str) -> Service {
+/// Starts a board that other boards can reach.
+pub(super) fn start_board(name: &str) -> Service {
+    start_board_with_config(name, "")
+}
+
+/// Like [`start_board`], with these additional lines in the config file.
+pub(super) fn start_board_with_config(name: &str, config: &str) -> Service {
     let peer = free_address();
     Service::with_config(&format!(
         "name = '{name}'\n\
@@ -35,9 +43,10 @@ pub(super) fn start_board(name: &str, config: &str) -> Service {
     ))
 }
 
-/// Like [`start_board`], but the new board joins the cluster of `member`.
-pub(super) fn join_board(member: &Service, name: &str, config: &str) -> Service {
-    let board = start_board(name, &format!("discovery = '{}'\n{config}", invite(member)));
+/// Like [`start_board_with_config`], but the new board joins the cluster of `member`.
+fn start_joining_board(member: &Service, name: &str, config: &str) -> Service {
+    let board =
+        start_board_with_config(name, &format!("discovery = '{}'\n{config}", invite(member)));
     board.cli().retry("get k");
     board
 }
@@ -45,9 +54,9 @@ pub(super) fn join_board(member: &Service, name: &str, config: &str) -> Service 
 /// Starts a cluster, and waits until it has its final number of voters. That number is always odd,
 /// so the second of two boards stays a learner.
 fn start_cluster<const N: usize>(names: [&str; N]) -> [Service; N] {
-    let mut boards = vec![start_board(names[0], "")];
+    let mut boards = vec![start_board(names[0])];
     for name in &names[1..] {
-        boards.push(join_board(&boards[0], name, ""));
+        boards.push(start_joining_board(&boards[0], name, ""));
     }
 
     let learners = if N.is_multiple_of(2) { 1 } else { 0 };
@@ -74,7 +83,7 @@ pub(super) fn invite(board: &Service) -> String {
 
 /// Makes `board` discard its data, and join the cluster of `member`.
 #[track_caller]
-fn join_fresh(board: &Service, member: &Service) {
+fn discard_data_and_join(board: &Service, member: &Service) {
     board.cli().ok(["join", "--fresh", &invite(member)]);
 }
 
@@ -104,7 +113,12 @@ fn value_of(board: &Service, key: &str) -> String {
 
 /// Saves a backup outside the data directory, and returns its path.
 #[track_caller]
-fn save_backup(board: &Service, name: &str, flags: &str) -> String {
+fn save_backup(board: &Service, name: &str) -> String {
+    save_backup_with_flags(board, name, "")
+}
+
+#[track_caller]
+fn save_backup_with_flags(board: &Service, name: &str, flags: &str) -> String {
     let file = board.path(name).display().to_string();
     board.cli().ok(format!("backup {file} {flags}"));
     file
@@ -112,22 +126,27 @@ fn save_backup(board: &Service, name: &str, flags: &str) -> String {
 
 /// Runs `solder restore`, which must succeed. Returns the notes that it prints to standard error.
 #[track_caller]
-fn restore(board: &Service, file: &str, flags: &str) -> String {
+fn restore_backup(board: &Service, file: &str) -> String {
+    restore_backup_with_flags(board, file, "")
+}
+
+#[track_caller]
+fn restore_backup_with_flags(board: &Service, file: &str, flags: &str) -> String {
     let output = board.cli().run(format!("restore {file} {flags}"));
     assert!(output.is_success(), "{output:?}");
     output.stderr
 }
 
 /// Stops the service, and empties its data directory.
-fn erase_data(board: &Service) {
+fn stop_and_erase_data(board: &Service) {
     board.systemctl("stop");
     fs::remove_dir_all(board.path("data")).unwrap();
     fs::create_dir(board.path("data")).unwrap();
 }
 
 /// Restarts the board without data. It keeps its config file, and so gets the same cluster ID.
-fn replace_sd_card(board: &Service) {
-    erase_data(board);
+fn restart_with_new_sd_card(board: &Service) {
+    stop_and_erase_data(board);
     board.systemctl("restart");
     board.wait_until_ready();
 }

@@ -1,25 +1,26 @@
 //! `solder recover` turns one board of a cluster without a quorum into a new cluster. The other
 //! boards then rejoin with `solder join --fresh`.
 //!
-//! Each board is a real server under a simulated systemd. `start_cluster` keeps the number of
-//! voters odd, so the second of two boards is a *learner*, which has all data but does not vote.
-//! `wait_for_condition` waits until `solder status` reports that code. `data_backups` lists the
-//! copies of old data that commands have kept.
-//!
-//! `golden::assert_message` compares a text with the message of that label in the golden file. The
-//! last two tests cover related steps without `solder recover`: the advice when the service has
-//! failed, and joining a replacement board.
+//! Each board is a real server under a simulated systemd. A cluster keeps its number of voters odd,
+//! so the second of two boards is a *learner*, which has all data but does not vote. A *condition*
+//! is a problem that `solder status` reports.
 
 use test_support::{Service, assert_contains, golden};
 
 use super::{
-    invite, start_board, start_cluster, value_of, wait_for_condition, wait_for_healthy_status,
+    invite, start_board, start_board_with_config, start_cluster, value_of, wait_for_condition,
+    wait_for_healthy_status,
 };
 use crate::cli::inspect::{current_revision, line_containing};
 
 /// Runs `solder recover --yes`, which must succeed. Returns the notes on its standard error.
 #[track_caller]
-fn recover(board: &Service, flags: &str) -> String {
+fn recover(board: &Service) -> String {
+    recover_with_flags(board, "")
+}
+
+#[track_caller]
+fn recover_with_flags(board: &Service, flags: &str) -> String {
     let output = board.cli().run(format!("recover --yes {flags}"));
     assert!(output.is_success() && output.stdout.starts_with("recovered"), "{output:?}");
     output.stderr
@@ -77,7 +78,7 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     wait_for_condition(&hall, "no-quorum");
     assert_unsuccessful_recovery_changes_nothing(&hall);
 
-    let notes = recover(&hall, "");
+    let notes = recover(&hall);
 
     assert_contains(&notes, hall.data_backups()[0].to_str().unwrap());
     assert_contains(&notes, "solder invite");
@@ -92,17 +93,21 @@ fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     assert!(current_revision(&hall.cli()) > old_revision + 1_000_000);
     assert_eq!(hall.cli().error_code(format!("get k --rev={old_revision}")), "out-of-range");
 
+    assert_old_voter_rejoins_only_with_fresh(&kitchen, &hall);
+}
+
+fn assert_old_voter_rejoins_only_with_fresh(kitchen: &Service, hall: &Service) {
     // The old voter is a quorum on its own, so there are two clusters when it restarts.
     kitchen.systemctl("restart");
-    wait_for_condition(&kitchen, "cluster-split");
-    wait_for_condition(&hall, "cluster-split");
+    wait_for_condition(kitchen, "cluster-split");
+    wait_for_condition(hall, "cluster-split");
 
-    let url = invite(&hall);
+    let url = invite(hall);
     assert_contains(&kitchen.cli().fails(["join", &url]), "--fresh");
     kitchen.cli().ok(["join", "--fresh", &url]);
     assert_eq!(current_revision(&kitchen.cli()), current_revision(&hall.cli()));
-    wait_for_healthy_status(&hall);
-    wait_for_healthy_status(&kitchen);
+    wait_for_healthy_status(hall);
+    wait_for_healthy_status(kitchen);
 }
 
 #[test]
@@ -111,7 +116,7 @@ fn a_board_of_the_old_cluster_reports_that_it_was_replaced() {
     b.systemctl("stop");
     c.systemctl("stop");
     wait_for_condition(&a, "no-quorum");
-    recover(&a, "");
+    recover(&a);
 
     // Alone, b has no quorum. It must not become a second recovered cluster.
     b.systemctl("restart");
@@ -143,7 +148,7 @@ fn rejects_recovery_if_a_reachable_board_has_newer_data() {
     // because a has newer data, and says to recover there.
     golden::assert_message("on b", &error_of(&b, "recover --yes"));
 
-    let notes = recover(&a, "");
+    let notes = recover(&a);
     // The notes have a line for each other board. The line for b says that b is running, has no
     // newer data, and must join again.
     golden::assert_message("on a", line_containing(&notes, " b: "));
@@ -160,7 +165,7 @@ fn only_the_chosen_access_tokens_survive() {
 
     // `--accesses` names the access tokens that stay valid. The recovered cluster also gets a new
     // certificate authority (CA).
-    let notes = recover(&hall, "--accesses=laptop");
+    let notes = recover_with_flags(&hall, "--accesses=laptop");
 
     golden::assert_message("kept token", line_containing(&notes, "valid: laptop"));
     golden::assert_message("new CA", line_containing(&notes, "new CA"));
@@ -189,9 +194,9 @@ fn commands_report_a_failed_service_instead_of_suggesting_serve() {
 /// The keys and files that a board writes for its own devices do not count as data to protect.
 #[test]
 fn a_replacement_board_with_devices_joins_without_fresh() {
-    let kitchen = start_board("kitchen", "");
+    let kitchen = start_board("kitchen");
     let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";
-    let hall = start_board("hall", lamp);
+    let hall = start_board_with_config("hall", lamp);
     // Wait until the board has published its lamp. Then restart it, so that the join also sees
     // whatever a stop and a second start write.
     hall.cli().retry("gpio get hall/lamp");

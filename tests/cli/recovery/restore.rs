@@ -17,7 +17,7 @@ fn restores_a_backup_and_keeps_the_old_data() {
     cli.ok("put a before");
     cli.ok("put b 1");
     cli.ok("service add web --port 8080 --check off");
-    let backup = save_backup(&service, "backup", "");
+    let backup = save_backup(&service, "backup");
     cli.ok("put a after");
 
     let output = cli.run(["restore", &backup, "-w", "json"]);
@@ -39,7 +39,7 @@ fn restores_a_backup_and_keeps_the_old_data() {
 #[test]
 fn rejects_a_truncated_backup_without_restarting_the_service() {
     let service = Service::start();
-    let backup = save_backup(&service, "backup", "");
+    let backup = save_backup(&service, "backup");
     let bytes = fs::read(&backup).unwrap();
     fs::write(&backup, &bytes[..bytes.len() - 1]).unwrap();
 
@@ -56,7 +56,7 @@ fn rejects_a_truncated_backup_without_restarting_the_service() {
 fn rolls_back_if_the_service_fails_to_start() {
     let service = Service::start();
     service.cli().ok("put a before");
-    let backup = save_backup(&service, "backup", "");
+    let backup = save_backup(&service, "backup");
     service.cli().ok("put a after");
     service.fail_next_start();
 

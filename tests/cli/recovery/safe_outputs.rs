@@ -3,13 +3,8 @@
 //! After a restore, an output with a safety setting (`failsafe` or `longest-on`) is switched off.
 //! Any other output resumes its level from the backup.
 //!
-//! An output's *level* is `on` or `off`. `failsafe` is its level while the board has no quorum, and
-//! `longest-on` limits how long it stays on. The key `devices/BOARD/NAME` has a device's current
-//! value, and `devices/BOARD/NAME/set` has the last command for it.
-//!
-//! Each board is a real server under a simulated systemd. `restore` runs `solder restore`, which
-//! also starts the service. `join_fresh(x, y)` makes `x` discard its data and join the cluster of
-//! `y`.
+//! The key `devices/BOARD/NAME` has a device's current value, and `devices/BOARD/NAME/set` has the
+//! last command for it. Each board is a real server under a simulated systemd.
 
 use std::fs;
 
@@ -17,7 +12,10 @@ use tempfile::TempDir;
 use test_support::program::write_script;
 use test_support::{Service, wait};
 
-use super::{erase_data, join_board, join_fresh, restore, save_backup, start_board, value_of};
+use super::{
+    discard_data_and_join, restore_backup, save_backup, start_board, start_board_with_config,
+    start_joining_board, stop_and_erase_data, value_of,
+};
 use crate::cli::inspect::line_containing;
 
 /// The outputs of the board `shed` that have a safety setting. Only `lamp` has none.
@@ -106,7 +104,7 @@ fn restore_offline(shed: &Service, backup: &str) {
     let config = shed.read("solder.toml");
     let (_, peer_url) = line_containing(&config, "listen-peer-urls").split_once(" = ").unwrap();
 
-    erase_data(shed);
+    stop_and_erase_data(shed);
     shed.cli().current_dir(shed.dir()).ok(format!(
         "snapshot restore {backup} --data-dir=data --name=shed \
          --initial-advertise-peer-urls={peer_url}"
@@ -116,16 +114,16 @@ fn restore_offline(shed: &Service, backup: &str) {
 #[test]
 fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     let relays = Relays::new();
-    let shed = start_board("shed", &relays.config());
+    let shed = start_board_with_config("shed", &relays.config());
     switch(&shed, &["lamp", "pump", "plug", "valve"], "on");
-    let backup = save_backup(&shed, "backup", "");
+    let backup = save_backup(&shed, "backup");
     switch(&shed, &["lamp"], "off");
     shed.systemctl("stop");
     // The board records its outputs' latest levels in this file: the lamp off, and the others on.
     let latest_levels = fs::read(shed.path("data/devices.live")).unwrap();
 
     relays.clear_history();
-    restore(&shed, &backup, "");
+    restore_backup(&shed, &backup);
     assert_only_the_lamp_resumes(&shed, &relays);
 
     // Under systemd, `devices.live` is outside the data directory and survives a restore. The
@@ -148,19 +146,19 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
 #[test]
 fn a_board_that_rejoins_drops_levels_and_pending_commands() {
     let relays = Relays::new();
-    let kitchen = start_board("kitchen", "");
-    let shed = join_board(&kitchen, "shed", &relays.config());
+    let kitchen = start_board("kitchen");
+    let shed = start_joining_board(&kitchen, "shed", &relays.config());
 
     // In the backup, two outputs are on, and the other two have commands that shed has not seen.
     switch(&shed, &["lamp", "plug"], "on");
     shed.systemctl("stop");
     kitchen.cli().ok("put devices/shed/pump/set on");
     kitchen.cli().ok("put devices/shed/valve/set on");
-    let backup = save_backup(&kitchen, "backup", "");
+    let backup = save_backup(&kitchen, "backup");
 
-    restore(&kitchen, &backup, "");
+    restore_backup(&kitchen, &backup);
     relays.clear_history();
-    join_fresh(&shed, &kitchen);
+    discard_data_and_join(&shed, &kitchen);
 
     assert_only_the_lamp_resumes(&shed, &relays);
 }
@@ -168,8 +166,9 @@ fn a_board_that_rejoins_drops_levels_and_pending_commands() {
 #[test]
 fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
     let relays = Relays::new();
-    let shed = start_board("shed", &relays.config());
-    let tank = join_board(&shed, "tank", "[devices.level]\nsensor-command = '/bin/echo 15'\n");
+    let shed = start_board_with_config("shed", &relays.config());
+    let tank =
+        start_joining_board(&shed, "tank", "[devices.level]\nsensor-command = '/bin/echo 15'\n");
     switch(&shed, &["lamp", "plug", "valve"], "on");
 
     // In the backup, the tank's low level keeps the pump on. The wire is a rule that switches the
@@ -177,15 +176,15 @@ fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
     wait_for_value(&shed, "devices/tank/level", "15");
     shed.cli().ok("gpio wire tank/level shed/pump --below 20 --until 30");
     wait_for_value(&shed, "devices/shed/pump", "on");
-    let backup = save_backup(&shed, "backup", "");
+    let backup = save_backup(&shed, "backup");
     tank.systemctl("stop");
     shed.systemctl("stop");
 
     relays.clear_history();
-    restore(&shed, &backup, "");
+    restore_backup(&shed, &backup);
     assert_only_the_lamp_resumes(&shed, &relays);
 
     // A current reading does start the pump.
-    join_fresh(&tank, &shed);
+    discard_data_and_join(&tank, &shed);
     relays.wait_until_on("pump");
 }

@@ -1,15 +1,11 @@
-//! Renders the example templates in `docs/use/templates.md` with random, partly malformed data.
+//! Renders the manual's example templates for nginx, HAProxy and dnsmasq with `solder render`,
+//! using random and partly malformed keys.
 //!
 //! Each seed generates a port, some hosts and some instances of the service `web`. A few of their
-//! names and values contain config file syntax, such as line breaks and quotes. A model predicts
-//! the exact result of each template: an invalid instance is skipped, and an invalid port or host
-//! fails the command and leaves the old file.
+//! names and values contain config file syntax, such as line breaks and quotes. An invalid instance
+//! must be skipped. An invalid port or host must fail the command and leave the old file.
 //!
 //! `ROUNDS` sets the number of seeds. `ROUNDS=2000` takes a few minutes.
-//!
-//! `solder render` fills a Jinja template with keys from the store. The manual has three templates:
-//! for nginx, HAProxy and dnsmasq. `RenderFixture` starts a server, and runs commands in a
-//! temporary directory.
 
 use std::fs;
 
@@ -21,6 +17,8 @@ use super::RenderFixture;
 /// Text that has a special meaning in some config file or in a template.
 const SYNTAX: [&str; 14] =
     ["\n", "\r", "\0", "\r\n", " ", "\t", ";", "#", "}", "\"", "\\", "/", "\u{2028}", "{{ 1 }}"];
+
+const LINE_ENDINGS: [&str; 3] = ["", "\n", "\r\n"];
 
 /// A key to store, without its prefix.
 struct Entry {
@@ -37,14 +35,14 @@ impl Entry {
         let bad_name = insert_syntax(rng, name);
         let bad_value = insert_syntax(rng, value);
 
-        match rng.u8(..10) {
-            // The templates read the port by its name, so that name must stay.
-            0 if name != "port" => {
-                Entry { name: bad_name, value: value.to_owned(), is_valid: false }
-            }
+        // The templates read the port by its name, so that name must stay.
+        let can_rename = name != "port";
+        let choice = rng.u8(..10);
+        match choice {
+            0 if can_rename => Entry { name: bad_name, value: value.to_owned(), is_valid: false },
             0 | 1 => Entry { name: name.to_owned(), value: bad_value, is_valid: false },
-            number => {
-                let ending = ["", "\n", "\r\n"][usize::from(number % 3)];
+            _ => {
+                let ending = LINE_ENDINGS[usize::from(choice) % LINE_ENDINGS.len()];
                 Entry { name: name.to_owned(), value: format!("{value}{ending}"), is_valid: true }
             }
         }
@@ -76,16 +74,16 @@ fn random_addresses(rng: &mut Rng, suffix: &str) -> Vec<Entry> {
 }
 
 /// The content of the store for one seed, and the files that it must produce.
-struct Model {
+struct StoreContent {
     port: Entry,
     hosts: Vec<Entry>,
     instances: Vec<Entry>,
 }
 
-impl Model {
-    fn random(seed: u64) -> Model {
+impl StoreContent {
+    fn random(seed: u64) -> StoreContent {
         let mut rng = Rng::with_seed(seed);
-        Model {
+        StoreContent {
             port: Entry::random(&mut rng, "port", &(8000 + seed).to_string()),
             hosts: random_addresses(&mut rng, ""),
             instances: random_addresses(&mut rng, ":80"),
@@ -95,13 +93,13 @@ impl Model {
     /// Replaces all keys in the store.
     fn store(&self, fixture: &RenderFixture) {
         fixture.cli().ok("del --prefix ''");
-        fixture.put("site/port", &self.port.value);
-        fixture.put("balancer/port", &self.port.value);
+        fixture.put_key("site/port", &self.port.value);
+        fixture.put_key("balancer/port", &self.port.value);
         for host in &self.hosts {
-            fixture.put(&format!("hosts/{}", host.name), &host.value);
+            fixture.put_key(&format!("hosts/{}", host.name), &host.value);
         }
         for instance in &self.instances {
-            fixture.put(&format!("services/web/{}", instance.name), &instance.value);
+            fixture.put_key(&format!("services/web/{}", instance.name), &instance.value);
         }
     }
 
@@ -111,7 +109,7 @@ impl Model {
             "nginx" => self.nginx_config(),
             "haproxy" => self.haproxy_config(),
             "dnsmasq" => self.dnsmasq_config(),
-            _ => panic!("the model lacks the manual's template {template_name}"),
+            _ => panic!("the test lacks the manual's template {template_name}"),
         }
     }
 
@@ -174,21 +172,23 @@ fn malformed_data_never_changes_the_structure_of_the_examples() {
     let mut failed_renders = 0;
 
     for seed in 0..seed_count {
-        let model = Model::random(seed);
-        model.store(&fixture);
+        let content = StoreContent::random(seed);
+        content.store(&fixture);
 
         for template in &templates {
-            fixture.write("in.j2", template);
-            fixture.write("out", "old");
+            fixture.write_file("in.j2", template);
+            fixture.write_file("out", "old");
 
             let output = fixture.cli().run("render in.j2 out --once --strict");
 
             let name = template_name(template);
-            let expected = model.expected_file(name);
+            let expected = content.expected_file(name);
             assert_eq!(output.is_success(), expected.is_some(), "seed {seed}, {name}: {output:?}");
             let expected = expected.as_deref().unwrap_or("old");
-            assert_eq!(fixture.read("out"), expected, "seed {seed}, {name}");
-            failed_renders += u64::from(!output.is_success());
+            assert_eq!(fixture.read_file_or_empty("out"), expected, "seed {seed}, {name}");
+            if !output.is_success() {
+                failed_renders += 1;
+            }
         }
     }
 

@@ -27,7 +27,7 @@ impl RenderFixture {
 
     fn with_template(template: &str) -> RenderFixture {
         let fixture = RenderFixture::new();
-        fixture.write("in.j2", template);
+        fixture.write_file("in.j2", template);
         fixture
     }
 
@@ -35,21 +35,21 @@ impl RenderFixture {
         self.server.cli().current_dir(&self.dir)
     }
 
-    fn put(&self, key: &str, value: &str) {
+    fn put_key(&self, key: &str, value: &str) {
         self.server.client().put(key.as_bytes(), value.as_bytes()).unwrap();
     }
 
     /// Renders a template to standard output, and returns the text.
     #[track_caller]
     fn render(&self, template: &str) -> String {
-        self.write("in.j2", template);
+        self.write_file("in.j2", template);
         self.cli().ok("render in.j2 -")
     }
 
     /// Renders a template that must fail, and returns the error message.
     #[track_caller]
     fn render_error(&self, template: &str) -> String {
-        self.write("in.j2", template);
+        self.write_file("in.j2", template);
         let output = self.cli().run("render in.j2 -");
         assert!(!output.is_success(), "{template}: {output:?}");
         output.stderr
@@ -59,12 +59,12 @@ impl RenderFixture {
         self.dir.path().join(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    fn write_file(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).unwrap();
     }
 
     /// Returns the content of a file, or an empty string if it does not exist.
-    fn read(&self, name: &str) -> String {
+    fn read_file_or_empty(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 

@@ -1,12 +1,8 @@
-//! How `solder render TEMPLATE OUTPUT` replaces its output file. The command fills a Jinja template
-//! with keys from the store, and keeps following them unless it has `--once`.
+//! How `solder render TEMPLATE OUTPUT` replaces its output file. The command fills the Jinja
+//! template `in.j2` with keys from the store, and keeps following them unless it has `--once`.
 //!
 //! For each change, it writes the file, runs the `--check` command, and runs the `--reload`
 //! command. If either command fails, it restores the previous content.
-//!
-//! `RenderFixture` starts a server, and runs commands in a temporary directory. `with_template`
-//! writes the template `in.j2` there. `put` writes a key, and `write` and `read` access files. A
-//! missing file reads as an empty string.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
@@ -17,7 +13,7 @@ use test_support::{assert_contains, skip, wait};
 
 use super::RenderFixture;
 use crate::cli::helpers::wait_for_stderr;
-use crate::cli::inspect::status_condition;
+use crate::cli::inspect::status_condition_details;
 
 /// Renders `out` for a fake program. A reload copies `out` to `loaded`, or fails if the file
 /// `broken` exists.
@@ -29,14 +25,16 @@ const RELOADED_MARKER: &str = "was written and reloaded";
 
 #[track_caller]
 fn wait_for_file(fixture: &RenderFixture, name: &str, content: &str) {
-    wait::until(&format!("{name} contains {content:?}"), || fixture.read(name) == content);
+    wait::until(&format!("{name} contains {content:?}"), || {
+        fixture.read_file_or_empty(name) == content
+    });
 }
 
 /// Creates a fixture whose template renders as `new`. `out` is a symbolic link to the file `real`,
 /// which contains `old`.
 fn fixture_with_linked_output() -> RenderFixture {
     let fixture = RenderFixture::with_template("new");
-    fixture.write("real", "old");
+    fixture.write_file("real", "old");
     symlink("real", fixture.path("out")).unwrap();
     fixture
 }
@@ -49,21 +47,23 @@ fn a_failed_reload_is_rolled_back_reported_and_retried() {
     // The command reports the missing key, and waits for it.
     let render = cli.spawn(RENDER_AND_RELOAD);
     wait_for_stderr(&render, r#"key "port""#);
-    fixture.put("port", "80");
+    fixture.put_key("port", "80");
     wait_for_stderr(&render, RELOADED_MARKER);
 
     // The status shows the reload's exit status and output, and the file is rolled back.
-    fixture.write("broken", "");
-    fixture.put("port", "81");
+    fixture.write_file("broken", "");
+    fixture.put_key("port", "81");
     wait::until("the status reports the failure", || {
-        let details = status_condition(&cli, "task-failed").unwrap_or_default();
+        let details = status_condition_details(&cli, "task-failed").unwrap_or_default();
         details.contains("(exit status 3): no socket") && cli.run("status").code == Some(1)
     });
     wait_for_file(&fixture, "out", "80");
 
     fs::remove_file(fixture.path("broken")).unwrap();
     wait_for_file(&fixture, "loaded", "81");
-    wait::until("the condition has ended", || status_condition(&cli, "task-failed").is_none());
+    wait::until("the condition has ended", || {
+        status_condition_details(&cli, "task-failed").is_none()
+    });
 
     assert!(render.terminate().is_success());
     // The command has left no temporary files in the directory.
@@ -73,18 +73,18 @@ fn a_failed_reload_is_rolled_back_reported_and_retried() {
 #[test]
 fn follows_the_keys_across_a_server_restart_and_follows_the_template() {
     let mut fixture = RenderFixture::with_template("{{ get('port') }}");
-    fixture.put("port", "81");
+    fixture.put_key("port", "81");
     let render = fixture.cli().spawn(RENDER_AND_RELOAD);
     wait_for_file(&fixture, "loaded", "81");
 
     fixture.server.kill();
     fixture.server.start();
     for port in 82..=99 {
-        fixture.put("port", &port.to_string());
+        fixture.put_key("port", &port.to_string());
     }
     wait_for_file(&fixture, "loaded", "99");
 
-    fixture.write("in.j2", "port {{ get('port') }}");
+    fixture.write_file("in.j2", "port {{ get('port') }}");
     wait_for_file(&fixture, "loaded", "port 99");
 
     assert!(render.terminate().is_success());
@@ -105,8 +105,8 @@ fn a_failed_check_keeps_the_old_file() {
         let stderr = fixture.cli().fails(format!("{RENDER_AND_RELOAD} --once {flags}"));
 
         assert_message(flags, &stderr);
-        assert_eq!(fixture.read("real"), "old");
-        assert_eq!(fixture.read("loaded"), "");
+        assert_eq!(fixture.read_file_or_empty("real"), "old");
+        assert_eq!(fixture.read_file_or_empty("loaded"), "");
     }
 }
 
@@ -136,10 +136,10 @@ fn keeps_the_link_the_mode_and_the_owner() {
     // Neither a rollback nor an update may change the link, the mode or the owner. `@FILE` reads
     // the arguments from a file, and ignores a leading `solder render` there.
     fixture.cli().fails("render in.j2 out --once --check false");
-    fixture.write("arguments", "solder render in.j2 out\n--once --check 'true'\n");
+    fixture.write_file("arguments", "solder render in.j2 out\n--once --check 'true'\n");
     fixture.cli().ok("render @arguments");
 
-    assert_eq!(fixture.read("real"), "new");
+    assert_eq!(fixture.read_file_or_empty("real"), "new");
     let after = fs::metadata(&real).unwrap();
     assert_eq!(after.mode(), before.mode());
     assert_eq!(after.uid(), before.uid());
@@ -154,13 +154,13 @@ fn an_unchanged_file_is_neither_checked_nor_reloaded() {
     // This check would fail if it ran, and a reload would create `loaded`.
     fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once --check false"));
 
-    assert_eq!(fixture.read("loaded"), "");
+    assert_eq!(fixture.read_file_or_empty("loaded"), "");
 }
 
 #[test]
 fn reloads_again_after_being_killed_during_a_reload() {
     let fixture = RenderFixture::with_template("new");
-    fixture.write("out", "old");
+    fixture.write_file("out", "old");
     // The reload command loads `new`, and then kills its parent, which is `solder render`.
     let killed =
         fixture.cli().run("render in.j2 out --once --reload 'cp out loaded; kill -9 $PPID'");
@@ -168,18 +168,18 @@ fn reloads_again_after_being_killed_during_a_reload() {
 
     // The next run rolls back to `old`, and the template gives `old` too. The program has loaded
     // `new`, however. A marker file from the killed run records that a reload is still needed.
-    fixture.write("in.j2", "old");
+    fixture.write_file("in.j2", "old");
     fixture.cli().ok(format!("{RENDER_AND_RELOAD} --once"));
 
-    assert_eq!(fixture.read("out"), "old");
-    assert_eq!(fixture.read("loaded"), "old");
+    assert_eq!(fixture.read_file_or_empty("out"), "old");
+    assert_eq!(fixture.read_file_or_empty("loaded"), "old");
 }
 
 #[test]
 fn in_place_overwrites_the_same_inode() {
     // Like a file that is mounted in a container, a hard link does not see a replaced file.
     let fixture = RenderFixture::with_template("new");
-    fixture.write("out", "old and longer");
+    fixture.write_file("out", "old and longer");
     fs::hard_link(fixture.path("out"), fixture.path("link")).unwrap();
     let render_with_check = |check: &str| {
         fixture.cli().run(format!("render in.j2 out --once --in-place --check '{check}'"))
@@ -189,15 +189,15 @@ fn in_place_overwrites_the_same_inode() {
     let rejected = render_with_check("cat link; false");
     assert!(!rejected.is_success(), "{rejected:?}");
     assert_contains(&rejected.stderr, "(exit status 1): new");
-    assert_eq!(fixture.read("link"), "old and longer");
+    assert_eq!(fixture.read_file_or_empty("link"), "old and longer");
 
     // After a crash during the check, the next run checks the change again and can undo it.
     assert!(!render_with_check("kill -9 $PPID").is_success());
     assert!(!render_with_check("false").is_success());
-    assert_eq!(fixture.read("link"), "old and longer");
+    assert_eq!(fixture.read_file_or_empty("link"), "old and longer");
 
     assert!(render_with_check("true").is_success());
-    assert_eq!(fixture.read("link"), "new");
+    assert_eq!(fixture.read_file_or_empty("link"), "new");
     assert_eq!(fixture.file_names(), ["in.j2", "link", "out"]);
 }
 
@@ -208,8 +208,8 @@ fn overwrites_a_mount_point_in_place() {
         return;
     }
     let fixture = RenderFixture::with_template("new");
-    fixture.write("real", "old");
-    fixture.write("out", "");
+    fixture.write_file("real", "old");
+    fixture.write_file("out", "");
 
     // A failed check and a read-only mount both leave the old content.
     for (mount_mode, check, expected) in
@@ -220,7 +220,7 @@ fn overwrites_a_mount_point_in_place() {
 
         let output = cli.run(format!("render in.j2 out --once --check {check}"));
 
-        assert_eq!(fixture.read("real"), expected, "{output:?}");
+        assert_eq!(fixture.read_file_or_empty("real"), expected, "{output:?}");
         assert_eq!(output.is_success(), expected == "new", "{output:?}");
         assert_eq!(fixture.file_names(), ["in.j2", "out", "real"], "{output:?}");
     }
@@ -230,7 +230,7 @@ fn overwrites_a_mount_point_in_place() {
 fn wait_for_reload_time(fixture: &RenderFixture, content: &str) -> f64 {
     let prefix = format!("{content} ");
     wait::until_ok(wait::TIMEOUT, || {
-        let reloads = fixture.read("reloads");
+        let reloads = fixture.read_file_or_empty("reloads");
         let time = reloads.lines().find_map(|line| line.strip_prefix(&prefix));
         time.map(|time| time.parse().unwrap()).ok_or("no reload yet")
     })
@@ -243,9 +243,9 @@ fn waits_more_than_two_seconds_between_reloads() {
     let command = "render in.j2 out --reload 'echo $(cat out) $(date +%s.%N) >>reloads'";
     let _render = fixture.cli().spawn(command);
 
-    fixture.put("n", "0");
+    fixture.put_key("n", "0");
     let first = wait_for_reload_time(&fixture, "0");
-    fixture.put("n", "1");
+    fixture.put_key("n", "1");
     let second = wait_for_reload_time(&fixture, "1");
 
     assert!(second - first > 2.0, "reloads at {first} and {second}");

@@ -1,8 +1,6 @@
-//! The functions and filters that `solder render` provides to templates, and their errors.
+//! The functions and filters that `solder render` provides to Jinja templates, and their errors.
 //!
-//! `solder render` fills a Jinja template with data from the store. `RenderFixture` starts a server
-//! for the board `kitchen`. `put` writes a key, `render` returns a template's output, and
-//! `render_error` returns its error. The key `no` never exists.
+//! The fixture's server is the board `kitchen`. The key `no` never exists.
 
 use std::thread;
 
@@ -23,8 +21,8 @@ fn assert_renders(fixture: &RenderFixture, cases: &[(&str, &str)]) {
 #[test]
 fn reads_keys_and_json_values() {
     let fixture = RenderFixture::new();
-    fixture.put("a/x", "1");
-    fixture.put("a/y", r#"{"port":80}"#);
+    fixture.put_key("a/x", "1");
+    fixture.put_key("a/y", r#"{"port":80}"#);
 
     let cases = [
         // A template from a Windows editor has a byte order mark and CRLF.
@@ -90,7 +88,7 @@ fn any_other_use_of_a_missing_key_is_an_error() {
 #[test]
 fn converts_text_to_numbers_and_booleans() {
     let fixture = RenderFixture::new();
-    fixture.put("padded", "\u{feff} 8080\r\n");
+    fixture.put_key("padded", "\u{feff} 8080\r\n");
 
     let cases = [
         ("{{ get('padded') | int }}", "8080"),
@@ -107,8 +105,8 @@ fn converts_text_to_numbers_and_booleans() {
 #[test]
 fn quotes_values_for_each_file_format() {
     let fixture = RenderFixture::new();
-    fixture.put("plain", "1");
-    fixture.put("special", "it's \"so\"\n#2");
+    fixture.put_key("plain", "1");
+    fixture.put_key("special", "it's \"so\"\n#2");
 
     let cases = [
         ("{{ get('special') | json }}", r#""it's \"so\"\n#2""#),
@@ -130,11 +128,11 @@ fn quotes_values_for_each_file_format() {
 #[test]
 fn reads_healthy_instances_and_the_settings_of_its_board() {
     let fixture = RenderFixture::new();
-    fixture.put("services/web/hall", r#"{"addresses":["fd00::2"],"port":81,"tags":["v2"]}"#);
-    fixture.put("services/web/kitchen", "10.0.0.1:80");
-    fixture.put("services/web/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
-    fixture.put("settings/all/interval", "30");
-    fixture.put("settings/kitchen/interval", "5");
+    fixture.put_key("services/web/hall", r#"{"addresses":["fd00::2"],"port":81,"tags":["v2"]}"#);
+    fixture.put_key("services/web/kitchen", "10.0.0.1:80");
+    fixture.put_key("services/web/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
+    fixture.put_key("settings/all/interval", "30");
+    fixture.put_key("settings/kitchen/interval", "5");
 
     let cases = [
         (
@@ -154,11 +152,13 @@ fn reads_healthy_instances_and_the_settings_of_its_board() {
 #[test]
 fn lists_all_services_with_ids_and_free_form_tags() {
     let fixture = RenderFixture::new();
-    fixture.put("services/db/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
-    fixture
-        .put("services/web/hall", r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#);
-    fixture.put("services/web/kitchen/web-2", "10.0.0.1:82");
-    fixture.put("services/invalid name/hall", "10.0.0.2:80");
+    fixture.put_key("services/db/shed", r#"{"addresses":["10.0.0.3"],"healthy":false}"#);
+    fixture.put_key(
+        "services/web/hall",
+        r#"{"addresses":["10.0.0.2"],"tags":["traefik.enable=true"]}"#,
+    );
+    fixture.put_key("services/web/kitchen/web-2", "10.0.0.1:82");
+    fixture.put_key("services/invalid name/hall", "10.0.0.2:80");
 
     let text = fixture.render(
         "{% for name, instances in services().items() %}\
@@ -176,8 +176,8 @@ fn lists_all_services_with_ids_and_free_form_tags() {
 #[test]
 fn errors_give_the_line_and_the_cause() {
     let fixture = RenderFixture::new();
-    fixture.put("object", r#"{"port":80}"#);
-    fixture.put("text", "it's \"so\"\n#2");
+    fixture.put_key("object", r#"{"port":80}"#);
+    fixture.put_key("text", "it's \"so\"\n#2");
 
     for template in [
         "\n{% if %}",

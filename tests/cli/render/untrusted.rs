@@ -1,12 +1,9 @@
 //! Stored data must not change the structure of a rendered file or of a command's output.
 //!
-//! Any client can write keys. If a template prints `x={{ get('v') }}`, a line break in the value
-//! would add a line to a config file. `solder render` rejects that, unless the template quotes the
-//! value or clearly expects several lines.
-//!
-//! `RenderFixture` starts a server. `put` writes a key, which a Jinja template reads with `get`.
-//! `render` and `render_error` write the template to `in.j2`, and return its output or its error.
-//! The keys `services/SERVICE/BOARD` describe the instances that `services()` returns.
+//! Any client can write keys. If a Jinja template prints the key `v` with `x={{ get('v') }}`, a
+//! line break in the value would add a line to a config file. `solder render` rejects that, unless
+//! the template quotes the value or clearly expects several lines. The fixture stores each template
+//! as `in.j2`.
 
 use serde_json::json;
 use test_support::golden::assert_message;
@@ -37,11 +34,11 @@ const INLINE_TEMPLATES: [&str; 15] = [
 fn rejects_a_stored_line_break_or_nul_within_a_line() {
     let fixture = RenderFixture::new();
     // This key's line break is harmless where it is used, so no error may name the key.
-    fixture.put("port", "80\n");
+    fixture.put_key("port", "80\n");
 
     for value in ["a\nb", "a\rb", "a\0b", "a\r\nb\n"] {
-        fixture.put("v", value);
-        fixture.put("json", &json!({ "list": [value.to_uppercase()] }).to_string());
+        fixture.put_key("v", value);
+        fixture.put_key("json", &json!({ "list": [value.to_uppercase()] }).to_string());
 
         // A template has the same error for all four values.
         for template in INLINE_TEMPLATES {
@@ -54,15 +51,15 @@ fn rejects_a_stored_line_break_or_nul_within_a_line() {
 fn the_error_names_the_key_that_has_the_line_break() {
     let fixture = RenderFixture::new();
 
-    fixture.put("port", "80\n");
+    fixture.put_key("port", "80\n");
     let error = fixture.render_error("{{ get('port') }};");
     assert_contains(&error, r#"key "port""#);
 
-    fixture.put("names/a\nb=", "1");
+    fixture.put_key("names/a\nb=", "1");
     let error = fixture.render_error("{% for name in keys('names/') %}{{ name }}=1{% endfor %}");
     assert_contains(&error, r#"key "names/a\nb=""#);
 
-    fixture.put("services/web/hall", r#"{"addresses":["10.0.0.1"],"meta":{"path":"/\nc"}}"#);
+    fixture.put_key("services/web/hall", r#"{"addresses":["10.0.0.1"],"meta":{"path":"/\nc"}}"#);
     let error = fixture.render_error("x={{ services('web')[0].meta.path }}");
     assert_contains(&error, "services/web/hall");
 }
@@ -72,7 +69,7 @@ fn the_error_names_the_key_that_has_the_line_break() {
 #[test]
 fn rejects_a_template_that_hides_a_line_break_from_the_check() {
     let fixture = RenderFixture::new();
-    fixture.put("v", "a\r\nb\n");
+    fixture.put_key("v", "a\r\nb\n");
 
     let error = fixture.render_error("{% if '\\n' in get('v') %}x={{ get('v') }}{% endif %}");
 
@@ -82,11 +79,11 @@ fn rejects_a_template_that_hides_a_line_break_from_the_check() {
 #[test]
 fn keeps_line_breaks_that_the_template_handles() {
     let fixture = RenderFixture::new();
-    fixture.put("lf", "80\n");
-    fixture.put("crlf", "81\r\n");
-    fixture.put("cert", "A\nB\n");
-    fixture.put("list", "a,b\n");
-    fixture.put("rare", "a\rb\u{2028}c");
+    fixture.put_key("lf", "80\n");
+    fixture.put_key("crlf", "81\r\n");
+    fixture.put_key("cert", "A\nB\n");
+    fixture.put_key("list", "a,b\n");
+    fixture.put_key("rare", "a\rb\u{2028}c");
 
     for (template, expected) in [
         // A final line break at the end of a line.
@@ -123,7 +120,7 @@ fn keeps_line_breaks_that_the_template_handles() {
 #[test]
 fn only_strict_mode_rejects_a_multiline_value_on_its_own_lines() {
     let fixture = RenderFixture::new();
-    fixture.put("cert", "A\nB\n");
+    fixture.put_key("cert", "A\nB\n");
 
     for (template, expected) in [
         ("<ca>\n{{ get('cert') }}\n</ca>", "<ca>\nA\nB\n\n</ca>"),
@@ -148,11 +145,11 @@ fn validating_filters_trim_valid_values_and_reject_others() {
         let with_filter = "{{ get('v') | NAME }};".replace("NAME", filter);
         let with_test = "{{ 'invalid' if get('v') is not NAME }}".replace("NAME", filter);
 
-        fixture.put("v", &format!("{valid}\r\n"));
+        fixture.put_key("v", &format!("{valid}\r\n"));
         assert_eq!(fixture.render(&with_filter), format!("{valid};"));
 
         for value in invalid_values {
-            fixture.put("v", value);
+            fixture.put_key("v", value);
             assert_message(&format!("{filter} {value:?}"), &fixture.render_error(&with_filter));
             assert_eq!(fixture.render(&with_test), "invalid", "{filter} {value:?}");
         }
@@ -164,17 +161,17 @@ fn invalid_instances_are_skipped_and_add_no_lines() {
     let fixture = RenderFixture::with_template(
         "{% for web in services('web') %}{{ web.board }};{% endfor %}{{ self.services | length }}",
     );
-    fixture.put("services/web/valid", "10.0.0.1:80");
+    fixture.put_key("services/web/valid", "10.0.0.1:80");
     // The invalid instances have a line break or spaces in the board's name, a line break in a tag,
     // a host name instead of an address, and a value that is not UTF-8.
-    fixture.put("services/web/a\nadded", "10.0.0.2:80");
-    fixture.put("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
-    fixture.put("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);
-    fixture.put("services/web/named", "example:80");
+    fixture.put_key("services/web/a\nadded", "10.0.0.2:80");
+    fixture.put_key("services/web/a 10.0.0.9:22 #", "10.0.0.2:80");
+    fixture.put_key("services/web/tagged", r#"{"addresses":["10.0.0.3"],"tags":["a\nadded"]}"#);
+    fixture.put_key("services/web/named", "example:80");
     let not_utf8 = b"{\"meta\":{\"room\":\"K\xfcche\"}}";
     fixture.server.client().put(b"services/web/latin1", not_utf8).unwrap();
     let unhealthy = r#"{"addresses":["10.0.0.3"],"healthy":false,"error":"a\nadded"}"#;
-    fixture.put("services/db/hall", unhealthy);
+    fixture.put_key("services/db/hall", unhealthy);
 
     // Each of the five invalid instances of `web` causes a warning of one line. `self.services` is
     // empty, because no instance is on the local board, `kitchen`.
@@ -184,7 +181,7 @@ fn invalid_instances_are_skipped_and_add_no_lines() {
     assert_eq!(output.stderr.lines().count(), 5, "{output:?}");
 
     // Other commands escape line breaks, also in the key where `render` reports its failures.
-    fixture.put("solder/trouble/hall/render", "a\nadded");
+    fixture.put_key("solder/trouble/hall/render", "a\nadded");
     for command in ["status", "service list"] {
         let stdout = fixture.cli().run(command).stdout;
         assert!(stdout.contains(r"a\nadded") && !stdout.contains("\nadded"), "{stdout}");
@@ -200,13 +197,13 @@ fn git_reads_back_what_the_ini_filter_writes() {
     let git = fixture.cli().program("git");
 
     for value in ["plain", " a\t\"b\" \\ ;#\n", "\x01\x08\x0c\x1b\x7f\u{85}", "5%", ""] {
-        fixture.put("v", value);
+        fixture.put_key("v", value);
         fixture.cli().ok("render in.j2 out --once");
 
         assert_eq!(git.ok("config --null --file out a.b"), format!("{value}\0"));
     }
 
     // The format has no escape for a carriage return.
-    fixture.put("v", "a\rb");
+    fixture.put_key("v", "a\rb");
     assert_message("carriage return", &fixture.cli().fails("render in.j2 -"));
 }

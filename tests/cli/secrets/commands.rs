@@ -1,9 +1,7 @@
 //! Help texts, errors and reports of commands must not show a secret from the command line, the
-//! environment or a config file. These tests need no server.
+//! environment or a config file. The secrets here are `PASSWORD` and `TOKEN_SECRET`.
 //!
-//! The tests use `PASSWORD` and `TOKEN_SECRET` as the secrets, and `assert_no_secret` searches a
-//! text for both. `urls_with_passwords` returns URLs that contain `PASSWORD`, and that are
-//! malformed or hard to parse. Most commands here fail, and only their output matters.
+//! These tests need no server. Most commands fail, and only their output matters.
 
 use std::fs;
 
@@ -14,8 +12,8 @@ use test_support::cli::Args;
 use test_support::server::free_address;
 use test_support::{Cli, assert_contains};
 
-use super::{PASSWORD, TOKEN_SECRET, assert_no_secret, urls_with_passwords};
-use crate::cli::helpers::etcdctl;
+use super::{PASSWORD, TOKEN_SECRET, assert_no_secret, tricky_urls_with_password};
+use crate::cli::helpers::solder_as_etcdctl;
 
 fn cli_without_server() -> Cli {
     Cli::new().endpoint(free_address())
@@ -69,7 +67,7 @@ fn with_secret_variables(mut cli: Cli) -> Cli {
 fn help_omits_the_values_of_variables() {
     let dir = TempDir::new().unwrap();
     let solder = with_secret_variables(Cli::new());
-    let etcdctl = with_secret_variables(etcdctl(dir.path()));
+    let etcdctl = with_secret_variables(solder_as_etcdctl(dir.path()));
 
     for command in ["--help", "get -h", "member add --help", "help put"] {
         assert_prints_no_secret(&solder, command);
@@ -96,7 +94,7 @@ fn man_pages_omit_the_values_of_variables() {
 fn errors_hide_the_password_in_a_url() {
     let cli = cli_without_server();
 
-    for url in urls_with_passwords("http") {
+    for url in tricky_urls_with_password("http") {
         for command in [
             "",
             "get k --endpoints",
@@ -141,13 +139,13 @@ fn errors_hide_a_credential_in_the_wrong_argument() {
 
 #[test]
 fn check_config_hides_the_secrets_of_invalid_files() {
-    for url in urls_with_passwords("http") {
+    for url in tricky_urls_with_password("http") {
         for key in ["discovery", "listen-client-urls", "initial-cluster", "[service.web]\ncheck"] {
             assert_check_config_prints_no_secret(&format!("{key} = '{url}'"));
         }
     }
 
-    for url in urls_with_passwords("mqtt") {
+    for url in tricky_urls_with_password("mqtt") {
         assert_check_config_prints_no_secret(&format!("mqtt = '{url}'"));
         // A syntax error in TOML, and one in YAML.
         assert_check_config_prints_no_secret(&format!("mqtt = '{url}"));

@@ -16,7 +16,7 @@ const TOKEN_SECRET: &str = "00112233445566778899aabbccddeeff";
 
 /// Returns URLs with a login. Some are malformed, and the others have a password with a character
 /// at which a parser might split the URL.
-fn urls_with_passwords(scheme: &str) -> Vec<String> {
+fn tricky_urls_with_password(scheme: &str) -> Vec<String> {
     let address = free_address();
     let mut urls = vec![format!("al:{PASSWORD}@{address}"), format!("{scheme}://{PASSWORD}@[::1")];
     for separator in ["@", ":", "/", "#", "?", " ", ",", "%40", "\""] {

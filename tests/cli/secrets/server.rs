@@ -19,9 +19,9 @@ use test_support::program::write_script;
 use test_support::server::free_address;
 use test_support::{Server, wait};
 
-use super::{PASSWORD, assert_no_secret, urls_with_passwords};
+use super::{PASSWORD, assert_no_secret, tricky_urls_with_password};
 use crate::cli::services::{
-    hall_with_config, http_put, http_request, reload_config, wait_for_check_error,
+    hall_board_with_config, http_put, http_request, reload_config, wait_for_check_error,
 };
 
 /// An HTTP service that responds with 503, and records the head of each request.
@@ -66,7 +66,7 @@ impl FailingService {
 }
 
 fn start_with_debug_log(config: &str) -> Server {
-    hall_with_config(config).args("--log-level=debug").started()
+    hall_board_with_config(config).args("--log-level=debug").started()
 }
 
 /// Checks the log, and all commands and routes that list services or conditions.
@@ -161,7 +161,7 @@ fn checks_send_their_secrets_but_nothing_shows_them() {
 #[test]
 fn rejected_definitions_and_reloads_hide_their_secrets() {
     let server = start_with_debug_log("");
-    let mut invalid_urls = urls_with_passwords("http");
+    let mut invalid_urls = tricky_urls_with_password("http");
     invalid_urls.push(format!("http://{}/?token=a {PASSWORD}", free_address()));
 
     for url in invalid_urls {

@@ -1,12 +1,7 @@
 //! How a board checks the health of its services, and which addresses it may connect to.
 //!
-//! Two tests use a simulated network. Its machine 0 is the board, at 10.77.0.1. Its machine 1 is
-//! another host, at 10.77.0.2.
-//!
-//! A *service* is a program that a board registers for discovery, in its config file or with `PUT
-//! /services/NAME`. The board here is `hall`. It publishes its *instance* of each service as JSON,
-//! and the `wait_` helpers wait for an instance such as `web/hall` and return that JSON. `interval`
-//! is in seconds. With a `heartbeat` check, the service must report its own health regularly.
+//! A service is registered in the config file or with `PUT /services/NAME`. The board `hall` then
+//! publishes its *instance* of the service, such as `web/hall`, as JSON with the check's result.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -19,11 +14,14 @@ use test_support::program::write_script;
 use test_support::{assert_contains, wait};
 
 use super::{
-    hall_with_config, http_put, http_request, reload_config, start_hall, wait_for_check_error,
-    wait_until_healthy,
+    hall_board_with_config, http_put, http_request, reload_config, start_hall_board,
+    wait_for_check_error, wait_until_healthy,
 };
 
+// The machines of the simulated network.
+/// Has the address 10.77.0.1.
 const BOARD: usize = 0;
+/// Has the address 10.77.0.2.
 const OTHER_HOST: usize = 1;
 
 /// Responds to HTTP requests with 200, until the test program exits.
@@ -58,7 +56,7 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
     let server = network.run_inside(BOARD, || {
         serve_http("127.0.0.1:9000");
         serve_http("10.77.0.1:9001");
-        hall_with_config(config).started()
+        hall_board_with_config(config).started()
     });
 
     network.run_inside(BOARD, || {
@@ -90,7 +88,7 @@ fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
     other_host.set_nonblocking(true).unwrap();
 
     network.run_inside(BOARD, || {
-        let server = start_hall();
+        let server = start_hall_board();
 
         // An explicit check of another host is rejected.
         for definition in [
@@ -140,7 +138,7 @@ fn only_the_first_output_of_a_failing_check_command_is_published() {
          timeout = 60",
         script.display()
     );
-    let server = hall_with_config(&config).started();
+    let server = hall_board_with_config(&config).started();
 
     let first = wait_for_check_error(&server, "disk/hall", "DISK FULL");
     let runs_before = run_count();
@@ -164,7 +162,7 @@ fn only_the_first_output_of_a_failing_check_command_is_published() {
 #[test]
 fn a_long_error_is_truncated_to_fit_a_large_instance() {
     const INSTANCE_LIMIT_BYTES: usize = 4096;
-    let server = start_hall();
+    let server = start_hall_board();
     // The published JSON of an instance has a size limit. A long tag uses up most of it.
     let definition =
         |tag_bytes| format!("check=heartbeat&interval=1h&tags={}", "x".repeat(tag_bytes));
@@ -184,7 +182,8 @@ fn a_long_error_is_truncated_to_fit_a_large_instance() {
 
 #[test]
 fn a_service_fails_after_two_intervals_without_a_heartbeat() {
-    let server = hall_with_config("[service.job]\ncheck = 'heartbeat'\ninterval = 1").started();
+    let server =
+        hall_board_with_config("[service.job]\ncheck = 'heartbeat'\ninterval = 1").started();
 
     // Nothing sends a heartbeat. The error names the two intervals of 1 s.
     let instance = wait_for_check_error(&server, "job/hall", "2s");

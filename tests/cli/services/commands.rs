@@ -1,13 +1,9 @@
-//! The `solder service` commands that add, find, drain and remove instances, and how
-//! `solder status` reports services.
+//! The `solder service` commands that add, find, drain and remove instances, and how `solder
+//! status` reports services.
 //!
 //! An *instance* is one registration of a service on a board, with a port and a health check.
-//! `start_hall` starts the board `hall`. `service resolve` prints `ADDRESS:PORT` for each healthy
-//! instance. A *drain* hides instances from `resolve` without removing them. An instance with a
-//! `heartbeat` check reports its own health with `service pass` and `service fail`.
-//!
-//! A *condition* is a problem that `solder status` reports. `status_condition` returns the details
-//! of the condition with a given code, or `None` if there is no such condition.
+//! `service resolve` prints `ADDRESS:PORT` for each healthy instance. A *drain* hides instances
+//! from `resolve` without removing them.
 
 use std::net::TcpListener;
 
@@ -16,9 +12,9 @@ use test_support::golden::assert_message;
 use test_support::server::free_address;
 use test_support::{Cli, Server, assert_contains, wait};
 
-use super::start_hall;
+use super::start_hall_board;
 use crate::cli::helpers::EXIT_BAD_ARGUMENTS;
-use crate::cli::inspect::status_condition;
+use crate::cli::inspect::status_condition_details;
 
 /// Waits until `service resolve ARGS` prints endpoints with exactly these ports.
 #[track_caller]
@@ -38,7 +34,7 @@ fn service_summary(status: &str) -> &str {
 
 #[test]
 fn a_service_stays_registered_across_a_restart_until_it_is_removed() {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     let cli = server.cli();
     // The default check connects to the service's port at the board's address.
     let listener = TcpListener::bind("0.0.0.0:0").unwrap();
@@ -74,7 +70,7 @@ fn commands_report_a_stopped_server() {
     // `Server::new` chooses a free port but starts no process, so nothing listens there.
     let cli = Server::new().cli();
 
-    assert!(status_condition(&cli, "server-down").is_some());
+    assert!(status_condition_details(&cli, "server-down").is_some());
     let status = cli.run("status -w json").json();
     assert_eq!(status["isHealthy"], false);
     assert_eq!(status["boards"], json!([]));
@@ -84,13 +80,14 @@ fn commands_report_a_stopped_server() {
 
 #[test]
 fn status_reports_a_failed_check() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
 
     // Nothing listens on this port.
     cli.run(format!("service add web --port {}", free_address().port()));
     wait::until("the connection is refused", || {
-        status_condition(&cli, "service-down").is_some_and(|details| details.contains("refused"))
+        status_condition_details(&cli, "service-down")
+            .is_some_and(|details| details.contains("refused"))
     });
 
     let text = cli.run("status");
@@ -106,7 +103,7 @@ fn status_reports_a_failed_check() {
 /// A comma separates tags and metadata entries, unless it is part of a `name=value` text.
 #[test]
 fn names_tags_and_metadata_keep_their_case_and_punctuation() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
 
     cli.ok("service add Node_Exporter \
@@ -121,7 +118,7 @@ fn names_tags_and_metadata_keep_their_case_and_punctuation() {
 
 #[test]
 fn instances_on_one_board_are_selected_by_tag_and_id() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.ok("service add web --check=off --id web --port=81 --tag=blue");
     cli.ok("service add web --check=off --id 'a/b & ü' --port=82 --tag=blue --tag=v2");
@@ -136,7 +133,7 @@ fn instances_on_one_board_are_selected_by_tag_and_id() {
 
 #[test]
 fn a_heartbeat_instance_reports_its_own_failure() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.ok("service add job --id=nightly --check=heartbeat --interval=1h");
 
@@ -149,7 +146,7 @@ fn a_heartbeat_instance_reports_its_own_failure() {
 
 #[test]
 fn resolve_with_wait_fails_after_its_timeout_or_for_an_invalid_name() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
 
     assert_contains(&cli.fails("service resolve web --wait 1s"), "1s");
@@ -161,7 +158,7 @@ fn resolve_with_wait_fails_after_its_timeout_or_for_an_invalid_name() {
 
 #[test]
 fn resolve_waits_for_the_server_and_then_for_the_service() {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     server.kill();
     let resolve = server.cli().spawn("service resolve web --wait=2m");
 
@@ -175,7 +172,7 @@ fn resolve_waits_for_the_server_and_then_for_the_service() {
 
 #[test]
 fn drain_rejects_a_missing_or_unknown_target() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.ok("service add web --check=off --port=81");
 
@@ -186,7 +183,7 @@ fn drain_rejects_a_missing_or_unknown_target() {
 
 #[test]
 fn a_drain_hides_an_instance_or_a_board_and_survives_a_restart() {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     let cli = server.cli();
     cli.ok("service add web --check=off --id web --port=81");
     cli.ok("service add web --check=off --id web-2 --port=82");
@@ -215,7 +212,7 @@ fn a_drain_hides_an_instance_or_a_board_and_survives_a_restart() {
 /// A singleton is a systemd unit that runs on only one board at a time.
 #[test]
 fn list_shows_why_a_singleton_is_not_running() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
 
     // A board reports in this key why it cannot run the unit.

@@ -1,14 +1,12 @@
 //! The JSON that the `solder service` commands print for scripts.
 //!
 //! An *instance* is one registration of a service on a board. Its ID is the service's name by
-//! default. `start_hall` starts the board `hall`. `resolve` returns the healthy instances, and a
-//! *drain* hides instances from it. `pass` and `fail` report the health of an instance with a
-//! `heartbeat` check. `assert_fields` compares only the fields of its second argument.
+//! default. `resolve` returns the healthy instances, and a *drain* hides instances from it.
 
 use serde_json::{Value, json};
 use test_support::{Cli, Process, assert_fields};
 
-use super::start_hall;
+use super::start_hall_board;
 
 /// Runs a command that must exit with status 1 and no result, and returns the code of its error.
 #[track_caller]
@@ -20,7 +18,7 @@ fn error_code(cli: &Cli, command: &str) -> String {
 
 #[test]
 fn resolve_returns_each_distinct_address_and_port() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     let first = json!({
         "service": "web", "id": "web", "board": "hall", "address": "192.0.2.7", "port": 80,
@@ -47,7 +45,7 @@ fn resolve_returns_each_distinct_address_and_port() {
 
 #[test]
 fn undrain_reports_a_drain_that_remains() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.json("service add web --port 80 --check off");
 
@@ -88,7 +86,7 @@ fn wait_for_event(watch: &Process, expected: Value) {
 
 #[test]
 fn watch_prints_a_line_for_each_event() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.json("service add job --port 90 --check heartbeat --interval 1h");
     let passed = cli.json("service pass job");
@@ -108,7 +106,7 @@ fn watch_prints_a_line_for_each_event() {
 
 #[test]
 fn errors_have_specific_codes() {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     let cli = server.cli();
 
     for verb in ["resolve", "remove", "pass", "drain"] {

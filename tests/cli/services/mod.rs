@@ -20,13 +20,13 @@ use test_support::{Server, wait};
 const RELOADED_MARKER: &str = "reloaded the configuration";
 
 /// Creates a stopped server named `hall`, with this config file.
-pub(super) fn hall_with_config(config: &str) -> Server {
+pub(super) fn hall_board_with_config(config: &str) -> Server {
     Server::new().args("--name=hall --no-mdns --dns=off").config(config)
 }
 
 /// Starts a server named `hall`, with an empty config file.
-fn start_hall() -> Server {
-    hall_with_config("").started()
+fn start_hall_board() -> Server {
+    hall_board_with_config("").started()
 }
 
 /// Replaces the config file, and waits until the server has reloaded it.

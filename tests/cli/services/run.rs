@@ -1,16 +1,14 @@
-//! `solder service run NAME -- COMMAND`, which registers a service while a command runs.
-//!
-//! While a service is registered, `solder service resolve NAME` prints its `ADDRESS:PORT`.
-//! `start_hall` starts the server.
+//! `solder service run NAME -- COMMAND`, which registers a service while a command runs. During
+//! that time, `solder service resolve NAME` prints its `ADDRESS:PORT`.
 
 use test_support::golden::assert_message;
 use test_support::wait;
 
-use super::start_hall;
+use super::start_hall_board;
 
 #[test]
 fn registers_the_service_until_the_command_exits() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
 
     // The command runs until its standard input is closed.
@@ -25,7 +23,7 @@ fn registers_the_service_until_the_command_exits() {
 
 #[test]
 fn rejects_an_invalid_definition_before_the_command_starts() {
-    let server = start_hall();
+    let server = start_hall_board();
 
     // These have an invalid port, an invalid name, and a check interval, which `run` does not use.
     for definition in ["job --port 99999", "'my job' --port 80", "job --interval 1m"] {
@@ -39,7 +37,7 @@ fn rejects_an_invalid_definition_before_the_command_starts() {
 
 #[test]
 fn does_not_replace_or_remove_an_existing_service_of_the_same_name() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     cli.ok("service add web --port 4711 --check off");
 
@@ -54,7 +52,7 @@ fn does_not_replace_or_remove_an_existing_service_of_the_same_name() {
 
 #[test]
 fn leaves_standard_output_to_the_command_even_with_json() {
-    let server = start_hall();
+    let server = start_hall_board();
 
     assert_eq!(server.cli().ok("service run job -w json -- echo done"), "done\n");
 }

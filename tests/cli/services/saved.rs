@@ -12,7 +12,7 @@ use serde_json::json;
 use test_support::golden::assert_message;
 use test_support::{Server, assert_contains, wait};
 
-use super::{http_put, http_request, reload_config, start_hall, wait_until_healthy};
+use super::{http_put, http_request, reload_config, start_hall_board, wait_until_healthy};
 
 fn services_file(server: &Server) -> PathBuf {
     server.data_dir().join("services.toml")
@@ -24,7 +24,7 @@ fn read_services_file(server: &Server) -> String {
 
 /// Returns a server that has been restarted with this content in its file.
 fn restart_with_services_file(content: &[u8]) -> Server {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     server.kill();
     fs::write(services_file(&server), content).unwrap();
     server.started()
@@ -32,7 +32,7 @@ fn restart_with_services_file(content: &[u8]) -> Server {
 
 #[test]
 fn names_tags_and_metadata_survive_a_restart_and_a_reload_unchanged() {
-    let mut server = start_hall();
+    let mut server = start_hall_board();
     let tags = json!(["1.2.3", "rule=Host(`a`,`b`)", "\"quoted\"", "Küche"]);
     let meta = json!({ "base": "dc=home,dc=lan" });
 
@@ -65,7 +65,7 @@ fn names_tags_and_metadata_survive_a_restart_and_a_reload_unchanged() {
 
 #[test]
 fn repeating_a_request_retries_a_failed_save() {
-    let server = start_hall();
+    let server = start_hall_board();
     let cli = server.cli();
     let file = services_file(&server);
     let add = "service add web --port=8080 --check=off";

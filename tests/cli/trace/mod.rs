@@ -18,16 +18,16 @@ const SLOWEST_STAGE: &str = "Slowest stage: ";
 
 /// Starts `hall`, `attic` and `shed`, with `hall` as the leader. After [`Hold::begin`], the WAL
 /// syncs of `slow_member` block. All members have the key `first`.
-pub(super) fn cluster_with_disk_hold(slow_member: &str) -> (Cluster, Hold) {
+pub(super) fn cluster_with_blockable_wal(slow_member: &str) -> (Cluster, Hold) {
     let mut cluster = stopped_cluster();
-    let hold = Hold::new(cluster.server_mut(slow_member), "WAL sync");
+    let wal_block = Hold::new(cluster.server_mut(slow_member), "WAL sync");
 
     let cluster = cluster.bootstrap();
     cluster.move_leader_to(0);
     for member in cluster.all() {
         cluster.put(member, "first", "1");
     }
-    (cluster, hold)
+    (cluster, wal_block)
 }
 
 /// Creates `hall`, `attic` and `shed`. Their threshold for slow requests is high enough that only
@@ -48,7 +48,7 @@ fn wait_for_pending_proposals(cluster: &Cluster, member: &str, count: usize) {
 
 /// Asserts that the trace contains these texts in this order.
 #[track_caller]
-fn assert_steps(trace: &str, steps: &[&str]) {
+fn assert_contains_in_order(trace: &str, steps: &[&str]) {
     let mut rest = trace;
     for step in steps {
         let Some((_, after_step)) = rest.split_once(step) else {

@@ -1,16 +1,11 @@
 //! When a request is slow, its trace and the server's log must name the real cause.
 //!
-//! Each test slows down one member's disk, or stops members. `hall` is the leader. Many tests kill
-//! `shed`, so that a write needs the disks of both `hall` and `attic`.
-//!
 //! `--trace` prints the steps of a request on standard error, and then its slowest *stage*: what it
-//! waited for longest. A server also logs a warning with the slowest stage of any request that
-//! takes more than 1.9 s.
+//! waited for longest. A server also logs the slowest stage of any request that takes over 1.9 s.
 //!
-//! `cluster_with_disk_hold(NAME)` starts the three members, writes the key `first`, and returns a
-//! `Hold` on the disk of `NAME`. The disk works normally until `begin`, and then its WAL syncs
-//! block until `release`. A second `begin` has no effect. `wait` blocks until a sync is stuck, and
-//! `is_reached` tests that without blocking.
+//! The cluster has the leader `hall`, and the followers `attic` and `shed`. A `Hold` blocks the WAL
+//! syncs of one member from `begin` until `release`. Many tests kill `shed`, so that a write needs
+//! the disks of both other members.
 
 use std::thread;
 use std::time::Duration;
@@ -19,7 +14,7 @@ use test_support::fault::Hold;
 use test_support::{Cluster, assert_contains, wait};
 
 use super::{
-    SLOWEST_STAGE, assert_steps, cluster_with_disk_hold, stopped_cluster,
+    SLOWEST_STAGE, assert_contains_in_order, cluster_with_blockable_wal, stopped_cluster,
     wait_for_pending_proposals,
 };
 
@@ -33,15 +28,15 @@ const SLOW_WRITE_MARKER: &str = " ms. ";
 const SLOW_READ_MARKER: &str = "to return its first results. ";
 
 /// Runs a put at `member` while the held disk needs [`SLOW_SYNC`], and returns the trace.
-fn trace_put_with_slow_disk(cluster: &Cluster, member: &str, hold: &Hold) -> String {
-    hold.begin();
+fn trace_put_with_slow_disk(cluster: &Cluster, member: &str, wal_block: &Hold) -> String {
+    wal_block.begin();
     let put = cluster.cli(member).spawn("put k v --trace --command-timeout=60s");
     // Start the delay only when the put has reached the server and a sync is stuck. The put then
     // takes at least 2 s, which is above the 1.9 s at which the server logs a warning.
     wait_for_pending_proposals(cluster, member, 1);
-    hold.wait();
+    wal_block.wait();
     thread::sleep(SLOW_SYNC);
-    hold.release();
+    wal_block.release();
 
     let output = put.wait();
     assert!(output.is_success(), "{output:?}");
@@ -50,7 +45,7 @@ fn trace_put_with_slow_disk(cluster: &Cluster, member: &str, hold: &Hold) -> Str
 }
 
 /// Returns the text that names `stage` as the slowest. Its duration follows the comma.
-fn slowest(stage: &str) -> String {
+fn slowest_stage_text(stage: &str) -> String {
     format!("{SLOWEST_STAGE}{stage}, ")
 }
 
@@ -58,23 +53,23 @@ fn slowest(stage: &str) -> String {
 #[track_caller]
 fn assert_slowest(trace: &str, stage: &str) {
     let last_line = trace.lines().rfind(|line| !line.starts_with("Error: ")).unwrap();
-    assert!(last_line.starts_with(&slowest(stage)), "{trace}");
+    assert!(last_line.starts_with(&slowest_stage_text(stage)), "{trace}");
 }
 
 fn wait_for_slow_write_warning(cluster: &Cluster, member: &str, stage: &str) {
-    cluster.wait_for_log(member, &format!("{SLOW_WRITE_MARKER}{}", slowest(stage)));
+    cluster.wait_for_log(member, &format!("{SLOW_WRITE_MARKER}{}", slowest_stage_text(stage)));
 }
 
 fn wait_for_slow_read_warning(cluster: &Cluster, member: &str, stage: &str) {
-    cluster.wait_for_log(member, &format!("{SLOW_READ_MARKER}{}", slowest(stage)));
+    cluster.wait_for_log(member, &format!("{SLOW_READ_MARKER}{}", slowest_stage_text(stage)));
 }
 
 #[test]
 fn the_leader_names_the_follower_with_the_slow_disk() {
-    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
 
-    let trace = trace_put_with_slow_disk(&cluster, "hall", &hold);
+    let trace = trace_put_with_slow_disk(&cluster, "hall", &wal_block);
 
     let steps = [
         "received by hall, the leader",
@@ -86,29 +81,29 @@ fn the_leader_names_the_follower_with_the_slow_disk() {
         "answered",
         "Not acknowledged before the response: shed\n",
     ];
-    assert_steps(&trace, &steps);
+    assert_contains_in_order(&trace, &steps);
     assert_slowest(&trace, "waiting for attic");
     wait_for_slow_write_warning(&cluster, "hall", "waiting for attic");
 }
 
 #[test]
 fn the_leader_names_its_own_slow_disk() {
-    let (mut cluster, hold) = cluster_with_disk_hold("hall");
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("hall");
     cluster.kill("shed");
 
-    let trace = trace_put_with_slow_disk(&cluster, "hall", &hold);
+    let trace = trace_put_with_slow_disk(&cluster, "hall", &wal_block);
 
-    assert_steps(&trace, &["acknowledged by attic", "synced", "committed"]);
+    assert_contains_in_order(&trace, &["acknowledged by attic", "synced", "committed"]);
     assert_slowest(&trace, "syncing the WAL on hall");
     wait_for_slow_write_warning(&cluster, "hall", "syncing the WAL on hall");
 }
 
 #[test]
 fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
-    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
 
-    let trace = trace_put_with_slow_disk(&cluster, "attic", &hold);
+    let trace = trace_put_with_slow_disk(&cluster, "attic", &wal_block);
 
     // A follower cannot see whether the leader is waiting for it. So it blames its own disk for the
     // time from receiving an uncommitted entry until it has synced that entry.
@@ -123,7 +118,7 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
         "answered",
         "The leader has the full timeline. Point --endpoints at it, or run this command on hall",
     ];
-    assert_steps(&trace, &steps);
+    assert_contains_in_order(&trace, &steps);
     assert!(!trace.contains("acknowledged"), "{trace}");
     assert_slowest(&trace, "syncing the WAL on attic");
     wait_for_slow_write_warning(&cluster, "attic", "syncing the WAL on attic");
@@ -131,8 +126,8 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
 
 #[test]
 fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
-    let (cluster, hold) = cluster_with_disk_hold("attic");
-    hold.begin();
+    let (cluster, wal_block) = cluster_with_blockable_wal("attic");
+    wal_block.begin();
 
     // `hall` and `shed` commit the put while the sync of `attic` is stuck, so the trace has no step
     // "synced". An idle leader tells a follower about a commit when that follower has synced, or
@@ -141,7 +136,7 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
     wait::until("a trace names the disk", || {
         let output = cluster.cli("attic").run("put k v --trace --command-timeout=60s");
         assert!(output.is_success() && !output.stderr.contains("synced"), "{output:?}");
-        output.stderr.contains(&slowest("syncing the WAL on attic"))
+        output.stderr.contains(&slowest_stage_text("syncing the WAL on attic"))
     });
 }
 
@@ -149,13 +144,13 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
 /// traced put has to wait behind it, and that time must also count as the fault of the disk.
 #[test]
 fn a_follower_names_its_disk_while_it_syncs_an_earlier_entry() {
-    let (mut cluster, hold) = cluster_with_disk_hold("attic");
-    hold.begin();
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
+    wal_block.begin();
     cluster.put("hall", "earlier", "1");
-    wait::until("the earlier sync is held", || hold.is_reached());
+    wait::until("the earlier sync is held", || wal_block.is_reached());
     cluster.kill("shed");
 
-    let trace = trace_put_with_slow_disk(&cluster, "attic", &hold);
+    let trace = trace_put_with_slow_disk(&cluster, "attic", &wal_block);
 
     assert_slowest(&trace, "syncing the WAL on attic");
     wait_for_slow_write_warning(&cluster, "attic", "syncing the WAL on attic");
@@ -167,8 +162,8 @@ fn cluster_with_paused_leader() -> Cluster {
     cluster.flags.push("--election-timeout=5000".to_owned());
 
     let cluster = cluster.bootstrap();
-    // Member 0 is `hall`.
-    cluster.move_leader_to(0);
+    let hall = 0;
+    cluster.move_leader_to(hall);
     cluster.put("attic", "first", "1");
     cluster.pause("hall");
     cluster
@@ -197,8 +192,8 @@ fn a_read_during_an_election_does_not_blame_a_healthy_member() {
         // The read waits first for the paused `hall`, and then for the election. The trace measures
         // both, and either may be longer. The log has only an estimate, which counts both as
         // waiting for a leader.
-        let names_old_leader = trace.contains(&slowest("waiting for hall"));
-        let names_election = trace.contains(&slowest("waiting for a leader"));
+        let names_old_leader = trace.contains(&slowest_stage_text("waiting for hall"));
+        let names_election = trace.contains(&slowest_stage_text("waiting for a leader"));
         assert!(names_old_leader || names_election, "{trace}");
         wait_for_slow_read_warning(&cluster, member, "waiting for a leader");
     }
@@ -206,15 +201,15 @@ fn a_read_during_an_election_does_not_blame_a_healthy_member() {
 
 #[test]
 fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
-    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     let cli = cluster.cli("hall");
 
     // `attic` still responds to heartbeats, so `hall` remains the leader but cannot commit.
     cluster.kill("shed");
-    hold.begin();
+    wal_block.begin();
     let trace = cli.fails("put k v --trace --command-timeout=2s");
     let steps = ["synced", "failed", "Not acknowledged", "Error: context deadline exceeded"];
-    assert_steps(&trace, &steps);
+    assert_contains_in_order(&trace, &steps);
     assert!(!trace.contains("committed"), "{trace}");
     let stage = trace.lines().find_map(|line| line.strip_prefix(SLOWEST_STAGE)).unwrap();
     assert!(stage.starts_with("waiting for a quorum ("), "{trace}");
@@ -231,15 +226,15 @@ fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
         });
 
         assert_slowest(&traced.stderr, "waiting for a leader");
-        assert_steps(&traced.stderr, &["failed", "Error: context deadline exceeded"]);
+        assert_contains_in_order(&traced.stderr, &["failed", "Error: context deadline exceeded"]);
         assert_eq!(traced.code, cli.run(command).code);
     }
 }
 
 #[test]
 fn a_slow_read_is_logged_even_without_a_trace() {
-    // The hold never begins. Without its followers, `hall` steps down and the read fails.
-    let (mut cluster, _hold) = cluster_with_disk_hold("attic");
+    // The WAL is never blocked. Without its followers, `hall` steps down and the read fails.
+    let (mut cluster, _wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
     cluster.kill("attic");
 

@@ -1,20 +1,20 @@
 //! The timeline that `--trace` prints for each kind of request, and the cases in which there is no
 //! timeline. Tracing must never change the result of a command.
 //!
-//! A timeline lists the steps of a request on standard error, and ends with the slowest stage.
-//! `assert_steps` checks that texts appear in the given order.
-//!
-//! `cluster_with_disk_hold("attic")` starts `hall` (the leader), `attic` and `shed`, and writes the
-//! key `first`. Between `hold.begin()` and `hold.release()`, the WAL syncs of `attic` block. Tests
-//! that ignore the hold get a healthy cluster.
+//! A timeline lists the steps of a request on standard error, and ends with the slowest stage. The
+//! cluster has the leader `hall`, the followers `attic` and `shed`, and the key `first`.
 
 use std::collections::BTreeSet;
 
+use serde_json::json;
 use test_support::golden::assert_message;
 use test_support::{Cli, Server};
 
-use super::{SLOWEST_STAGE, assert_steps, cluster_with_disk_hold, wait_for_pending_proposals};
-use crate::cli::scripted::{Reply, Scripted};
+use super::{
+    SLOWEST_STAGE, assert_contains_in_order, cluster_with_blockable_wal, wait_for_pending_proposals,
+};
+use crate::cli::helpers::txn_input;
+use crate::cli::mock_server::{MockServer, Reply};
 
 /// The number of requests that a member traces at the same time.
 const TRACE_LIMIT: usize = 16;
@@ -40,39 +40,38 @@ fn trace_of(cli: &Cli, command: &str) -> String {
 
 #[test]
 fn reads_and_transactions_have_a_timeline() {
-    let (mut cluster, _hold) = cluster_with_disk_hold("attic");
+    let (mut cluster, _wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
     let leader = cluster.cli("hall");
     let follower = cluster.cli("attic");
 
     // A linearizable read needs a quorum. The leader's timeline ends by naming `shed` as a member
     // that has not acknowledged. The follower's refers the user to the leader.
-    assert_steps(
+    assert_contains_in_order(
         &trace_of(&leader, "get first -w json"),
         &["acknowledged by attic", "read index ", " confirmed by a quorum", "answered", ": shed\n"],
     );
-    assert_steps(
+    assert_contains_in_order(
         &trace_of(&follower, "get first"),
         &["forwarded to the leader, hall", " confirmed by hall", "answered", "The leader has the"],
     );
 
     // A serializable read does not involve the leader.
     let trace = trace_of(&follower, "get first --consistency=s");
-    assert_steps(&trace, &["answered from the local store"]);
+    assert_contains_in_order(&trace, &["answered from the local store"]);
     assert!(!trace.contains("leader"), "{trace}");
 
     // The command's error follows the timeline.
     let trace = trace_of(&leader, "get first --rev=999");
-    assert_steps(&trace, &["failed", SLOWEST_STAGE, "future revision"]);
+    assert_contains_in_order(&trace, &["failed", SLOWEST_STAGE, "future revision"]);
     let trace = trace_of(&leader, "put first 2 --if-absent");
-    assert_steps(&trace, &["committed", "Error: "]);
+    assert_contains_in_order(&trace, &["committed", "Error: "]);
 
-    // Empty lines end the comparisons, the success requests and the failure requests of `txn`.
-    let txn = leader.stdin("\nput a 1\nget first\n\n\n").run("txn --trace");
+    let txn = leader.stdin(txn_input("put a 1\nget first")).run("txn --trace");
     assert!(txn.is_success(), "{txn:?}");
     assert_eq!(txn.stdout, "SUCCESS\n\nOK\n\nfirst\n1\n");
     let steps = ["/v3/kv/txn", "acknowledged by attic", "committed", "answered", SLOWEST_STAGE];
-    assert_steps(&txn.stderr, &steps);
+    assert_contains_in_order(&txn.stderr, &steps);
 }
 
 #[test]
@@ -85,7 +84,7 @@ fn a_large_response_has_a_timeline() {
 
     assert!(output.is_success(), "{}", output.stderr);
     assert!(output.stdout == format!("k\n{value}\n"), "the value differs");
-    assert_steps(&output.stderr, &["answered from the local store", SLOWEST_STAGE]);
+    assert_contains_in_order(&output.stderr, &["answered from the local store", SLOWEST_STAGE]);
 }
 
 /// Checks that a trace follows exactly one Raft entry, and returns the index of that entry.
@@ -101,15 +100,16 @@ fn traced_entry(trace: &str) -> String {
 /// All clients write the same bytes, and each trace must still follow its own entry.
 #[test]
 fn concurrent_requests_have_separate_timelines() {
-    let (cluster, _hold) = cluster_with_disk_hold("attic");
+    let (cluster, _wal_block) = cluster_with_blockable_wal("attic");
     let mut traced_entries = BTreeSet::new();
 
     // Each member gets 18 traced puts, which exceeds `TRACE_LIMIT` unless it frees old traces.
     for _ in 0..9 {
         let mut puts = Vec::new();
-        for n in 0..12 {
-            let command = if n % 2 == 0 { TRACED_PUT } else { PLAIN_PUT };
-            puts.push((command, cluster.cli(n % 3).spawn(command)));
+        for client in 0..12 {
+            let command = if client % 2 == 0 { TRACED_PUT } else { PLAIN_PUT };
+            let member = client % cluster.size();
+            puts.push((command, cluster.cli(member).spawn(command)));
         }
 
         for (command, put) in puts {
@@ -129,14 +129,14 @@ fn concurrent_requests_have_separate_timelines() {
 
 #[test]
 fn a_request_beyond_the_limit_runs_without_a_timeline() {
-    // No put can commit until the hold ends, so all of them are in progress at the same time.
-    let (mut cluster, hold) = cluster_with_disk_hold("attic");
+    // No put can commit while the WAL of `attic` is blocked, so all of them overlap.
+    let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
-    hold.begin();
+    wal_block.begin();
     let cli = cluster.cli("hall");
     let puts: Vec<_> = (0..TRACE_LIMIT + 1).map(|_| cli.spawn(TRACED_PUT)).collect();
     wait_for_pending_proposals(&cluster, "hall", puts.len());
-    hold.release();
+    wal_block.release();
 
     let mut explanations = Vec::new();
     for put in puts {
@@ -176,13 +176,13 @@ fn only_users_who_may_list_members_get_a_timeline() {
     assert_eq!(cli.ok("get k --user=root:r"), "");
 
     let trace = cli.run("put k v --trace --user=root:r").stderr;
-    assert_steps(&trace, &["cellar", "committed"]);
+    assert_contains_in_order(&trace, &["cellar", "committed"]);
 }
 
 #[test]
 fn a_server_that_cannot_trace_gets_the_request_only_once() {
-    let response_without_trace = r#"{"header":{"revision":"2"}}"#;
-    let server = Scripted::new(vec![Reply::Whole(200, response_without_trace.to_owned())]);
+    let response_without_trace = Reply::ok(json!({"header": {"revision": "2"}}));
+    let server = MockServer::with_replies(vec![response_without_trace]);
 
     let output = server.cli().run("put k v --trace");
 

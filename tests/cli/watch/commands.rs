@@ -1,9 +1,8 @@
 //! `solder watch KEY -- COMMAND` runs a command for each change, and describes the change in
 //! environment variables. With `--now`, it first runs the command for the keys that already exist.
 //!
-//! `spawn_watch` starts a watch whose command is a shell script. The scripts begin their lines with
-//! `>`, and `assert_script_output` compares only those lines, because the watch also prints each
-//! event. A new store is at revision 1, so `--rev=2` starts at the first put.
+//! The watch also prints each event, so the scripts here begin their own lines with `>`. A new
+//! store is at revision 1, so `--rev=2` starts at the first put.
 
 use std::fs;
 
@@ -11,8 +10,8 @@ use test_support::cli::Output;
 use test_support::golden::assert_message;
 use test_support::{Server, repo_path, wait};
 
-use super::{assert_script_output, spawn_watch};
-use crate::cli::helpers::{solder_path, wait_for_stderr};
+use super::{spawn_watch_with_script, wait_for_script_lines};
+use crate::cli::helpers::{solder_path, txn_input, wait_for_stderr};
 use crate::cli::inspect::current_revision;
 
 #[test]
@@ -26,7 +25,7 @@ fn sets_the_variables_of_etcdctl() {
     let watch = cli.spawn(["watch", "", "--prefix", "--rev=2", "--", "sh", "-c", script]);
 
     // etcdctl includes the quotes in each variable.
-    assert_script_output(&watch, &[r#">"PUT" "a" "1""#, r#">"PUT" "b" "2""#]);
+    wait_for_script_lines(&watch, &[r#">"PUT" "a" "1""#, r#">"PUT" "b" "2""#]);
 }
 
 #[test]
@@ -64,7 +63,7 @@ fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
         let server = Server::new().started();
         let cli = server.cli().current_dir(server.dir());
         fs::write(server.path("broken"), "").unwrap();
-        let watch = spawn_watch(&cli, &format!("--prefix k {flags}"), script);
+        let watch = spawn_watch_with_script(&cli, &format!("--prefix k {flags}"), script);
 
         for (key, value) in [("k1", "1"), ("k2", "2"), ("k1", "3")] {
             cli.ok(["put", key, value]);
@@ -82,11 +81,10 @@ fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
 #[test]
 fn now_reports_each_existing_key_once() {
     let server = Server::new().started();
-    // `--now` reads 8 keys per page, so these 21 keys need three pages. One transaction writes them
-    // all. Its input has empty sections for the comparisons and the failure requests.
+    // `--now` reads 8 keys per page, so these 21 keys need three pages.
     let keys: Vec<String> = (10..=30).map(|number| format!("lamps/{number}")).collect();
     let puts: String = keys.iter().map(|key| format!("put {key} on\n")).collect();
-    server.cli().stdin(format!("\n{puts}put other on\n\n\n")).ok("txn");
+    server.cli().stdin(txn_input(&format!("{puts}put other on"))).ok("txn");
 
     // At the last key, the script changes the first key. That change must be the very next event.
     let script = format!(
@@ -94,12 +92,12 @@ fn now_reports_each_existing_key_once() {
         [ $SOLDER_WATCH_KEY != lamps/30 ] || {} put lamps/10 off"#,
         solder_path()
     );
-    let watch = spawn_watch(&server.cli(), "lamps/ --prefix --now", &script);
+    let watch = spawn_watch_with_script(&server.cli(), "lamps/ --prefix --now", &script);
 
     let existing: Vec<String> = keys.iter().map(|key| format!(">{key}")).collect();
     let mut expected: Vec<&str> = existing.iter().map(String::as_str).collect();
     expected.push(">lamps/10");
-    assert_script_output(&watch, &expected);
+    wait_for_script_lines(&watch, &expected);
 }
 
 /// `watch --now` and `mirror` read keys in pages. The next page starts after the last key, so its
@@ -114,7 +112,8 @@ fn a_key_of_the_maximum_length_can_end_a_page() {
         client.put(key.as_bytes(), b"").unwrap();
     }
 
-    let watch = spawn_watch(&server.cli(), "--now --prefix k/", "echo $SOLDER_WATCH_KEY >&2");
+    let watch =
+        spawn_watch_with_script(&server.cli(), "--now --prefix k/", "echo $SOLDER_WATCH_KEY >&2");
     wait_for_stderr(&watch, "k/29");
 
     let mirror = Server::new().started();
@@ -129,7 +128,9 @@ fn run_command_for_value(server: &Server, value: &[u8]) -> Output {
     let revision = current_revision(&server.cli());
 
     let script = r#"printf '>%s< %s\n' "${SOLDER_WATCH_VALUE-unset}" "$ETCD_WATCH_KEY""#;
-    let output = spawn_watch(&server.cli(), &format!("k --rev {revision} --once"), script).wait();
+    let output =
+        spawn_watch_with_script(&server.cli(), &format!("k --rev {revision} --once"), script)
+            .wait();
     assert!(output.is_success(), "{output:?}");
     output
 }

@@ -1,13 +1,9 @@
-//! A watch can run for years, so it must handle server restarts, compactions, and a cluster that is
-//! restored from a backup.
+//! `solder watch KEY -- COMMAND` can run for years, so it must handle server restarts, compactions,
+//! and a cluster that is restored from a backup.
 //!
-//! `solder watch KEY -- COMMAND` runs a command for each change. With `--now`, it first runs the
-//! command for the existing keys. If it cannot replay the changes that it has missed, it reads the
-//! keys again and reports the differences.
-//!
-//! `spawn_watch` starts a watch whose command is a shell script. `assert_script_output` waits for
-//! the script's lines, which begin with `>`. A new store is at revision 1, so the first put is
-//! revision 2.
+//! With `--now`, it first runs the command for the existing keys. If it cannot replay the changes
+//! that it has missed, it reads the keys again and reports the differences. The scripts here begin
+//! their lines with `>`. The first put into a new store is revision 2.
 
 use std::fs;
 
@@ -16,7 +12,7 @@ use solder_client::client::{Client, ClientError, Options};
 use solder_client::rpc::WatchCreateRequest;
 use test_support::Server;
 
-use super::{assert_script_output, spawn_watch};
+use super::{spawn_watch_with_script, wait_for_script_lines};
 use crate::cli::helpers::{first_lines, wait_for_stderr};
 use crate::cli::inspect::current_revision;
 
@@ -48,8 +44,8 @@ fn now_continues_after_a_failed_command_and_a_server_restart() {
     let script = r#"
         [ "$SOLDER_WATCH_VALUE" = on ] &&
             echo ">$SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY $SOLDER_WATCH_REVISION""#;
-    let watch = spawn_watch(&cli, "lamp --now", script);
-    assert_script_output(&watch, &[">PUT lamp 2"]);
+    let watch = spawn_watch_with_script(&cli, "lamp --now", script);
+    wait_for_script_lines(&watch, &[">PUT lamp 2"]);
 
     cli.ok("put lamp off");
     server.kill();
@@ -57,21 +53,21 @@ fn now_continues_after_a_failed_command_and_a_server_restart() {
     cli.ok("put lamp on");
 
     // Revision 3 is the value `off`, for which the script prints nothing.
-    assert_script_output(&watch, &[">PUT lamp 2", ">PUT lamp 4"]);
+    wait_for_script_lines(&watch, &[">PUT lamp 2", ">PUT lamp 4"]);
 }
 
 #[test]
 fn now_waits_for_the_server_and_the_key() {
     let mut server = Server::new();
     let script = r#"echo ">$SOLDER_WATCH_EVENT $SOLDER_WATCH_VALUE""#;
-    let watch = spawn_watch(&server.cli(), "lamp --now", script);
+    let watch = spawn_watch_with_script(&server.cli(), "lamp --now", script);
 
     server.start();
     server.cli().ok("put lamp on");
-    assert_script_output(&watch, &[">PUT on"]);
+    wait_for_script_lines(&watch, &[">PUT on"]);
 
     server.cli().ok("del lamp");
-    assert_script_output(&watch, &[">PUT on", ">DELETE "]);
+    wait_for_script_lines(&watch, &[">PUT on", ">DELETE "]);
 }
 
 #[test]
@@ -85,8 +81,8 @@ fn now_reports_puts_and_deletes_that_were_compacted() {
     let script = r#"
         echo ">$SOLDER_WATCH_EVENT $SOLDER_WATCH_KEY"
         [ $SOLDER_WATCH_KEY != lamps/2 ] || until [ -e resume ]; do sleep 0.02; done"#;
-    let watch = spawn_watch(&cli, "lamps/ --prefix --now", script);
-    assert_script_output(&watch, &[">PUT lamps/1", ">PUT lamps/2"]);
+    let watch = spawn_watch_with_script(&cli, "lamps/ --prefix --now", script);
+    wait_for_script_lines(&watch, &[">PUT lamps/1", ">PUT lamps/2"]);
 
     cli.ok("del lamps/1");
     cli.ok("put lamps/3 on");
@@ -96,7 +92,7 @@ fn now_reports_puts_and_deletes_that_were_compacted() {
     // The watch reads the keys again. It reports new and changed keys first and missing keys last,
     // so the order differs from that of the writes.
     let expected = [">PUT lamps/1", ">PUT lamps/2", ">PUT lamps/3", ">DELETE lamps/1"];
-    assert_script_output(&watch, &expected);
+    wait_for_script_lines(&watch, &expected);
 }
 
 /// Replaces the server's data with the snapshot in its file `backup`.
@@ -122,8 +118,8 @@ fn detects_a_restore_at_any_revision() {
     // The watches see up to revision 4. The backup is at revision 2, and one put follows the
     // restore. So the extra writes leave the cluster at a lower, an equal or a higher revision.
     for extra_writes in [0, 1, 5] {
-        let now_watch = spawn_watch(&cli, "--prefix lamp/ --now", script);
-        let plain_watch = spawn_watch(&cli, "--prefix lamp/ --rev=2", script);
+        let now_watch = spawn_watch_with_script(&cli, "--prefix lamp/ --now", script);
+        let plain_watch = spawn_watch_with_script(&cli, "--prefix lamp/ --rev=2", script);
         wait_for_stderr(&now_watch, "PUT lamp/a off");
         wait_for_stderr(&plain_watch, "PUT lamp/a off");
 

@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use serde_json::Value;
 use test_support::{Cli, wait};
 
 /// What the server does with one request.
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     /// Sends this status and body. `127.0.0.1:PORT` in the body becomes the server's address.
-    Whole(u16, String),
+    Response { status: u16, body: String },
     /// Sends these chunks of a streamed body, and closes the connection before the body has ended.
     BrokenStream(Vec<String>),
     /// Sends these chunks of a streamed body, and keeps the connection open.
@@ -24,7 +25,17 @@ pub(crate) enum Reply {
     /// Sends a complete streamed body, but holds back the last chunk until `may_finish` is set.
     GatedStream { chunks: Vec<String>, may_finish: Arc<AtomicBool> },
     /// Closes the connection without a response.
-    Nothing,
+    Disconnect,
+}
+
+impl Reply {
+    pub(crate) fn ok(body: Value) -> Reply {
+        Reply::Response { status: 200, body: body.to_string() }
+    }
+
+    pub(crate) fn error(status: u16, body: Value) -> Reply {
+        Reply::Response { status, body: body.to_string() }
+    }
 }
 
 /// A request that the server has received.
@@ -35,7 +46,7 @@ pub(crate) struct ReceivedRequest {
 }
 
 /// The mock server. It runs until the test program exits.
-pub(crate) struct Scripted {
+pub(crate) struct MockServer {
     pub address: SocketAddr,
     script: Arc<Mutex<Script>>,
 }
@@ -46,16 +57,16 @@ struct Script {
     requests: Vec<ReceivedRequest>,
 }
 
-impl Scripted {
-    /// Starts a server on a free port. After the last reply, it uses [`Reply::Nothing`].
-    pub(crate) fn new(replies: Vec<Reply>) -> Scripted {
+impl MockServer {
+    /// Starts a server on a free port. After the last reply, it uses [`Reply::Disconnect`].
+    pub(crate) fn with_replies(replies: Vec<Reply>) -> MockServer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let script = Arc::new(Mutex::new(Script { replies: replies.into(), requests: Vec::new() }));
 
         let shared_script = script.clone();
         thread::spawn(move || accept_connections(&listener, &shared_script));
-        Scripted { address, script }
+        MockServer { address, script }
     }
 
     /// Runs commands against this server.
@@ -73,7 +84,7 @@ impl Script {
     /// Records a request, and returns the reply to it.
     fn next_reply(&mut self, request: ReceivedRequest) -> Reply {
         self.requests.push(request);
-        self.replies.pop_front().unwrap_or(Reply::Nothing)
+        self.replies.pop_front().unwrap_or(Reply::Disconnect)
     }
 }
 
@@ -95,7 +106,7 @@ fn serve_connection(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Resul
         let reply = script.lock().unwrap().next_reply(request);
 
         match reply {
-            Reply::Whole(status, body) => {
+            Reply::Response { status, body } => {
                 let body = body.replace("127.0.0.1:PORT", &address);
                 let length = body.len();
                 write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{body}")?;
@@ -115,7 +126,7 @@ fn serve_connection(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Resul
                 // An empty chunk ends the body.
                 return write_chunk(stream, "");
             }
-            Reply::Nothing => return Ok(()),
+            Reply::Disconnect => return Ok(()),
         }
     }
 }
