@@ -13,7 +13,7 @@ use test_support::{Cli, Client, Server, assert_contains};
 const ETCD_READY_MESSAGE: &str = "ready to serve client requests";
 
 /// Runs Solder through a link called `etcd`, in `dir`.
-fn etcd_cli(dir: &TempDir) -> Cli {
+fn solder_as_etcd(dir: &TempDir) -> Cli {
     Cli::new().invoked_as(&dir.path().join("etcd")).current_dir(dir)
 }
 
@@ -22,7 +22,7 @@ fn starts_without_arguments_from_etcds_variables() {
     let dir = TempDir::new().unwrap();
     let address = free_address();
 
-    let server = etcd_cli(&dir)
+    let server = solder_as_etcd(&dir)
         .env("ETCD_NAME", "hall")
         .env("ETCD_LISTEN_CLIENT_URLS", format!("http://{address}"))
         .env("ETCD_LISTEN_PEER_URLS", "http://127.0.0.1:0")
@@ -40,7 +40,7 @@ fn starts_without_arguments_from_etcds_variables() {
 fn prints_etcds_version_first() {
     let dir = TempDir::new().unwrap();
 
-    let stdout = etcd_cli(&dir).ok("--version");
+    let stdout = solder_as_etcd(&dir).ok("--version");
 
     assert!(stdout.starts_with("etcd Version: 3.5."), "{stdout}");
 }

@@ -2,9 +2,7 @@
 //! about missing hardware.
 //!
 //! The command prints a *report*: every setting in config file syntax, with its source in a
-//! comment. A *drop-in* is a file in `conf.d` next to `solder.toml`. `Cli` runs the real binary.
-//! `ok` returns its standard output, and `fails` expects status 1 and returns its standard error.
-//! The expected errors are in `check_config.golden`.
+//! comment. A *drop-in* is a file in `conf.d` next to `solder.toml`.
 
 use std::fs;
 

@@ -1,11 +1,8 @@
 //! Tests the harness in `tests/support`: what a failed test prints, and how messages are compared
-//! with golden files.
+//! with the texts that golden files record.
 //!
-//! A test that needs a failure runs itself again in a child process. `IS_CHILD` is set there, and
-//! makes the test take the branch that fails.
-//!
-//! `golden::assert_message(label, text)` compares a text with the message that `harness.golden`
-//! records for the current test and that label.
+//! A test that needs a failure runs itself again in a child process, where it takes the branch that
+//! fails.
 
 use std::{env, fs};
 
@@ -47,20 +44,26 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("{start:?} and {end:?} are not in:\n{text}")).0
 }
 
+const FIRST_LOG_LINE: &str = "first line of the log";
+
+/// Starts a server and panics. Prints the server's first new log line and the seed between markers,
+/// so that the parent can look for them in the rest of the output.
+fn fail_with_a_running_server() -> ! {
+    // Start with a long log, so that the printed end of it differs from the whole.
+    let server = Server::new();
+    let old_log = format!("{FIRST_LOG_LINE}\n{}", "filler\n".repeat(100));
+    fs::write(server.path("server.log"), &old_log).unwrap();
+
+    let server = server.started();
+    wait::until("the server has logged a line", || server.log().len() > old_log.len());
+    println!("<line>{}</line>", server.log()[old_log.len()..].lines().next().unwrap());
+    panic!("failing with seed <{}>", random::seed());
+}
+
 #[test]
 fn failed_test_prints_its_server_log_and_repeat_command() {
-    const FIRST_LOG_LINE: &str = "first line of the log";
-
     if is_child() {
-        // Start with a long log, so that the printed end of it differs from the whole.
-        let server = Server::new();
-        let old_log = format!("{FIRST_LOG_LINE}\n{}", "filler\n".repeat(100));
-        fs::write(server.path("server.log"), &old_log).unwrap();
-
-        let server = server.started();
-        wait::until("the server has logged a line", || server.log().len() > old_log.len());
-        println!("<line>{}</line>", server.log()[old_log.len()..].lines().next().unwrap());
-        panic!("failing with seed <{}>", random::seed());
+        fail_with_a_running_server();
     }
 
     let report = run_failing_child().stdout;

@@ -9,29 +9,38 @@ use test_support::repo_path;
 use super::files::{read, sources_without_tests};
 use super::imports::{ModulePath, find_imports};
 
-/// Directories of `src/`, each with its layers from the bottom up. Modules in one layer must not
-/// import each other.
-///
-/// Files directly in the directory may import anything. Subdirectories may import only what is
-/// listed here.
-const LAYERS: &[(&str, &[&[&str]])] = &[
-    (
-        "base",
-        &[
+/// The names of modules at the same height. They must not import each other.
+type Layer = &'static [&'static str];
+
+/// A directory of `src/`. Its subdirectories may import only from lower layers. The files directly
+/// in it may import anything.
+struct LayeredDir {
+    path: &'static str,
+    bottom_up: &'static [Layer],
+}
+
+const LAYERS: &[LayeredDir] = &[
+    LayeredDir {
+        path: "base",
+        bottom_up: &[
             &["types", "system", "signal", "budget"],
             &["secret"],
             &["logging", "input"],
             &["tls", "dbus"],
         ],
-    ),
-    ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
-    (
-        "core",
-        &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]],
-    ),
-    (
-        "node",
-        &[
+    },
+    LayeredDir { path: "client", bottom_up: &[&["types", "tls"], &["rpc"], &["client"]] },
+    LayeredDir {
+        path: "core",
+        bottom_up: &[
+            &["raft", "lease", "watch", "autopilot"],
+            &["wal", "store"],
+            &["replica", "snapshot"],
+        ],
+    },
+    LayeredDir {
+        path: "node",
+        bottom_up: &[
             &["clock"],
             &["auth"],
             &["peer", "mdns"],
@@ -46,14 +55,20 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["member"],
             &["startup", "recipes"],
         ],
-    ),
-    ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
-    ("edge", &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns", "consul"]]),
+    },
+    LayeredDir {
+        path: "node/peer",
+        bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]],
+    },
+    LayeredDir {
+        path: "edge",
+        bottom_up: &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns", "consul"]],
+    },
     // `server/web` has only the files of the web UI, and no Rust code.
-    ("server", &[&["http"], &["api"]]),
-    (
-        "server/api",
-        &[
+    LayeredDir { path: "server", bottom_up: &[&["http"], &["api"]] },
+    LayeredDir {
+        path: "server/api",
+        bottom_up: &[
             // What all handlers share.
             &[
                 "Api",
@@ -73,7 +88,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["overview"],
             &["web_ui"],
         ],
-    ),
+    },
 ];
 
 /// The subdirectory `from` imports `to`, which is another item of the same parent module.
@@ -86,7 +101,7 @@ struct Dependency {
 #[test]
 fn layers_import_only_lower_layers() {
     let mut violations = Vec::new();
-    for (dir, layers) in LAYERS {
+    for LayeredDir { path: dir, bottom_up: layers } in LAYERS {
         let dependencies = dependencies_in(dir);
         assert!(!dependencies.is_empty(), "found no imports between the modules of src/{dir}");
 
@@ -103,14 +118,8 @@ fn layers_import_only_lower_layers() {
 /// `cli` is not in `LAYERS`, because its modules import each other through aliases in `lib.rs`.
 #[test]
 fn cli_output_does_not_import_commands() {
-    // Forbid `commands`, and every alias that `lib.rs` has for something in it.
-    let mut forbidden = vec!["commands".to_owned()];
-    let crate_root = read("src/cli/lib.rs").replace("self::", "crate::");
-    for import in find_imports(&crate_root, &module_path(&repo_path("src/cli/lib.rs"))) {
-        if import.get(1).is_some_and(|module| module == "commands") {
-            forbidden.push(import.last().unwrap().clone());
-        }
-    }
+    let mut forbidden = aliases_of_cli_commands();
+    forbidden.push("commands".to_owned());
 
     let mut dependencies = dependencies_in("cli");
     dependencies.retain(|dependency| dependency.from == "output");
@@ -123,8 +132,22 @@ fn cli_output_does_not_import_commands() {
     );
 }
 
+/// Returns the names under which `src/cli/lib.rs` imports items of its module `commands`.
+fn aliases_of_cli_commands() -> Vec<String> {
+    let crate_root = repo_path("src/cli/lib.rs");
+    let code = read(&crate_root).replace("self::", "crate::");
+
+    let mut aliases = Vec::new();
+    for import in find_imports(&code, &module_path(&crate_root)) {
+        if import.get(1).is_some_and(|module| module == "commands") {
+            aliases.push(import.last().unwrap().clone());
+        }
+    }
+    aliases
+}
+
 /// Returns the index of a module's layer. A module that is not listed is above all layers.
-fn height(layers: &[&[&str]], module: &str) -> usize {
+fn height(layers: &[Layer], module: &str) -> usize {
     layers.iter().position(|layer| layer.contains(&module)).unwrap_or(layers.len())
 }
 

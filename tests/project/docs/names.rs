@@ -5,6 +5,7 @@
 //! backticks in a Markdown page.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use solder_client::rpc::conditions;
 use tempfile::TempDir;
@@ -44,9 +45,7 @@ const OTHER_PROGRAMS: &[&str] = &[
 #[test]
 fn identifiers_in_contributor_pages_exist() {
     let code = code_without_comments();
-    let known: BTreeSet<&str> = words(&code).collect();
-    let traits: BTreeSet<&str> =
-        code.split("trait ").skip(1).filter_map(|rest| words(rest).next()).collect();
+    let known = KnownNames::in_code(&code);
 
     let mut pages = files_with_extension("docs/internals", "md");
     pages.push(repo_path("CONTRIBUTING.md"));
@@ -55,23 +54,39 @@ fn identifiers_in_contributor_pages_exist() {
     for page in pages {
         for span in code_spans(&read(&page)) {
             for name in identifiers(span) {
-                // A span such as `impl Disk` must name a trait, and not just any identifier.
-                let exists = if span.strip_prefix("impl ") == Some(name) {
-                    traits.contains(name)
-                } else if page.ends_with("testing.md") {
-                    // This page lists filters for `cargo test`, which are parts of names.
-                    known.iter().any(|word| word.contains(name))
-                } else {
-                    known.contains(name)
-                };
-
-                if !exists && !FOREIGN_IDENTIFIERS.contains(&name) {
+                if !known.has(name, span, &page) && !FOREIGN_IDENTIFIERS.contains(&name) {
                     missing.push(format!("{}: {name}", page.display()));
                 }
             }
         }
     }
     assert!(missing.is_empty(), "the code has no such identifiers: {missing:#?}");
+}
+
+struct KnownNames<'a> {
+    words: BTreeSet<&'a str>,
+    traits: BTreeSet<&'a str>,
+}
+
+impl KnownNames<'_> {
+    fn in_code(code: &str) -> KnownNames<'_> {
+        let after_trait_keywords = code.split("trait ").skip(1);
+        let traits = after_trait_keywords.filter_map(|rest| words(rest).next()).collect();
+        KnownNames { words: words(code).collect(), traits }
+    }
+
+    /// Returns whether the code has a name that this code span of this page cites.
+    fn has(&self, name: &str, span: &str, page: &Path) -> bool {
+        if span.strip_prefix("impl ") == Some(name) {
+            // A span such as `impl Disk` must name a trait, and not just any identifier.
+            self.traits.contains(name)
+        } else if page.ends_with("testing.md") {
+            // This page lists filters for `cargo test`, which are parts of names.
+            self.words.iter().any(|word| word.contains(name))
+        } else {
+            self.words.contains(name)
+        }
+    }
 }
 
 /// Returns the Rust code and the build scripts. Comment lines are omitted, because they can be as
@@ -116,7 +131,7 @@ fn is_camel_case(word: &str) -> bool {
 #[test]
 fn flags_in_pages_exist() {
     let man_pages = man_pages();
-    let known = flags(&man_pages);
+    let known = long_flags(&man_pages);
 
     for Page { path, text } in all_pages() {
         // The benchmarks have the flags of other programs, and the settings page lists etcd's.
@@ -128,7 +143,7 @@ fn flags_in_pages_exist() {
             if OTHER_PROGRAMS.iter().any(|program| line.contains(program)) {
                 continue;
             }
-            let unknown = &flags(line) - &known;
+            let unknown: Vec<&str> = long_flags(line).difference(&known).copied().collect();
             assert!(unknown.is_empty(), "{}: no command has {unknown:?}: {line}", path.display());
         }
     }
@@ -144,7 +159,7 @@ fn man_pages() -> String {
 }
 
 /// Returns the long flags in a text, such as `--data-dir` for `--data-dir=DIR`.
-fn flags(text: &str) -> BTreeSet<&str> {
+fn long_flags(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     words
         .filter(|word| word.starts_with("--") && word[2..].starts_with(char::is_alphabetic))

@@ -51,7 +51,7 @@ impl<'a> Mutator<'a> {
     /// Returns a file of the corpus with 1, 2, 4, 8 or 16 edits.
     pub(super) fn next_input(&mut self) -> Vec<u8> {
         let mut input = self.pick_from_corpus().to_vec();
-        let edits = 1 << self.rng.u32(0..5);
+        let edits = 2_u32.pow(self.rng.u32(0..5));
         for _ in 0..edits {
             self.edit(&mut input);
         }
@@ -102,7 +102,8 @@ impl<'a> Mutator<'a> {
 
     fn repeat_bytes(&mut self, input: &mut Vec<u8>, offset: usize) {
         let end = (offset + self.rng.usize(..64)).min(input.len());
-        let copies = input[offset..end].repeat(1 << self.rng.u32(..6));
+        let count = 2_usize.pow(self.rng.u32(..6));
+        let copies = input[offset..end].repeat(count);
         input.splice(offset..offset, copies);
     }
 

@@ -1,15 +1,13 @@
-//! Generates `docs/reference/commands.md` from the `--help` of every command.
-//!
-//! The test fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites the
-//! page. `Help::of` runs the real binary and parses its help. A block is one Markdown paragraph,
-//! heading or table.
+//! Generates `docs/reference/commands.md` from the `--help` of every command. The test fails if the
+//! page differs, and `UPDATE_GOLDENFILES=1` rewrites it. The page is a list of Markdown *blocks*:
+//! paragraphs, headings and tables.
 
 use tempfile::TempDir;
 use test_support::Cli;
 
-use super::assert_page;
+use super::assert_page_is_current;
 use super::help::{Entry, Help, Section, format_description, split_aliases};
-use super::markdown::{code, code_block, code_list, paragraphs, sentence, table};
+use super::markdown::{code, code_block, code_list, paragraphs, table, with_full_stop};
 use super::settings::is_settings_group;
 use crate::project::files::files_with_extension;
 
@@ -17,23 +15,26 @@ const INTRODUCTION: &str = "This page has the help of every command, which `sold
     also prints. For the rules that all client commands share, see \
     [The command line](../use/keys.md#the-command-line).";
 
+/// The command line after `solder` for the program itself, the parent of all other commands.
+const TOP_LEVEL: &str = "";
+
 #[test]
 fn commands_page_is_up_to_date() {
     // `solder --help` has sections with the client flags, and sections with groups of commands.
     let (flag_sections, groups): (Vec<Section>, Vec<Section>) =
-        Help::of("").sections.into_iter().partition(Section::has_flags);
+        Help::of(TOP_LEVEL).sections.into_iter().partition(Section::has_flags);
     let client_flags = flag_sections.iter().flat_map(Section::entries).collect();
     let mut page = CommandsPage { blocks: Vec::new(), client_flags, command_count: 0 };
 
     page.add_overview(&groups);
     for command in groups.iter().flat_map(Section::entries) {
-        page.add_command("", &command);
+        page.add_command(TOP_LEVEL, &command);
     }
 
     // Every command has a man page, even if it is missing from the groups. The extra man page is
     // for `solder` itself.
     assert_eq!(page.command_count + 1, count_man_pages(), "the page lacks a command");
-    assert_page("commands", "the help texts in src/cli", &page.blocks);
+    assert_page_is_current("commands", "the help texts in src/cli", &page.blocks);
 }
 
 fn count_man_pages() -> usize {
@@ -59,7 +60,7 @@ impl CommandsPage {
         self.add(INTRODUCTION);
         for group in groups {
             self.add(format!("**{}**", group.title));
-            self.add(command_table("", &group.entries()));
+            self.add(command_table(TOP_LEVEL, &group.entries()));
         }
 
         self.add("## Client options");
@@ -73,13 +74,13 @@ impl CommandsPage {
         self.add(error_code_table());
     }
 
-    /// Adds a command, and then its subcommands. `parent` is empty for a top-level command.
+    /// Adds a command, and then its subcommands.
     fn add_command(&mut self, parent: &str, entry: &Entry) {
         let command = full_name(parent, &entry.name);
         let help = Help::of(&command);
         self.command_count += 1;
 
-        let level = if parent.is_empty() { "##" } else { "###" };
+        let level = if parent == TOP_LEVEL { "##" } else { "###" };
         self.add(format!("{level} `solder {command}`"));
         self.blocks.extend(paragraphs(&help.description));
         self.add(code_block(&help.usage));
@@ -137,7 +138,7 @@ impl CommandsPage {
 }
 
 fn full_name(parent: &str, name: &str) -> String {
-    if parent.is_empty() { name.to_owned() } else { format!("{parent} {name}") }
+    if parent == TOP_LEVEL { name.to_owned() } else { format!("{parent} {name}") }
 }
 
 fn flag_table(title: &str, flags: &[Entry]) -> String {
@@ -158,5 +159,5 @@ fn command_table(parent: &str, commands: &[Entry]) -> String {
 
 fn error_code_table() -> String {
     let codes = solder_cli::error_codes().into_iter();
-    table(["Code", "Meaning"], codes.map(|(name, meaning)| [code(&name), sentence(&meaning)]))
+    table(["Code", "Meaning"], codes.map(|(name, meaning)| [code(&name), with_full_stop(&meaning)]))
 }

@@ -1,15 +1,13 @@
 //! Generates `docs/reference/conditions.md` from the list of condition codes, and from their
-//! entries in the troubleshooting guide.
-//!
-//! `assert_page` fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites
-//! the page.
+//! entries in the troubleshooting guide. The test fails if the page differs, and
+//! `UPDATE_GOLDENFILES=1` rewrites it.
 
 use std::collections::BTreeMap;
 
 use solder_client::rpc::conditions;
 
-use super::assert_page;
-use super::markdown::{sentence, table};
+use super::assert_page_is_current;
+use super::markdown::{table, with_full_stop};
 use crate::project::files::read;
 
 const GUIDE: &str = "docs/operate/troubleshooting.md";
@@ -36,7 +34,11 @@ fn conditions_page_is_up_to_date() {
         INTRODUCTION.to_owned(),
         table(["Code", "Severity", "Meaning"], rows),
     ];
-    assert_page("conditions", &format!("src/client/rpc/conditions.rs and {GUIDE}"), &blocks);
+    assert_page_is_current(
+        "conditions",
+        &format!("src/client/rpc/conditions.rs and {GUIDE}"),
+        &blocks,
+    );
 }
 
 fn first_sentence_of_entry(guide: &str, code: &str) -> String {
@@ -44,7 +46,7 @@ fn first_sentence_of_entry(guide: &str, code: &str) -> String {
         panic!("{GUIDE} has no entry for {code}");
     };
     let paragraph = entry.split("\n\n").next().unwrap().replace('\n', " ");
-    sentence(paragraph.split(". ").next().unwrap())
+    with_full_stop(paragraph.split(". ").next().unwrap())
 }
 
 /// Makes the links in a text from the guide work in `docs/reference/`.

@@ -13,7 +13,7 @@
 
 use test_support::Cli;
 
-use super::markdown::{code, from_plain_text, sentence};
+use super::markdown::{code, plain_text_to_markdown, with_full_stop};
 
 /// clap indents a description by at least this much if it is not on the same line as the name.
 const DESCRIPTION_INDENT: &str = "          ";
@@ -116,13 +116,13 @@ pub(super) fn format_description(text: &str) -> String {
     let last_annotation = ANNOTATIONS.iter().max_by_key(|(prefix, _)| text.rfind(prefix));
     let (prefix, label) = last_annotation.unwrap();
     let Some((before, rest)) = text.rsplit_once(prefix) else {
-        return sentence(&from_plain_text(text.trim()));
+        return with_full_stop(&plain_text_to_markdown(text.trim()));
     };
 
     let (value, after) = rest.rsplit_once(']').expect("a closing bracket");
     // clap prints a variable as `NAME=` followed by its current value, which is empty here.
     let value = value.trim_end_matches('=');
-    let value = if value.contains(' ') { from_plain_text(value) } else { code(value) };
+    let value = if value.contains(' ') { plain_text_to_markdown(value) } else { code(value) };
 
     let before = format_description(before);
     let after = format_description(after.trim_start_matches('.'));

@@ -32,7 +32,7 @@ pub(super) fn code_block(lines: &[String]) -> String {
 }
 
 /// Converts plain text to Markdown. Flags and quoted text become code, and other markup is escaped.
-pub(super) fn from_plain_text(text: &str) -> String {
+pub(super) fn plain_text_to_markdown(text: &str) -> String {
     let mut result = String::new();
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
@@ -63,20 +63,22 @@ fn split_leading_code(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Adds a full stop, which clap removes from short help texts.
-pub(super) fn sentence(text: &str) -> String {
+pub(super) fn with_full_stop(text: &str) -> String {
     let text = text.trim();
     if text.is_empty() || text.ends_with(['.', ':']) { text.to_owned() } else { format!("{text}.") }
 }
 
 /// Converts lines of plain text to blocks. Empty lines separate blocks, and indented lines are code.
 pub(super) fn paragraphs(lines: &[String]) -> Vec<String> {
+    let is_code = |line: &str| line.starts_with(' ');
+
     let mut blocks = Vec::new();
     for paragraph in lines.split(|line| line.trim().is_empty()) {
-        for chunk in paragraph.chunk_by(|a, b| a.starts_with(' ') == b.starts_with(' ')) {
-            if chunk[0].starts_with(' ') {
+        for chunk in paragraph.chunk_by(|a, b| is_code(a) == is_code(b)) {
+            if is_code(&chunk[0]) {
                 blocks.push(code_block(chunk));
             } else {
-                blocks.push(sentence(&from_plain_text(&chunk.join(" "))));
+                blocks.push(with_full_stop(&plain_text_to_markdown(&chunk.join(" "))));
             }
         }
     }
@@ -90,6 +92,6 @@ fn formats_flags_and_quotations_as_code_and_escapes_markup() {
         ("Requires --cert-file. '*' allows all", "Requires `--cert-file`. `*` allows all"),
         ("`a --b <c>` or a*<b> (--rev)", "`a --b <c>` or a\\*\\<b> (`--rev`)"),
     ] {
-        assert_eq!(from_plain_text(text), expected);
+        assert_eq!(plain_text_to_markdown(text), expected);
     }
 }

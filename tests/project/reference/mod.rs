@@ -6,6 +6,8 @@ mod commands;
 mod conditions;
 mod help;
 mod markdown;
+mod metric_labels;
+mod metric_source;
 mod metrics;
 mod settings;
 
@@ -15,7 +17,7 @@ const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test integration project
 
 /// Compares `docs/reference/NAME.md` with these Markdown blocks. `source` tells readers of the page
 /// what it is generated from.
-fn assert_page(name: &str, source: &str, blocks: &[String]) {
+fn assert_page_is_current(name: &str, source: &str, blocks: &[String]) {
     let notice = format!("<!-- Generated from {source}. Do not edit. To update, run: {UPDATE} -->");
     let page = format!("{notice}\n\n{}\n", blocks.join("\n\n"));
     golden::assert_file(

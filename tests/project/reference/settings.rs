@@ -1,13 +1,13 @@
-//! Generates `docs/reference/settings.md` from the server's table of settings, `KEYS`.
+//! Generates `docs/reference/settings.md` from the server's table of settings, `KEYS`. The test
+//! fails if the page differs, and `UPDATE_GOLDENFILES=1` rewrites it.
 //!
-//! `assert_page` fails if the page in the repository differs, and `UPDATE_GOLDENFILES=1` rewrites
-//! the page. Each `Key` is a setting that Solder supports, or a setting of etcd that Solder ignores
-//! or rejects. A switch is a flag without a value.
+//! Each `Key` is a setting that Solder supports, or a setting of etcd that Solder ignores or
+//! rejects.
 
 use solder_server::config::{Handling, KEYS, Key, KeySpec};
 
-use super::assert_page;
-use super::markdown::{code, code_list, from_plain_text, sentence, table};
+use super::assert_page_is_current;
+use super::markdown::{code, code_list, plain_text_to_markdown, table, with_full_stop};
 
 const INTRODUCTION: &str = "These are the settings of `solder serve`. The first column has each \
     setting's flag, environment variable and config file key. \
@@ -42,7 +42,7 @@ fn settings_page_is_up_to_date() {
         REJECTED_INTRODUCTION.to_owned(),
         rejected_table(),
     ]);
-    assert_page("settings", "src/config/keys.rs", &blocks);
+    assert_page_is_current("settings", "src/config/keys.rs", &blocks);
 }
 
 /// Returns whether a section of `--help` with this title lists settings.
@@ -58,17 +58,31 @@ fn supported_settings() -> impl Iterator<Item = (&'static Key, &'static KeySpec)
 }
 
 fn setting_row(key: &Key, spec: &KeySpec) -> [String; 3] {
-    let Key { name, alias, switch, .. } = key;
-    let flag = if *switch { format!("--{name}") } else { format!("--{name} {}", spec.value_name) };
-    let names = [code(&flag), code(&Key::env_name(name)), code(name)].join("<br>");
-    // The help text describes a default that depends on the machine or on other settings.
-    let (help, default) = match spec.help.split_once("; default: ") {
-        Some((help, default)) if spec.default.is_empty() => (help, from_plain_text(default)),
+    let (help, default) = help_and_default(spec);
+    let profile_note = if spec.in_profiles { " (profile)" } else { "" };
+
+    let mut description = with_full_stop(&plain_text_to_markdown(help));
+    if let Some(alias) = key.alias {
+        description += &format!(" Alias: `{alias}`.");
+    }
+    [names_cell(key, spec), format!("{default}{profile_note}"), description]
+}
+
+/// Lists the flag, the environment variable and the config file key of a setting.
+fn names_cell(key: &Key, spec: &KeySpec) -> String {
+    let name = key.name;
+    let takes_value = !key.switch;
+    let flag =
+        if takes_value { format!("--{name} {}", spec.value_name) } else { format!("--{name}") };
+    [code(&flag), code(&Key::env_name(name)), code(name)].join("<br>")
+}
+
+/// If a default depends on the machine or on other settings, the end of the help text describes it.
+fn help_and_default(spec: &KeySpec) -> (&str, String) {
+    match spec.help.split_once("; default: ") {
+        Some((help, default)) if spec.default.is_empty() => (help, plain_text_to_markdown(default)),
         _ => (spec.help, code(spec.default)),
-    };
-    let profile = if spec.in_profiles { " (profile)" } else { "" };
-    let alias = alias.map(|alias| format!(" Alias: `{alias}`.")).unwrap_or_default();
-    [names, format!("{default}{profile}"), sentence(&from_plain_text(help)) + &alias]
+    }
 }
 
 /// Settings that are ignored for the same reason share a row.
@@ -106,7 +120,7 @@ fn rejected_table() -> String {
 
 fn format_reason(reason: &str) -> String {
     let capitalized = reason[..1].to_uppercase() + &reason[1..];
-    sentence(&from_plain_text(&capitalized))
+    with_full_stop(&plain_text_to_markdown(&capitalized))
 }
 
 /// Groups values by key, in order of first appearance.

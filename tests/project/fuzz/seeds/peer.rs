@@ -1,10 +1,6 @@
-//! Seeds for the fuzz targets `peer_greeting` and `peer_frames`. A greeting is the first message on
-//! a connection between peers, and frames follow it.
-//!
-//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
-//! `fuzz/corpus/`. IDs and other sample values are arbitrary. The seeds cover many kinds of
-//! message: Raft, snapshot transfer, certificates, and the exchange in which a new board joins a
-//! cluster.
+//! Generates valid inputs (*seeds*) from which the fuzz targets `peer_greeting` and `peer_frames`
+//! start their mutations. A greeting is the first message on a connection between peers, and frames
+//! follow it. IDs and other sample values are arbitrary.
 
 use solder_base::types::{
     Bytes, ClusterId, Command, EntryId, Index, KeyRev, MemberRow, NodeId, ProcessStart, ProposalId,
@@ -21,6 +17,7 @@ use super::{Seed, store};
 
 const SENDER: NodeId = NodeId(1);
 const RECEIVER: NodeId = NodeId(2);
+const NO_SIZE_LIMIT: u32 = u32::MAX;
 
 pub(super) fn seeds() -> Vec<Seed> {
     let mut seeds = Vec::new();
@@ -30,8 +27,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 
     for (name, frame) in frames() {
         let mut bytes = Vec::new();
-        // `u32::MAX` removes the limit on the frame's size.
-        frame.encode(&mut bytes, u32::MAX).unwrap();
+        frame.encode(&mut bytes, NO_SIZE_LIMIT).unwrap();
         seeds.push(Seed::new("peer_frames", name, &bytes));
 
         // The target also adds a valid header to each input, so a mutated payload gets past the
@@ -90,11 +86,12 @@ fn member_greeting() -> Greeting {
 
 fn frames() -> Vec<(&'static str, Frame)> {
     // With `Want`, the receiver of a snapshot requests the next chunk.
+    let committed = EntryId { term: Term(3), index: Index(4) };
     let want = PeerMessage::Transfer {
         from: SENDER,
         to: RECEIVER,
         session: TransferSession(8),
-        message: TransferMessage::Want { after: KeyRev::new(7, 1), committed: EntryId::new(3, 4) },
+        message: TransferMessage::Want { after: KeyRev::new(7, 1), committed },
     };
     let mut frames = vec![
         ("want", Frame::Message(want)),
@@ -102,9 +99,9 @@ fn frames() -> Vec<(&'static str, Frame)> {
         ("pong", Frame::Pong { number: u64::MAX }),
         ("bye", Frame::Bye(CloseReason::Removed)),
         ("member_list", Frame::MemberList(member_list())),
-        ("certify", Frame::Certify(fake_der(91))),
-        ("certificate", Frame::Certificate(fake_der(480))),
-        ("ca_key", Frame::CaKey(CaKey(fake_der(138)))),
+        ("certify", Frame::Certify(placeholder_der_of_length(91))),
+        ("certificate", Frame::Certificate(placeholder_der_of_length(480))),
+        ("ca_key", Frame::CaKey(CaKey(placeholder_der_of_length(138)))),
     ];
 
     for (name, message) in raft_messages() {
@@ -118,11 +115,11 @@ fn frames() -> Vec<(&'static str, Frame)> {
 }
 
 fn raft_messages() -> Vec<(&'static str, Message)> {
-    let last = EntryId::new(2, 4);
+    let last = EntryId { term: Term(2), index: Index(4) };
+    let entries = store::log_entries(EntryId { term: Term(3), index: Index(5) });
     let id = ProposalId { origin: SENDER, number: 1 };
     vec![
-        // The entries have term 3 and start at index 5, directly after `last`.
-        ("append", Message::Append { prev: last, entries: store::entries(3, 5), commit: Index(4) }),
+        ("append", Message::Append { prev: last, entries, commit: Index(4) }),
         ("heartbeat", Message::Heartbeat { commit: Index(4), round: 9 }),
         ("vote", Message::VoteRequest { pre: true, last, transfer: false }),
         ("propose", Message::Propose { id, data: Command::Put(store::put("a", "1")).encode() }),
@@ -134,7 +131,7 @@ fn join_frames() -> Vec<(&'static str, JoinFrame)> {
         name: "pi".into(),
         is_default_name: true,
         suffix: "1234".into(),
-        public_key: fake_der(91),
+        public_key: placeholder_der_of_length(91),
         peer_urls: vec!["https://10.0.0.2:2380".into()],
         client_urls: vec!["http://10.0.0.2:2379".into()],
         board: b"serial".into(),
@@ -145,8 +142,8 @@ fn join_frames() -> Vec<(&'static str, JoinFrame)> {
         cluster: ClusterId(5),
         member: NodeId(3),
         name: "pi-1234".into(),
-        ca: fake_der(40),
-        certificate: fake_der(60),
+        ca: placeholder_der_of_length(40),
+        certificate: placeholder_der_of_length(60),
         member_list: member_list(),
     };
     let elsewhere = JoinResponse::Elsewhere { urls: vec!["https://b:2380".into()] };
@@ -164,7 +161,7 @@ fn join_frames() -> Vec<(&'static str, JoinFrame)> {
 }
 
 /// A placeholder for a key or a certificate, which a frame carries without parsing it.
-fn fake_der(length: usize) -> Bytes {
+fn placeholder_der_of_length(length: usize) -> Bytes {
     Bytes::from(vec![0x30; length])
 }
 

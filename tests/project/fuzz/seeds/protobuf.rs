@@ -1,8 +1,6 @@
-//! Seeds for the fuzz target `proto_messages`: one byte that selects the type of the message, and
-//! then the message as protobuf.
-//!
-//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
-//! `fuzz/corpus/`. IDs and other sample values are arbitrary.
+//! Generates valid inputs (*seeds*) from which the fuzz target `proto_messages` starts its
+//! mutations. An input is one byte that selects the type of the message, and then the message as
+//! protobuf.
 
 use solder_client::rpc::{
     Compare, CompareOperand, CompareResult, FilterType, PutRequest, RequestOp, TxnRequest,

@@ -1,10 +1,9 @@
-//! Seeds for the fuzz target `raft_step`: each kind of Raft message, sent to a node in each role.
+//! Generates valid inputs (*seeds*) from which the fuzz target `raft_step` starts its mutations:
+//! each kind of Raft message, sent to a node in each role. IDs and other sample values are
+//! arbitrary.
 //!
 //! An input is one byte for the node's initial state, and then a list of steps.
 //! `fuzz/targets/raft.rs` defines their encoding.
-//!
-//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
-//! `fuzz/corpus/`. IDs and other sample values are arbitrary.
 
 use solder_base::types::{
     Bytes, Entry, EntryId, Index, MembershipChange, NodeId, Payload, ProposalId, Term,
@@ -15,12 +14,18 @@ use super::Seed;
 
 const SENDER: NodeId = NodeId(2);
 const RECEIVER: NodeId = NodeId(1);
+/// The term in which the receiver starts.
+const TERM: Term = Term(2);
 
-/// The target decodes each byte as follows. The top two bits give the log three entries. The
-/// remainder modulo 5 selects the membership: 0 is one of three voters, and 3 is a learner (a
-/// member without a vote). Bit `0x08` starts an election, and bit `0x10` then wins it.
+// The bytes that the target decodes to these initial states. Each node has three log entries, and
+// all but the learner are one of three voters.
+const FOLLOWER: u8 = 0xc3;
+const CANDIDATE: u8 = 0xc8;
+const LEADER: u8 = 0xdc;
+const LEARNER: u8 = 0xc1;
+
 const INITIAL_STATES: [(&str, u8); 4] =
-    [("follower", 0xc3), ("candidate", 0xc8), ("leader", 0xdc), ("learner", 0xc1)];
+    [("follower", FOLLOWER), ("candidate", CANDIDATE), ("leader", LEADER), ("learner", LEARNER)];
 
 // The steps. A message step is followed by the length of the message and its bytes.
 const TICK_3_TIMES: u8 = 0x02;
@@ -47,7 +52,7 @@ pub(super) fn seeds() -> Vec<Seed> {
 
 /// Returns steps that deliver the message twice, with other work in between.
 fn steps_around(message: Message) -> Vec<u8> {
-    let envelope = Envelope { from: SENDER, to: RECEIVER, term: Term(2), message };
+    let envelope = Envelope { from: SENDER, to: RECEIVER, term: TERM, message };
     let bytes = postcard::to_stdvec(&envelope).unwrap();
     let length = u8::try_from(bytes.len()).unwrap();
 
@@ -62,17 +67,18 @@ fn messages() -> Vec<(&'static str, Message)> {
     let id = ProposalId { origin: SENDER, number: 1 };
     let change = MembershipChange::AddVoter(NodeId(4));
     let data = Bytes::from(vec![0; 20]);
-    let entry = |index, payload| Entry { id: EntryId::new(2, index), payload };
+    let entry = |index, payload| Entry { id: EntryId { term: TERM, index: Index(index) }, payload };
     let entries = vec![
         entry(3, Payload::Empty),
         entry(4, Payload::Command { id, data: data.clone() }),
         entry(5, Payload::Membership { id, change, info: Bytes::new() }),
     ];
-    let last = EntryId::new(2, 3);
-    let hint = EntryId::new(1, 1);
+    let last = EntryId { term: TERM, index: Index(3) };
+    let prev = EntryId { term: Term(1), index: Index(2) };
+    let hint = EntryId { term: Term(1), index: Index(1) };
 
     vec![
-        ("append", Message::Append { prev: EntryId::new(1, 2), entries, commit: Index(4) }),
+        ("append", Message::Append { prev, entries, commit: Index(4) }),
         ("accepted", Message::AppendAccepted { matched: Index(1) }),
         ("rejected", Message::AppendRejected { prev: Index(3), hint, catching_up: false }),
         ("catching_up", Message::AppendRejected { prev: Index(3), hint, catching_up: true }),

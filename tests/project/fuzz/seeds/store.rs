@@ -1,16 +1,13 @@
-//! Seeds for the fuzz targets `command_decode` and `snapshot_stream`: encoded store commands, and a
-//! snapshot of a store that has applied them.
-//!
-//! A seed is a valid input that the fuzzer starts its mutations from. `mod.rs` writes the seeds to
-//! `fuzz/corpus/`. IDs and other sample values are arbitrary. `peer.rs` reuses `put` and `entries`
-//! for its Raft messages.
+//! Generates valid inputs (*seeds*) from which the fuzz targets `command_decode` and
+//! `snapshot_stream` start their mutations: encoded store commands, and a snapshot of a store that
+//! has applied them. IDs and other sample values are arbitrary.
 
 use std::sync::Arc;
 
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, ClusterId, Command, DeleteRangeRequest, Entry, EntryId,
-    Index, KeyRange, LeaseId, Membership, NodeId, Payload, ProposalId, PutRequest, Revision, TxnOp,
-    TxnRequest,
+    Index, KeyRange, LeaseId, Membership, NodeId, Payload, ProposalId, PutRequest, Revision, Term,
+    TxnOp, TxnRequest,
 };
 use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
 use solder_core::store::{Lmdb, LmdbOptions, Options, Store};
@@ -19,6 +16,7 @@ use tempfile::TempDir;
 use super::Seed;
 
 const LEASE: LeaseId = LeaseId(7);
+const SNAPSHOT_CHUNK_BYTES: usize = 4096;
 
 /// As the first byte of an input, this makes `snapshot_stream` repair the checksums.
 const REPAIR_CHECKSUMS: u8 = 1;
@@ -62,12 +60,12 @@ fn commands() -> Vec<(&'static str, Command)> {
 }
 
 /// Returns the commands as consecutive log entries.
-pub(super) fn entries(term: u64, first_index: u64) -> Vec<Entry> {
+pub(super) fn log_entries(first: EntryId) -> Vec<Entry> {
     let proposal = ProposalId { origin: NodeId(1), number: 1 };
     let mut entries = Vec::new();
-    for (index, (_, command)) in (first_index..).zip(commands()) {
+    for (index, (_, command)) in (first.index.0..).zip(commands()) {
         let payload = Payload::Command { id: proposal, data: command.encode() };
-        entries.push(Entry { id: EntryId::new(term, index), payload });
+        entries.push(Entry { id: EntryId { term: first.term, index: Index(index) }, payload });
     }
     entries
 }
@@ -80,8 +78,7 @@ fn snapshot() -> Vec<u8> {
     let mut store = Store::open(lmdb, Options::default()).unwrap();
     store.init(ClusterId(5), Membership::from_voters([NodeId(1)])).unwrap();
 
-    // The entries have term 1 and start at index 1.
-    for entry in entries(1, 1) {
+    for entry in log_entries(EntryId { term: Term(1), index: Index(1) }) {
         store.apply_fully(&entry).unwrap();
     }
     // `commands` returns seven commands, and each is one entry.
@@ -89,8 +86,7 @@ fn snapshot() -> Vec<u8> {
 
     let mut cursor = SnapshotCursor::begin(&store, SnapshotScope::Full).unwrap();
     let mut bytes = Vec::new();
-    // The chunks are concatenated into one stream. 4096 is the chunk size in bytes.
-    while let Some(chunk) = next_chunk(&store, &mut cursor, 4096).unwrap() {
+    while let Some(chunk) = next_chunk(&store, &mut cursor, SNAPSHOT_CHUNK_BYTES).unwrap() {
         bytes.extend(chunk);
     }
     bytes
