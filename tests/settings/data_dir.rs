@@ -1,10 +1,8 @@
 //! How the data directory is chosen. An upgrade must never lose track of an existing store.
 //!
-//! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
-//! directory is `/srv`. Each `line` is the flags of `solder serve`, with its quotes kept, and
-//! `variables` is the environment. A directory counts as an existing store if it contains `db`.
-//! Without other settings, the data directory is `NAME.solder` in the working directory. The
-//! expected messages are in `data_dir.golden`.
+//! A directory counts as an existing store if it contains `db`. Without other settings, the data
+//! directory is `NAME.solder` in the working directory, which is `/srv` on the fake host. No shell
+//! processes the flags and variables here, so they keep their quotes.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +11,7 @@ use solder_config::{HostInfo, Settings};
 use tempfile::TempDir;
 use test_support::{assert_contains, golden};
 
-use super::{host, resolve, settings_for};
+use super::{fake_host_with_env, resolve, settings_for_flags};
 
 /// Creates a working directory in which each of `stores` is an existing data directory.
 fn dir_with_stores(stores: &[&str]) -> TempDir {
@@ -25,27 +23,28 @@ fn dir_with_stores(stores: &[&str]) -> TempDir {
 }
 
 /// Resolves the settings with `dir` as the working directory.
-fn settings_in(dir: &TempDir, line: &str, variables: &str) -> Settings {
-    resolve(line, &HostInfo { current_dir: dir.path().into(), ..host(variables) }).unwrap()
+fn settings_in(dir: &TempDir, args: &str, variables: &str) -> Settings {
+    resolve(args, &HostInfo { current_dir: dir.path().into(), ..fake_host_with_env(variables) })
+        .unwrap()
 }
 
 /// Like [`settings_in`], with `STATE_DIRECTORY` set to `data` in `dir`. systemd and the container
 /// image set that variable.
-fn settings_with_state_dir(dir: &TempDir, line: &str, variables: &str) -> Settings {
-    settings_in(dir, line, &format!("STATE_DIRECTORY={}/data {variables}", dir.path().display()))
+fn settings_with_state_dir(dir: &TempDir, args: &str, variables: &str) -> Settings {
+    settings_in(dir, args, &format!("STATE_DIRECTORY={}/data {variables}", dir.path().display()))
 }
 
 #[test]
 fn the_data_dir_is_relative_to_the_working_directory() {
-    assert_eq!(settings_for("").data_dir, Path::new("/srv/default.solder"));
-    assert_eq!(settings_for("--name a").data_dir, Path::new("/srv/a.solder"));
-    assert_eq!(settings_for("--data-dir d").data_dir, Path::new("/srv/d"));
-    assert_eq!(settings_for("--data-dir /d").data_dir, Path::new("/d"));
+    assert_eq!(settings_for_flags("").data_dir, Path::new("/srv/default.solder"));
+    assert_eq!(settings_for_flags("--name a").data_dir, Path::new("/srv/a.solder"));
+    assert_eq!(settings_for_flags("--data-dir d").data_dir, Path::new("/srv/d"));
+    assert_eq!(settings_for_flags("--data-dir /d").data_dir, Path::new("/d"));
 }
 
 #[test]
 fn expands_a_tilde_and_removes_quotes_as_a_shell_would() {
-    let host = host("HOME=/home/ann SOLDER_DATA_DIR=~/solder SOLDER_NAME=\"a\"");
+    let host = fake_host_with_env("HOME=/home/ann SOLDER_DATA_DIR=~/solder SOLDER_NAME=\"a\"");
 
     let settings = resolve("", &host).unwrap();
     assert_eq!(settings.data_dir, Path::new("/home/ann/solder"));
@@ -78,7 +77,7 @@ fn an_existing_store_at_the_literal_path_stays_in_use() {
 
 #[test]
 fn the_state_directory_is_the_default() {
-    let settings = resolve("", &host("STATE_DIRECTORY=/var/lib/solder")).unwrap();
+    let settings = resolve("", &fake_host_with_env("STATE_DIRECTORY=/var/lib/solder")).unwrap();
 
     assert_eq!(settings.data_dir, Path::new("/var/lib/solder"));
 }
@@ -88,12 +87,12 @@ fn a_new_store_goes_to_the_state_directory_unless_a_setting_names_another() {
     // This store belongs to a member with another name, so it has no effect.
     let dir = dir_with_stores(&["other.solder"]);
 
-    for (line, variables, expected) in [
+    for (args, variables, expected) in [
         ("--name a", "", "data"),
         ("--data-dir flag", "", "flag"),
         ("", "SOLDER_DATA_DIR=variable", "variable"),
     ] {
-        let settings = settings_with_state_dir(&dir, line, variables);
+        let settings = settings_with_state_dir(&dir, args, variables);
         assert_eq!(settings.data_dir, dir.path().join(expected));
     }
 }
@@ -102,10 +101,10 @@ fn a_new_store_goes_to_the_state_directory_unless_a_setting_names_another() {
 fn an_existing_store_in_the_working_directory_stays_in_use() {
     let dir = dir_with_stores(&["default.solder", "a.solder", "'b'.solder"]);
 
-    for (line, store) in
+    for (args, store) in
         [("", "default.solder"), ("--name a", "a.solder"), ("--name 'b'", "'b'.solder")]
     {
-        let settings = settings_with_state_dir(&dir, line, "");
+        let settings = settings_with_state_dir(&dir, args, "");
         assert_eq!(settings.data_dir, dir.path().join(store));
         assert_contains(&settings.warnings.join("\n"), store);
     }

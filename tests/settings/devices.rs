@@ -1,22 +1,16 @@
-//! The `[devices.NAME]` tables of the config file, and the settings that devices depend on.
+//! The `[devices.NAME]` tables of the config file, and the flags that select the GPIO driver. The
+//! parser is more lenient than TOML: quotes are optional, and keys ignore letter case.
 //!
-//! `ConfigFile` writes a temporary file and resolves it in this process, without touching hardware.
-//! The parser is more lenient than TOML: quotes are optional, and keys ignore letter case. Each
-//! expected error or warning is in `devices.golden`, which also shows what is wrong with each
-//! input.
-//!
-//! A *line* is a GPIO pin, named `GPIO17` or by its position on the header (`pin11`). A *free line*
-//! is not in the config, but clients may be allowed to use it. A *program* is an external command
-//! that acts as a driver. A *failsafe* forces a level while the board has no quorum. An *interlock*
-//! allows only one output of a group to be on.
+//! A *line* is a GPIO pin, named `GPIO17` or by its position on the header (`pin11`). A *failsafe*
+//! forces an output to a level while the board has no quorum.
 
 use std::time::Duration;
 
 use solder_control::device::{Failsafe, Level, OutputRules};
 use solder_edge::devices::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource};
-use test_support::{assert_contains, golden};
+use test_support::golden;
 
-use super::{ConfigFile, error_for, settings_for};
+use super::{ConfigFile, error_for_flags, settings_for_flags};
 
 #[test]
 fn parses_an_output_and_an_input() {
@@ -125,191 +119,27 @@ fn pwm_accepts_only_a_line_with_hardware_pwm() {
 }
 
 #[test]
-fn rejects_invalid_device_tables() {
-    for text in [
-        "[devices.lamp]\ninitial = on",
-        "[devices.lamp]\npin = 17",
-        "[devices.lamp]\nlnie = 17",
-        "[devices.lamp]\nline = pin6",
-        "[devices.lamp]\nline = GPIO1\nlongest_on = 5",
-        "[devices.lamp]\nline = GPIO1\nlisten-client-urls = 'x'",
-        "[devices.lamp]\nline = GPIO1\ninitial = dim",
-        "[devices.lamp]\nline = GPIO1\ndebounce = 5\ninitial = on",
-        "[devices.lamp]\nline = GPIO1\ndirection = input\ninitial = on",
-        "[devices.lamp]\nline = GPIO1\nfailsafe = on\nlongest-on = 1h",
-        "[devices.lamp]\nline = GPIO1\ndirection = output\nfailsafe-after = 1h",
-        "[devices.'a/b']\nline = GPIO1",
-        "[devices.fan]\npwm = pwmchip0",
-        "[devices.fan]\npwm = pwmchip0:0\nled = ACT",
-        "[devices.fan]\nled = ACT\ndrive = open-drain",
-        "[devices.blinds]\ncommand = blinds",
-        "[devices.blinds]\ncommand = /bin/x | /bin/y",
-        "[devices.blinds]\ncommand = ''",
-        "[devices.blinds]\ncommand = /bin/x\ntime-limit = 0",
-    ] {
-        golden::assert_message(text, &ConfigFile::new(text).error());
-    }
-}
-
-#[test]
-fn rejects_incomplete_and_conflicting_device_tables() {
-    for table in [
-        "",
-        "virtual = false",
-        "line = GPIO1\n[devices.\" x\"]\nline = GPIO2",
-        "virtual = true\nline = GPIO1",
-        "virtual = true\ndirection = input",
-        "line = GPIO1\nrest = 20m",
-        "line = GPIO1\nfailsafe-after = never",
-        "sensor = /run/x\nmax-age = 0",
-        "sensor = bme280/temperature\nmax-age = 1m",
-        "sensor-command = /bin/x\nmax-age = 1m",
-    ] {
-        let text = format!("[devices.x]\n{table}");
-        golden::assert_message(&text, &ConfigFile::new(&text).error());
-    }
-}
-
-#[test]
-fn rejects_invalid_settings_for_automations_and_sensors() {
-    for text in [
-        "location = '91, 0'",
-        "location = '52,52, 13,40'",
-        "on-alert = 'notify'",
-        "[devices.a]\nsensor = 'cpu/temperature'\nmin = 5\nmax = 1",
-        "[devices.a]\nsensor = 'cpu/temperature'\nclass = 'energy'",
-        "[devices.a]\nline = 'GPIO1'\nclass = 'fan'",
-        "[devices.a]\ncounter = true",
-        "[devices.a]\ncounter = true\nline = 'GPIO1'\ninterval = '5s'",
-    ] {
-        golden::assert_message(text, &ConfigFile::new(text).error());
-    }
-}
-
-/// An error would stop the whole board, including its store and its other devices.
-/// Here, three pairs of devices share hardware: GPIO17 (`pin11`), a PWM channel and a program.
-#[test]
-fn shared_lines_and_impossible_levels_are_only_warnings() {
-    let file = ConfigFile::new(
-        "[devices.lamp]
-        line = pin11
-        initial = 50%
-        failsafe = 40%
-        [devices.fan]
-        pwm = pwmchip0:1
-        initial = 50%
-        [devices.pump]
-        line = GPIO17
-        direction = output
-        [devices.heater]
-        command = /bin/heater
-        initial = 50%
-        [devices.'old fan']
-        pwm = pwmchip0:1
-        [devices.cooler]
-        command = /bin/heater",
-    );
-
-    let settings = file.settings();
-    golden::assert_message("warnings", &settings.warnings.join("\n"));
-
-    // A plain GPIO line cannot dim, so the lamp's levels become "on". A PWM channel and a program
-    // can dim.
-    let devices = settings.devices.unwrap().devices;
-    let half = Level::from_millionths(500_000);
-    assert_eq!(devices["lamp"].rules.initial, Level::ON);
-    assert_eq!(devices["lamp"].rules.failsafe.unwrap().level, Level::ON);
-    assert_eq!(devices["fan"].rules.initial, half);
-    assert_eq!(devices["heater"].rules.initial, half);
-}
-
-#[test]
-fn ordinary_devices_cause_no_warning() {
-    let file = ConfigFile::new(
-        "[devices.lamp]\nline = pin11\ninitial = on\nfailsafe = off\n[devices.door]\nline = pin13",
-    );
-
-    assert_eq!(file.settings().warnings, Vec::<String>::new());
-}
-
-#[test]
-fn virtual_switches_do_not_share_a_line() {
-    let report =
-        ConfigFile::new("[devices.a]\nvirtual = true\n[devices.b]\nvirtual = true").report();
-
-    assert!(!report.contains("warning: device"), "{report}");
-}
-
-#[test]
-fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
-    let file = ConfigFile::new(
-        "[devices.up]
-        line = GPIO5
-        interlock = Motor
-        interlock-pause = 2s
-        [devices.down]
-        line = GPIO6
-        interlock = motor
-        [devices.typo]
-        line = GPIO7
-        interlock = moter",
-    );
-
-    let settings = file.settings();
-    golden::assert_message("a group of one", &settings.warnings.join("\n"));
-
-    let devices = settings.devices.unwrap().devices;
-    let up = devices["up"].rules.interlock.as_ref().unwrap();
-    let down = devices["down"].rules.interlock.as_ref().unwrap();
-    assert_eq!(up.group, down.group);
-    assert_eq!(up.pause, Duration::from_secs(2));
-    assert_eq!(down.pause, Duration::from_secs(2));
-}
-
-/// `debounce = 20` means 20 seconds. Existing files may rely on that, so it is not an error.
-#[test]
-fn warns_about_a_debounce_time_that_looks_like_milliseconds() {
-    let warnings = |debounce: &str| {
-        let text = format!("[devices.bell]\nline = GPIO27\ndebounce = {debounce}\n");
-        ConfigFile::new(text).settings().warnings
-    };
-
-    golden::assert_message("20", &warnings("20").join("\n"));
-    for unambiguous in ["20ms", "0.02", "'2 s'"] {
-        assert!(warnings(unambiguous).is_empty(), "{unambiguous}");
-    }
-}
-
-#[test]
-fn warns_about_a_missing_alert_program() {
-    let report = ConfigFile::new("on-alert = '/none/notify'").report();
-
-    let warning = report.lines().find(|line| line.starts_with("# warning: on-alert")).unwrap();
-    assert_contains(warning, "/none/notify");
-    golden::assert_message("warning", warning);
-}
-
-#[test]
 fn gpio_is_off_by_default() {
-    assert!(settings_for("").devices.is_none());
-    assert!(settings_for("--gpio off --gpio-all").devices.is_none());
+    assert!(settings_for_flags("").devices.is_none());
+    assert!(settings_for_flags("--gpio off --gpio-all").devices.is_none());
 }
 
+/// A free line is one that no device uses. Clients may be allowed to use it directly.
 #[test]
 fn flags_select_the_gpio_backend() {
     // Pairs of simulated lines that are connected to each other.
     let jumpers = vec![("GPIO22".into(), "GPIO27".into()), ("GPIO2".into(), "GPIO3".into())];
 
-    for (line, backend, allows_free_lines) in [
+    for (args, backend, allows_free_lines) in [
         ("--gpio auto", GpioBackend::Kernel, false),
         ("--gpio-all", GpioBackend::Kernel, true),
         ("--gpio simulated", GpioBackend::Simulated(Vec::new()), true),
         ("--gpio simulated:GPIO22=GPIO27,pin3=pin5", GpioBackend::Simulated(jumpers), true),
     ] {
-        let devices = settings_for(line).devices.unwrap();
-        assert_eq!(devices.chips, backend, "{line}");
-        assert_eq!(devices.allows_free_lines, allows_free_lines, "{line}");
+        let devices = settings_for_flags(args).devices.unwrap();
+        assert_eq!(devices.chips, backend, "{args}");
+        assert_eq!(devices.allows_free_lines, allows_free_lines, "{args}");
     }
 
-    golden::assert_message("--gpio real", &error_for("--gpio real"));
+    golden::assert_message("--gpio real", &error_for_flags("--gpio real"));
 }

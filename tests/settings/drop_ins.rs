@@ -1,10 +1,9 @@
 //! Drop-ins, which are the files in `conf.d` next to `solder.toml`, and how all config files are
 //! read again for a reload.
 //!
-//! `Sources` holds the flags, variables and file contents from which a server's settings come.
-//! `reread` is the reload. It applies settings such as services and `on-alert`, but others keep
-//! their old value until a restart, and `needs_restart` lists those. The expected errors are in
-//! `drop_ins.golden`.
+//! `Sources` holds the flags, variables and file contents from which a server's settings come. Its
+//! `reread` is the reload, which applies some settings. The others keep their old value until a
+//! restart.
 
 use std::fs;
 use std::os::unix::fs::{chown, symlink};
@@ -14,9 +13,9 @@ use solder_config::{ConfigError, DropIn, Flags, Sources};
 use tempfile::TempDir;
 use test_support::{golden, skip};
 
-use super::{flags, host};
+use super::{fake_host_with_env, parse_flags};
 
-const WEB: &str = "[service.web]\nport = 80\n";
+const WEB_SERVICE: &str = "[service.web]\nport = 80\n";
 
 /// Creates a config directory with `conf.d` and these files.
 fn config_dir(files: &[(&str, &str)]) -> TempDir {
@@ -33,10 +32,10 @@ fn write(dir: &TempDir, name: &str, text: &str) {
 }
 
 /// Reads the files as the systemd service does.
-fn read(dir: &TempDir) -> Result<Sources, ConfigError> {
-    let host = host(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
-    // `None`: there are no earlier sources whose file contents could be reused.
-    Sources::read(&Flags::default(), &host, None)
+fn read_sources(dir: &TempDir) -> Result<Sources, ConfigError> {
+    let host = fake_host_with_env(&format!("CONFIGURATION_DIRECTORY={}", dir.path().display()));
+    let earlier_sources = None;
+    Sources::read(&Flags::default(), &host, earlier_sources)
 }
 
 fn service_names(sources: &Sources) -> Vec<String> {
@@ -44,26 +43,26 @@ fn service_names(sources: &Sources) -> Vec<String> {
 }
 
 /// Returns the error, with paths relative to `dir`.
-fn error(dir: &TempDir) -> String {
-    let error = read(dir).and_then(|sources| sources.settings()).unwrap_err();
+fn settings_error(dir: &TempDir) -> String {
+    let error = read_sources(dir).and_then(|sources| sources.settings()).unwrap_err();
     error.to_string().replace(&format!("{}/", dir.path().display()), "")
 }
 
 #[test]
 fn reads_only_toml_files_even_without_a_main_file() {
     let dir = config_dir(&[
-        ("conf.d/a.toml", WEB),
+        ("conf.d/a.toml", WEB_SERVICE),
         ("conf.d/b.toml", "\u{feff}name = 'shed'\r\n"),
         ("conf.d/empty.toml", ""),
-        ("conf.d/.a.toml", WEB),
-        ("conf.d/a.toml~", WEB),
-        ("conf.d/a.toml.dpkg-old", WEB),
+        ("conf.d/.a.toml", WEB_SERVICE),
+        ("conf.d/a.toml~", WEB_SERVICE),
+        ("conf.d/a.toml.dpkg-old", WEB_SERVICE),
         ("linked", "[service.db]\nport = 5432"),
     ]);
     fs::create_dir(dir.path().join("conf.d/old.toml")).unwrap();
     symlink("../linked", dir.path().join("conf.d/db.toml")).unwrap();
 
-    let sources = read(&dir).unwrap();
+    let sources = read_sources(&dir).unwrap();
 
     // The link is followed. Reading the hidden file or a backup would have defined `web` twice,
     // which is an error.
@@ -75,23 +74,26 @@ fn reads_only_toml_files_even_without_a_main_file() {
 #[test]
 fn a_duplicate_names_both_files() {
     for (first, second, item) in [
-        (WEB, "[Services.WEB]\ncheck = '/'", "service web"),
+        (WEB_SERVICE, "[Services.WEB]\ncheck = '/'", "service web"),
         ("[devices.lamp]\nline = 'GPIO17'", "[device.' Lamp']\nfailsafe = 'off'", "device lamp"),
         ("\nmax-learners = 2", "\nExperimental-Max-Learners = 2", "max-learners"),
     ] {
         for first_file in ["solder.toml", "conf.d/a.toml"] {
             let dir = config_dir(&[(first_file, first), ("conf.d/b.toml", second)]);
 
-            golden::assert_message(&format!("{item} in {first_file}"), &error(&dir));
+            golden::assert_message(&format!("{item} in {first_file}"), &settings_error(&dir));
         }
     }
 }
 
 #[test]
 fn an_invalid_table_is_reported_in_its_own_file() {
-    let dir = config_dir(&[("conf.d/a.toml", "[service.db]\nport = 'x'"), ("conf.d/b.toml", WEB)]);
+    let dir = config_dir(&[
+        ("conf.d/a.toml", "[service.db]\nport = 'x'"),
+        ("conf.d/b.toml", WEB_SERVICE),
+    ]);
 
-    golden::assert_message("invalid port", &error(&dir));
+    golden::assert_message("invalid port", &settings_error(&dir));
 }
 
 #[test]
@@ -102,7 +104,7 @@ fn a_dangling_link_is_an_error() {
         fs::create_dir_all(link.parent().unwrap()).unwrap();
         symlink("missing", link).unwrap();
 
-        golden::assert_message(name, &error(&dir));
+        golden::assert_message(name, &settings_error(&dir));
     }
 }
 
@@ -110,36 +112,36 @@ fn a_dangling_link_is_an_error() {
 fn a_reload_does_not_wait_for_a_pipe() {
     for name in ["solder.toml", "conf.d/pump.toml"] {
         let dir = config_dir(&[]);
-        let started = read(&dir).unwrap();
+        let at_startup = read_sources(&dir).unwrap();
         mknodat(CWD, dir.path().join(name), FileType::Fifo, Mode::RWXU, 0).unwrap();
 
-        assert!(matches!(started.reread(), Err(ConfigError::NotRegularFile { .. })), "{name}");
+        assert!(matches!(at_startup.reread(), Err(ConfigError::NotRegularFile { .. })), "{name}");
     }
 }
 
 #[test]
 fn rejects_the_directory_of_another_user() {
-    let dir = config_dir(&[("solder.toml", ""), ("conf.d/web.toml", WEB)]);
+    let dir = config_dir(&[("solder.toml", ""), ("conf.d/web.toml", WEB_SERVICE)]);
     // 4242 is an arbitrary user ID that is not root's.
     if chown(dir.path().join("conf.d"), Some(4242), None).is_err() {
         skip::missing("root, to change the owner of a directory");
         return;
     }
 
-    golden::assert_message("error", &error(&dir));
+    golden::assert_message("error", &settings_error(&dir));
 }
 
 #[test]
 fn reloads_keep_the_settings_that_need_a_restart() {
     let dir = config_dir(&[("solder.toml", "data-dir = '/old'\nname = 'shed'")]);
-    let started = read(&dir).unwrap();
-    assert!(started.reread().unwrap() == started);
+    let at_startup = read_sources(&dir).unwrap();
+    assert!(at_startup.reread().unwrap() == at_startup);
 
     write(&dir, "solder.toml", "data-dir = '/new'\nvoters = 3\non-alert = '/bin/true'");
-    write(&dir, "conf.d/web.toml", WEB);
+    write(&dir, "conf.d/web.toml", WEB_SERVICE);
     // The second reload must still compare with the files from the start, not with the first
     // reload.
-    let reloaded = started.reread().unwrap().reread().unwrap();
+    let reloaded = at_startup.reread().unwrap().reread().unwrap();
 
     // Other processes receive the sources as JSON.
     let copy: Sources = serde_json::from_value(serde_json::to_value(reloaded).unwrap()).unwrap();
@@ -162,24 +164,24 @@ fn reloads_keep_the_settings_that_need_a_restart() {
 #[test]
 fn a_reload_rejects_files_that_would_break_the_next_start() {
     let dir = config_dir(&[("solder.toml", "name = 'shed'")]);
-    let started = read(&dir).unwrap();
+    let at_startup = read_sources(&dir).unwrap();
 
     write(&dir, "solder.toml", "name = 'a/b'");
 
-    assert!(matches!(started.reread(), Err(ConfigError::Setting { .. })));
+    assert!(matches!(at_startup.reread(), Err(ConfigError::Setting { .. })));
 }
 
 #[test]
 fn a_variable_still_overrides_an_edited_file() {
     let dir = config_dir(&[("solder.toml", "name = 'a'")]);
-    let flags = flags(&format!("--config-file {}/solder.toml", dir.path().display()));
-    let started = Sources::read(&flags, &host("SOLDER_NAME=shed"), None).unwrap();
+    let flags = parse_flags(&format!("--config-file {}/solder.toml", dir.path().display()));
+    let at_startup = Sources::read(&flags, &fake_host_with_env("SOLDER_NAME=shed"), None).unwrap();
 
     write(&dir, "solder.toml", "name = 'b'");
 
-    assert!(started.reread().unwrap().needs_restart().is_empty());
+    assert!(at_startup.reread().unwrap().needs_restart().is_empty());
     // One variable is removed and one is added. `HOME` is not a setting.
-    let changed = started.changed_variables(&host("SOLDER_VOTERS=3 HOME=/root"));
+    let changed = at_startup.changed_variables(&fake_host_with_env("SOLDER_VOTERS=3 HOME=/root"));
     assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
 }
 
@@ -194,5 +196,5 @@ fn lists_what_a_downgrade_would_ignore() {
         devices: vec!["pump".to_owned()],
         restart_keys: vec!["data-dir"],
     };
-    assert_eq!(read(&dir).unwrap().drop_ins().unwrap(), [expected]);
+    assert_eq!(read_sources(&dir).unwrap().drop_ins().unwrap(), [expected]);
 }

@@ -1,13 +1,10 @@
-//! The errors and warnings for invalid or ignored settings. Their wording is in `errors.golden`.
-//!
-//! Each entry there is labelled with its input, and so explains what is wrong with that input. The
-//! settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working directory
-//! is `/srv`. `error_for` takes the flags of `solder serve`, and `host` takes environment
-//! variables.
+//! The errors and warnings for invalid or ignored settings of `solder serve`, resolved in this
+//! process for a fake host. Their wording is in `errors.golden`, where each entry is labelled with
+//! its input.
 
 use test_support::golden;
 
-use super::{ConfigFile, error_for, host, resolve};
+use super::{ConfigFile, error_for_flags, fake_host_with_env, resolve};
 
 /// Each of these command lines has one mistake.
 const INVALID_FLAGS: &[&str] = &[
@@ -77,8 +74,8 @@ const INVALID_FLAGS: &[&str] = &[
 
 #[test]
 fn rejects_invalid_flags() {
-    for line in INVALID_FLAGS {
-        golden::assert_message(line, &error_for(line));
+    for args in INVALID_FLAGS {
+        golden::assert_message(args, &error_for_flags(args));
     }
 }
 
@@ -100,7 +97,7 @@ fn an_error_in_a_file_names_the_file_and_line() {
 
 #[test]
 fn an_error_in_a_variable_names_the_variable() {
-    let error = resolve("", &host("SOLDER_LOG_LEVEL=x")).unwrap_err();
+    let error = resolve("", &fake_host_with_env("SOLDER_LOG_LEVEL=x")).unwrap_err();
 
     golden::assert_message("SOLDER_LOG_LEVEL=x", &error);
 }
@@ -108,12 +105,12 @@ fn an_error_in_a_variable_names_the_variable() {
 #[test]
 fn warns_about_ignored_settings() {
     // These are flags of etcd that Solder accepts without using them.
-    let line = "--snapshot-count=5 --logger zap --pre-vote -experimental-compaction-batch-limit 3 \
+    let args = "--snapshot-count=5 --logger zap --pre-vote -experimental-compaction-batch-limit 3 \
                 --raft-read-timeout 5s";
     // The last two variables are for the client and for the tests, so they cause no warning.
     let variables = "SOLDER_MAX_WALS=3 SOLDER_DATADIR=x SOLDER_ENDPOINTS=x SOLDER_RUNNER=x";
 
-    let settings = resolve(line, &host(variables)).unwrap();
+    let settings = resolve(args, &fake_host_with_env(variables)).unwrap();
 
     golden::assert_message("warnings", &settings.warnings.join("\n"));
 }

@@ -1,27 +1,29 @@
-//! etcd's `ETCD_*` variables. Solder reads them if it is started under the name `etcd`, which
-//! selects `Dialect::Etcd`. `solder serve` does not read them. If ignoring a variable would change
-//! the membership, the data directory or the security, it records the name in `dropped_variables`.
-//! The server refuses to create a new cluster while that list is not empty.
+//! etcd's `ETCD_*` variables, which Solder reads only if it is started under the name `etcd`.
 //!
-//! The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose working
-//! directory is `/srv`. Each `line` is the flags, and `variables` is the environment. The expected
-//! messages are in `etcd_dialect.golden`.
+//! `solder serve` ignores them. If that would change the membership, the data directory or the
+//! security, it lists the variable in `dropped_variables`, and refuses to create a new cluster. The
+//! working directory of the fake host is `/srv`.
 
 use std::path::Path;
 
 use solder_config::{Dialect, Settings};
 use test_support::golden;
 
-use super::{ConfigFile, flags, host, resolve};
+use super::{ConfigFile, fake_host_with_env, parse_flags, resolve};
 
-fn as_etcd(line: &str, variables: &str) -> Settings {
-    solder_config::resolve(&flags(line).with_dialect(Dialect::Etcd), &host(variables)).unwrap()
+fn settings_as_etcd(args: &str, variables: &str) -> Settings {
+    solder_config::resolve(
+        &parse_flags(args).with_dialect(Dialect::Etcd),
+        &fake_host_with_env(variables),
+    )
+    .unwrap()
 }
 
 #[test]
 fn uses_etcds_defaults_for_missing_and_empty_values() {
     // systemd sets `STATE_DIRECTORY`. `solder serve` would keep its data there, but etcd does not.
-    let settings = as_etcd("--data-dir= --config-file=", "ETCD_NAME= STATE_DIRECTORY=/nowhere");
+    let settings =
+        settings_as_etcd("--data-dir= --config-file=", "ETCD_NAME= STATE_DIRECTORY=/nowhere");
 
     assert_eq!(settings.name, "default");
     assert_eq!(settings.data_dir, Path::new("/srv/default.etcd"));
@@ -29,9 +31,9 @@ fn uses_etcds_defaults_for_missing_and_empty_values() {
 
 #[test]
 fn flags_and_solders_variables_override_etcds_variables() {
-    assert_eq!(as_etcd("", "ETCD_NAME=a").name, "a");
-    assert_eq!(as_etcd("", "ETCD_NAME=a SOLDER_NAME=b").name, "b");
-    assert_eq!(as_etcd("--name c", "ETCD_NAME=a SOLDER_NAME=b").name, "c");
+    assert_eq!(settings_as_etcd("", "ETCD_NAME=a").name, "a");
+    assert_eq!(settings_as_etcd("", "ETCD_NAME=a SOLDER_NAME=b").name, "b");
+    assert_eq!(settings_as_etcd("--name c", "ETCD_NAME=a SOLDER_NAME=b").name, "c");
 }
 
 /// As in etcd, a file that `--config-file` or `ETCD_CONFIG_FILE` names replaces the flags and
@@ -42,25 +44,26 @@ fn only_etcds_config_file_replaces_etcds_variables() {
     // Each name tells its source. `unit` stands for the variables of a systemd unit.
     let variables = "ETCD_NAME=unit ETCD_DATA_DIR=/unit";
 
-    let by_flag = as_etcd(&format!("{} --name flag", file.flag()), variables);
+    let by_flag = settings_as_etcd(&format!("{} --name flag", file.flag()), variables);
     assert_eq!(by_flag.data_dir, Path::new("/srv/file.etcd"));
     golden::assert_message("flag", &by_flag.warnings[0]);
 
-    let by_variable = as_etcd("", &format!("{variables} ETCD_CONFIG_FILE={}", file.path()));
+    let by_variable =
+        settings_as_etcd("", &format!("{variables} ETCD_CONFIG_FILE={}", file.path()));
     assert_eq!(by_variable.data_dir, Path::new("/srv/file.etcd"));
     golden::assert_message("variable", &by_variable.warnings[0]);
 
     // A file that Solder's own variable names follows Solder's rule: variables override the file.
     let by_solders_variable =
-        as_etcd("", &format!("{variables} SOLDER_CONFIG_FILE={}", file.path()));
+        settings_as_etcd("", &format!("{variables} SOLDER_CONFIG_FILE={}", file.path()));
     assert_eq!(by_solders_variable.name, "unit");
 }
 
 #[test]
 fn only_membership_storage_and_security_variables_count_as_dropped() {
-    // Unlike `as_etcd`, `resolve` reads the settings as `solder serve` does.
-    let dropped =
-        |line, variables| resolve(line, &host(variables)).unwrap().cluster.dropped_variables;
+    let dropped_by_solder_serve = |args, variables| {
+        resolve(args, &fake_host_with_env(variables)).unwrap().cluster.dropped_variables
+    };
 
     for variable in [
         "ETCD_INITIAL_CLUSTER_STATE=existing",
@@ -74,31 +77,35 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
         "ETCD_PEER_AUTO_TLS=true",
         "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379",
     ] {
-        assert_eq!(dropped("", variable).len(), 1, "{variable}");
+        assert_eq!(dropped_by_solder_serve("", variable).len(), 1, "{variable}");
     }
 
     // A flag normally makes the variable for the same setting irrelevant. The config file is the
     // exception, because another file need not have the same settings.
-    assert_eq!(dropped("--config-file /dev/null", "ETCD_CONFIG_FILE=/x"), ["ETCD_CONFIG_FILE"]);
+    assert_eq!(
+        dropped_by_solder_serve("--config-file /dev/null", "ETCD_CONFIG_FILE=/x"),
+        ["ETCD_CONFIG_FILE"]
+    );
 
     // These variables are harmless, have their default value, or are overridden by a flag. In the
     // first case, the flag names the same file.
-    for (line, variables) in [
+    for (args, variables) in [
         ("--config-file /dev/null", "ETCD_CONFIG_FILE=/dev/null"),
         ("", "ETCD_NAME=a ETCD_LOG_LEVEL=debug ETCD_UNSUPPORTED_ARCH=arm ETCD_PORT=1"),
         ("", "ETCD_DATA_DIR= ETCD_AUTO_TLS=0 ETCD_INITIAL_CLUSTER_STATE=new"),
         ("--data-dir /y", "ETCD_DATA_DIR=/x"),
     ] {
-        assert!(dropped(line, variables).is_empty(), "{variables}");
+        assert!(dropped_by_solder_serve(args, variables).is_empty(), "{variables}");
     }
 }
 
 #[test]
 fn reports_all_rejected_settings_together() {
     // Solder supports neither a separate WAL directory nor etcd's v2 API.
-    let host = host("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
+    let host = fake_host_with_env("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
 
-    let error = solder_config::resolve(&flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
+    let error =
+        solder_config::resolve(&parse_flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
 
     golden::assert_message("error", &error.to_string());
 }
@@ -108,7 +115,7 @@ fn advertises_a_unix_socket_only_if_there_is_no_other_url() {
     for (listen, advertised) in
         [("unix://a,http://127.0.0.1:1", "http://127.0.0.1:1"), ("unix://a", "unix://a")]
     {
-        let settings = as_etcd(&format!("--listen-client-urls={listen}"), "");
+        let settings = settings_as_etcd(&format!("--listen-client-urls={listen}"), "");
         assert_eq!(settings.clients.advertise_client_urls, [advertised]);
     }
 }

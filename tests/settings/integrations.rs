@@ -2,24 +2,23 @@
 //!
 //! pigpio is a network protocol for remote control of GPIO pins. It has no authentication, so an
 //! address that other machines can reach needs `--pigpio-allow`. `ADDRESS=BOARD` serves the pins of
-//! another board. The helpers take the flags of `solder serve`, and `report_for` returns what
-//! `solder check-config` prints. The expected errors are in `integrations.golden`.
+//! another board.
 
 use solder_edge::mqtt::Tls;
 use test_support::{assert_contains, golden};
 
-use super::{error_for, report_for, settings_for};
+use super::{check_config_report, error_for_flags, settings_for_flags};
 
 #[test]
 fn parses_pigpio_addresses() {
-    for (line, expected) in [
+    for (args, expected) in [
         ("--pigpio 127.0.0.1:8888,127.0.0.1:8889=kitchen", "127.0.0.1:8888 127.0.0.1:8889=kitchen"),
         ("--pigpio localhost", "127.0.0.1:8888"),
         ("--pigpio 8890", "127.0.0.1:8890"),
         ("--pigpio 0.0.0.0:8888 --pigpio-allow 10.0.0.7", "0.0.0.0:8888"),
     ] {
-        let settings = settings_for(line);
-        assert!(settings.devices.is_some(), "{line} should turn on GPIO");
+        let settings = settings_for_flags(args);
+        assert!(settings.devices.is_some(), "{args} should turn on GPIO");
 
         let mut listeners = Vec::new();
         for (address, board) in settings.integrations.pigpio.listen {
@@ -28,20 +27,20 @@ fn parses_pigpio_addresses() {
                 None => address.to_string(),
             });
         }
-        assert_eq!(listeners.join(" "), expected, "{line}");
+        assert_eq!(listeners.join(" "), expected, "{args}");
     }
 }
 
 #[test]
 fn rejects_invalid_and_unprotected_pigpio_addresses() {
-    for line in ["--pigpio here", "--pigpio 0.0.0.0:8888"] {
-        golden::assert_message(line, &error_for(line));
+    for args in ["--pigpio here", "--pigpio 0.0.0.0:8888"] {
+        golden::assert_message(args, &error_for_flags(args));
     }
 }
 
 #[test]
 fn parses_the_host_port_and_tls_of_an_mqtt_url() {
-    for (line, host, port, tls) in [
+    for (args, host, port, tls) in [
         ("--mqtt mqtt://10.0.0.5", "10.0.0.5", 1883, Tls::Off),
         ("--mqtt mqtt://house:se:cr@et@broker.local:1884/", "broker.local", 1884, Tls::Off),
         ("--mqtt mqtt://[fe80::1]", "fe80::1", 1883, Tls::Off),
@@ -53,25 +52,25 @@ fn parses_the_host_port_and_tls_of_an_mqtt_url() {
             Tls::Ca("/etc/solder/broker-ca.crt".into()),
         ),
     ] {
-        let broker = settings_for(line).integrations.mqtt.unwrap();
-        assert_eq!(broker.host, host, "{line}");
-        assert_eq!(broker.port, port, "{line}");
-        assert_eq!(broker.tls, tls, "{line}");
+        let broker = settings_for_flags(args).integrations.mqtt.unwrap();
+        assert_eq!(broker.host, host, "{args}");
+        assert_eq!(broker.port, port, "{args}");
+        assert_eq!(broker.tls, tls, "{args}");
     }
 }
 
 #[test]
 fn parses_the_credentials_of_an_mqtt_url() {
-    let anonymous = settings_for("--mqtt mqtt://10.0.0.5").integrations.mqtt.unwrap();
+    let anonymous = settings_for_flags("--mqtt mqtt://10.0.0.5").integrations.mqtt.unwrap();
     assert_eq!(anonymous.user, None);
 
-    let settings = settings_for("--mqtt mqtt://house:se:cr@et@broker.local:1884/");
+    let settings = settings_for_flags("--mqtt mqtt://house:se:cr@et@broker.local:1884/");
     assert_eq!(settings.integrations.mqtt.unwrap().user, Some(("house".into(), "se:cr@et".into())));
 }
 
 #[test]
 fn the_report_hides_the_mqtt_password() {
-    let report = report_for("--mqtt mqtt://house:secret@broker");
+    let report = check_config_report("--mqtt mqtt://house:secret@broker");
 
     assert_contains(&report, "mqtt = \"mqtt://broker:1883\"");
     assert!(!report.contains("secret"), "{report}");
@@ -80,7 +79,7 @@ fn the_report_hides_the_mqtt_password() {
 #[test]
 fn rejects_invalid_mqtt_urls() {
     // A CA suggests that the user expects TLS, but `mqtt://` would send the password unencrypted.
-    for line in ["--mqtt mqtt://broker --mqtt-ca ca.crt", "--mqtt http://broker"] {
-        golden::assert_message(line, &error_for(line));
+    for args in ["--mqtt mqtt://broker --mqtt-ca ca.crt", "--mqtt http://broker"] {
+        golden::assert_message(args, &error_for_flags(args));
     }
 }

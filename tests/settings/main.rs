@@ -1,10 +1,11 @@
 //! Tests of `solder_config::resolve`, which turns flags, environment variables, config files and
-//! board profiles into `Settings`. They run in this process, on a fake host: see [`host`].
+//! board profiles into `Settings`. They run in this process, on a fake host: see [`fake_host`].
 //!
 //! A *board profile* is a set of defaults for one kind of hardware, such as `rpi-4b`.
 
 mod check_report;
 mod data_dir;
+mod device_errors;
 mod devices;
 mod drop_ins;
 mod errors;
@@ -30,7 +31,7 @@ struct CommandLine {
 }
 
 /// Parses the flags of `solder serve`. The line is split at spaces, and quotes are kept.
-fn flags(line: &str) -> Flags {
+fn parse_flags(line: &str) -> Flags {
     let words = ["solder", "serve"].into_iter().chain(line.split_whitespace());
     let mut words = solder_config::normalize_args(words.map(OsString::from));
     // `normalize_args` needs the subcommand, but `CommandLine` has none.
@@ -38,9 +39,13 @@ fn flags(line: &str) -> Flags {
     CommandLine::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).flags
 }
 
-/// Describes a Raspberry Pi 4 whose working directory is `/srv`. `variables` is its environment,
-/// such as `"A=1 B=2"`.
-fn host(variables: &str) -> HostInfo {
+/// Describes a Raspberry Pi 4 whose working directory is `/srv`, with no environment variables.
+fn fake_host() -> HostInfo {
+    fake_host_with_env("")
+}
+
+/// Like [`fake_host`], with variables such as `"A=1 B=2"`.
+fn fake_host_with_env(variables: &str) -> HostInfo {
     let mut environment = Vec::new();
     for variable in variables.split_whitespace() {
         let (name, value) = variable.split_once('=').unwrap();
@@ -61,22 +66,23 @@ fn host(variables: &str) -> HostInfo {
 
 /// Returns the settings for these flags, or the error message.
 fn resolve(line: &str, host: &HostInfo) -> Result<Settings, String> {
-    solder_config::resolve(&flags(line), host).map_err(|error| error.to_string())
+    solder_config::resolve(&parse_flags(line), host).map_err(|error| error.to_string())
 }
 
 /// Returns the settings for valid flags, without any environment variables.
-fn settings_for(line: &str) -> Settings {
-    resolve(line, &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
+fn settings_for_flags(line: &str) -> Settings {
+    resolve(line, &fake_host()).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 /// Returns the error message for invalid flags.
-fn error_for(line: &str) -> String {
-    resolve(line, &host("")).expect_err(line)
+fn error_for_flags(line: &str) -> String {
+    resolve(line, &fake_host()).expect_err(line)
 }
 
 /// Returns what `solder check-config` prints for valid flags.
-fn report_for(line: &str) -> String {
-    solder_config::check(&flags(line), &host("")).unwrap_or_else(|error| panic!("{line}: {error}"))
+fn check_config_report(line: &str) -> String {
+    solder_config::check(&parse_flags(line), &fake_host())
+        .unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 /// A file called `solder.toml` in a temporary directory.
@@ -101,14 +107,14 @@ impl ConfigFile {
     }
 
     fn settings(&self) -> Settings {
-        settings_for(&self.flag())
+        settings_for_flags(&self.flag())
     }
 
     fn error(&self) -> String {
-        error_for(&self.flag())
+        error_for_flags(&self.flag())
     }
 
     fn report(&self) -> String {
-        report_for(&self.flag())
+        check_config_report(&self.flag())
     }
 }

@@ -1,8 +1,7 @@
 //! Board profiles, and the size limits of the store that depend on the board.
 //!
 //! A *profile* is a set of defaults for one kind of hardware, which `--board` selects. By default,
-//! there is none. The settings are resolved in this process for a fake host, a Raspberry Pi 4 whose
-//! working directory is `/srv`. It has 100 GiB of free space. The *report* is what `solder
+//! there is none. The fake host has 100 GiB of free space. The *report* is what `solder
 //! check-config` prints.
 
 use std::path::Path;
@@ -12,12 +11,12 @@ use solder_config::{DiskSpace, HostInfo, Profile, Settings};
 use solder_node::board::AutoCompaction;
 use test_support::golden;
 
-use super::{ConfigFile, error_for, flags, host, resolve, settings_for};
+use super::{ConfigFile, error_for_flags, fake_host, parse_flags, resolve, settings_for_flags};
 
 const MIB: u64 = 1 << 20;
 
 fn host_with_word_bits(word_bits: u32) -> HostInfo {
-    HostInfo { word_bits, ..host("") }
+    HostInfo { word_bits, ..fake_host() }
 }
 
 #[test]
@@ -61,14 +60,14 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
     for name in Profile::names() {
         for word_bits in [32, 64] {
             let host = host_with_word_bits(word_bits);
-            let line = format!("--board {name}");
-            let report = solder_config::check(&flags(&line), &host).unwrap();
+            let args = format!("--board {name}");
+            let report = solder_config::check(&parse_flags(&args), &host).unwrap();
 
             let from_report = resolve(&ConfigFile::new(&report).flag(), &host).unwrap();
 
             // Values in a file count as explicit, so Solder will not adjust them at run time. That
             // changes the following four fields, and nothing else.
-            let mut expected = resolve(&line, &host).unwrap();
+            let mut expected = resolve(&args, &host).unwrap();
             expected.is_default_name = false;
             expected.peers.has_explicit_timeouts = true;
             expected.store.is_retention_explicit = true;
@@ -83,8 +82,8 @@ fn the_report_for_each_profile_is_an_equivalent_config_file() {
 /// Neither has a profile, but `is_explicit` tells the server that the user has chosen that.
 #[test]
 fn choosing_no_profile_differs_from_the_default() {
-    assert!(settings_for("--board none").board.is_explicit);
-    assert!(!settings_for("").board.is_explicit);
+    assert!(settings_for_flags("--board none").board.is_explicit);
+    assert!(!settings_for_flags("").board.is_explicit);
 }
 
 #[test]
@@ -92,7 +91,7 @@ fn a_profile_can_be_a_file() {
     let profile =
         ConfigFile::new("description = 'a box'\nmax-connections = 7\nflush-interval = '1m'\n");
 
-    let settings = settings_for(&format!("--board {} --flush-interval 2s", profile.path()));
+    let settings = settings_for_flags(&format!("--board {} --flush-interval 2s", profile.path()));
 
     assert_eq!(settings.board.profile, Some(profile.path()));
     assert_eq!(settings.resources.connections_max, 7);
@@ -104,34 +103,67 @@ fn rejects_invalid_profile_files() {
     // A profile may only tune Solder for the hardware, so it may not set `data-dir`.
     for text in ["data-dir = 'x'", "max-connections = 0"] {
         let profile = ConfigFile::new(text);
-        golden::assert_message(text, &error_for(&format!("--board {}", profile.path())));
+        golden::assert_message(text, &error_for_flags(&format!("--board {}", profile.path())));
     }
 }
 
-/// The quota limits the size of the database. The map is the address space reserved for it. The
-/// default map is 16 GiB, or 1 GiB on a 32-bit system. The default quota (also written as 0) is 2
-/// GiB or half of the map, whichever is smaller. A larger explicit quota grows the map to twice its
-/// size. `rpi-zero-w` sets a quota of 128 MiB and a map of 512 MiB. `rpi-4b` sets 2 GiB and 4 GiB,
-/// which a 32-bit system caps at its defaults.
+struct Sizes {
+    /// The limit on the size of the database.
+    quota_mib: u64,
+    /// The address space that is reserved for the database.
+    map_mib: u64,
+}
+
+#[track_caller]
+fn assert_sizes(host: &HostInfo, args: &str, expected: Sizes) {
+    let settings = resolve(args, host).unwrap();
+    assert_eq!(settings.store.quota_bytes, Some(expected.quota_mib * MIB), "{args}");
+    assert_eq!(settings.resources.db_map_bytes_max, expected.map_mib * MIB, "{args}");
+}
+
+/// The default quota is 2 GiB or half of the map, whichever is smaller. A larger explicit quota
+/// grows the map to twice its size.
 #[test]
 fn the_quota_and_the_map_size_depend_on_each_other() {
-    for (line, word_bits, quota, map) in [
-        ("", 64, 2048 * MIB, 16_384 * MIB),
-        ("", 32, 512 * MIB, 1024 * MIB),
-        ("--quota-backend-bytes=0", 32, 512 * MIB, 1024 * MIB),
-        ("--quota-backend-bytes=64MiB", 32, 64 * MIB, 1024 * MIB),
-        ("--quota-backend-bytes=17179869184", 64, 16_384 * MIB, 32_768 * MIB),
-        ("--db-map-bytes=1GiB", 64, 512 * MIB, 1024 * MIB),
-        ("--board=rpi-zero-w", 32, 128 * MIB, 512 * MIB),
-        ("--board=rpi-zero-w --quota-backend-bytes=400MiB", 32, 400 * MIB, 800 * MIB),
-        ("--board=rpi-zero-w --quota-backend-bytes=0", 32, 256 * MIB, 512 * MIB),
-        ("--board=rpi-zero-w --db-map-bytes=128MiB", 32, 64 * MIB, 128 * MIB),
-        ("--board=rpi-4b", 64, 2048 * MIB, 4096 * MIB),
-        ("--board=rpi-4b", 32, 512 * MIB, 1024 * MIB),
+    let host = host_with_word_bits(64);
+
+    for (args, expected) in [
+        ("", Sizes { quota_mib: 2048, map_mib: 16_384 }),
+        ("--quota-backend-bytes=17179869184", Sizes { quota_mib: 16_384, map_mib: 32_768 }),
+        ("--db-map-bytes=1GiB", Sizes { quota_mib: 512, map_mib: 1024 }),
+        ("--board=rpi-4b", Sizes { quota_mib: 2048, map_mib: 4096 }),
     ] {
-        let settings = resolve(line, &host_with_word_bits(word_bits)).unwrap();
-        assert_eq!(settings.store.quota_bytes, Some(quota), "{line}, {word_bits} bits");
-        assert_eq!(settings.resources.db_map_bytes_max, map, "{line}, {word_bits} bits");
+        assert_sizes(&host, args, expected);
+    }
+}
+
+#[test]
+fn a_32_bit_system_has_a_smaller_map() {
+    let host = host_with_word_bits(32);
+
+    for (args, expected) in [
+        ("", Sizes { quota_mib: 512, map_mib: 1024 }),
+        // A quota of 0 selects the default.
+        ("--quota-backend-bytes=0", Sizes { quota_mib: 512, map_mib: 1024 }),
+        ("--quota-backend-bytes=64MiB", Sizes { quota_mib: 64, map_mib: 1024 }),
+        // The larger sizes of this profile are capped.
+        ("--board=rpi-4b", Sizes { quota_mib: 512, map_mib: 1024 }),
+    ] {
+        assert_sizes(&host, args, expected);
+    }
+}
+
+#[test]
+fn a_flag_for_one_size_adjusts_the_other_size_of_a_profile() {
+    let host = host_with_word_bits(32);
+
+    for (flag, expected) in [
+        ("", Sizes { quota_mib: 128, map_mib: 512 }),
+        ("--quota-backend-bytes=400MiB", Sizes { quota_mib: 400, map_mib: 800 }),
+        ("--quota-backend-bytes=0", Sizes { quota_mib: 256, map_mib: 512 }),
+        ("--db-map-bytes=128MiB", Sizes { quota_mib: 64, map_mib: 128 }),
+    ] {
+        assert_sizes(&host, &format!("--board=rpi-zero-w {flag}"), expected);
     }
 }
 
@@ -142,7 +174,7 @@ fn a_small_disk_lowers_only_the_quota_of_a_profile() {
             assert_eq!(data_dir, Path::new("/srv/default.solder"));
             Some(DiskSpace { free_bytes: 100 * MIB, database_bytes: 20 * MIB })
         },
-        ..host("")
+        ..fake_host()
     };
 
     // Half of the space that the database can use: 100 MiB that are free, and its own 20 MiB.
@@ -152,7 +184,7 @@ fn a_small_disk_lowers_only_the_quota_of_a_profile() {
 
 #[test]
 fn rejects_sizes_that_do_not_fit_a_32_bit_address_space() {
-    for line in ["--quota-backend-bytes=2147483648", "--db-map-bytes=2GiB"] {
-        golden::assert_message(line, &resolve(line, &host_with_word_bits(32)).unwrap_err());
+    for args in ["--quota-backend-bytes=2147483648", "--db-map-bytes=2GiB"] {
+        golden::assert_message(args, &resolve(args, &host_with_word_bits(32)).unwrap_err());
     }
 }

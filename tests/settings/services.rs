@@ -1,16 +1,14 @@
 //! The `[service.NAME]` tables of the config file, and the settings for finding services by DNS.
 //!
 //! A *service* is a program on a board, such as a web server, that Solder registers in the cluster
-//! and checks for health. Several *instances* with different IDs can share one service name.
-//! `ConfigFile` writes a temporary file and resolves it in this process. The parser is more lenient
-//! than TOML: quotes are optional, and keys ignore letter case. The expected errors are in
-//! `services.golden`, which also shows what is wrong with each input.
+//! and checks for health. Several *instances* with different IDs can share one service name. The
+//! parser is more lenient than TOML: quotes are optional, and keys ignore letter case.
 
 use std::time::Duration;
 
 use test_support::{assert_contains, golden};
 
-use super::{ConfigFile, error_for, settings_for};
+use super::{ConfigFile, error_for_flags, settings_for_flags};
 
 /// Checks that the report of `check-config` is a config file that defines the same services.
 #[track_caller]
@@ -123,7 +121,7 @@ fn instances_of_one_service_keep_their_commas_through_check_config() {
 fn dns_is_on_by_default_with_mdns_discovery_a_profile_or_a_service() {
     let file_with_service = ConfigFile::new("[service.web]\nport = 80");
 
-    for (line, expected) in [
+    for (args, expected) in [
         ("", ""),
         ("--discovery mdns", "127.0.0.1:8600"),
         ("--board rpi-4b", "127.0.0.1:8600"),
@@ -131,16 +129,16 @@ fn dns_is_on_by_default_with_mdns_discovery_a_profile_or_a_service() {
         ("--dns 53", "127.0.0.1:53"),
         ("--dns localhost,10.0.0.7:53", "127.0.0.1:8600 10.0.0.7:53"),
     ] {
-        let services = settings_for(line).services;
+        let services = settings_for_flags(args).services;
         let addresses: Vec<String> = services.dns.iter().map(ToString::to_string).collect();
-        assert_eq!(addresses.join(" "), expected, "{line}");
-        assert!(services.mdns_enabled, "{line}");
+        assert_eq!(addresses.join(" "), expected, "{args}");
+        assert!(services.mdns_enabled, "{args}");
     }
 }
 
 #[test]
 fn dns_and_mdns_can_be_turned_off() {
-    let services = settings_for("--discovery mdns --dns off --no-mdns").services;
+    let services = settings_for_flags("--discovery mdns --dns off --no-mdns").services;
 
     assert!(services.dns.is_empty());
     assert!(!services.mdns_enabled);
@@ -148,5 +146,5 @@ fn dns_and_mdns_can_be_turned_off() {
 
 #[test]
 fn rejects_an_invalid_dns_address() {
-    golden::assert_message("--dns here", &error_for("--dns here"));
+    golden::assert_message("--dns here", &error_for_flags("--dns here"));
 }

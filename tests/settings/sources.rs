@@ -1,10 +1,8 @@
 //! Where settings come from. In order of priority: flags, environment variables, the config file,
-//! the board profile, and the defaults.
+//! the board profile (defaults for one kind of hardware), and the defaults.
 //!
-//! A *board profile* is a set of defaults for one kind of hardware. The settings are resolved in
-//! this process for a fake host, a Raspberry Pi 4 whose working directory is `/srv`. `host` takes
-//! its environment variables. The *report* is what `solder check-config` prints. A *discovery
-//! service* is a server through which new boards find their cluster.
+//! The settings are resolved in this process for a fake Raspberry Pi 4, whose working directory is
+//! `/srv`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +11,7 @@ use solder_config::{Flags, Settings};
 use solder_node::board::AutoCompaction;
 use test_support::{assert_contains, golden, repo_path};
 
-use super::{ConfigFile, host, report_for, resolve, settings_for};
+use super::{ConfigFile, check_config_report, fake_host_with_env, resolve, settings_for_flags};
 
 const ZERO_W_CONFIG: &str = "heartbeat-interval = 30\nboard = \"rpi-zero-w\"\n";
 
@@ -23,7 +21,7 @@ fn the_source_with_the_highest_priority_wins() {
     let empty_file = ConfigFile::new("");
 
     // The default is 100 ms, and the profile `rpi-zero-w` sets 500 ms.
-    for (line, variables, heartbeat_ms) in [
+    for (args, variables, heartbeat_ms) in [
         ("", "", 100),
         ("--board rpi-zero-w", "", 500),
         ("EMPTY --board rpi-zero-w", "", 500),
@@ -34,12 +32,12 @@ fn the_source_with_the_highest_priority_wins() {
         ("", "SOLDER_BOARD=rpi-zero-w", 500),
         ("FILE --board none", "", 30),
     ] {
-        let line = line.replace("FILE", &file.flag()).replace("EMPTY", &empty_file.flag());
-        let settings = resolve(&line, &host(variables)).unwrap();
+        let args = args.replace("FILE", &file.flag()).replace("EMPTY", &empty_file.flag());
+        let settings = resolve(&args, &fake_host_with_env(variables)).unwrap();
         assert_eq!(
             settings.peers.heartbeat_interval.as_millis(),
             heartbeat_ms,
-            "{line} {variables}"
+            "{args} {variables}"
         );
     }
 }
@@ -48,19 +46,21 @@ fn the_source_with_the_highest_priority_wins() {
 fn variables_select_the_config_file() {
     let file = ConfigFile::new(ZERO_W_CONFIG);
 
-    let settings = resolve("", &host(&format!("SOLDER_CONFIG_FILE={}", file.path()))).unwrap();
+    let settings =
+        resolve("", &fake_host_with_env(&format!("SOLDER_CONFIG_FILE={}", file.path()))).unwrap();
     assert_eq!(settings.board.profile.as_deref(), Some("rpi-zero-w"));
     assert_eq!(settings.peers.heartbeat_interval.as_millis(), 30);
 
-    let systemd = host(&format!("CONFIGURATION_DIRECTORY={}", file.dir.path().display()));
+    let systemd =
+        fake_host_with_env(&format!("CONFIGURATION_DIRECTORY={}", file.dir.path().display()));
     assert_eq!(resolve("", &systemd).unwrap(), settings);
 }
 
 #[test]
 fn the_config_directory_of_systemd_is_optional() {
-    let systemd = host("CONFIGURATION_DIRECTORY=/nowhere");
+    let systemd = fake_host_with_env("CONFIGURATION_DIRECTORY=/nowhere");
 
-    assert_eq!(resolve("", &systemd).unwrap(), settings_for(""));
+    assert_eq!(resolve("", &systemd).unwrap(), settings_for_flags(""));
 }
 
 #[test]
@@ -103,24 +103,25 @@ fn rejects_a_file_in_a_legacy_encoding() {
 fn the_discovery_url_may_be_in_a_file_or_quoted_and_its_secret_is_not_reported() {
     // The path is the discovery token, and the part after `#` is the secret.
     let url = "http://10.0.0.9/0123456789abcdef0123456789abcdef#ffeeddccbbaa99887766554433221100";
-    let expected = settings_for(&format!("--discovery {url}"));
+    let expected = settings_for_flags(&format!("--discovery {url}"));
     // The file has a byte order mark, angle brackets and a Windows line ending around the URL.
     let file = ConfigFile::new(format!("\u{feff}<{url}>\r\n"));
 
     for value in [file.path(), url.replace('#', "%23"), format!("“{url}”")] {
-        let line = format!("--discovery {value}");
-        assert_eq!(settings_for(&line), expected, "{value}");
+        let args = format!("--discovery {value}");
+        assert_eq!(settings_for_flags(&args), expected, "{value}");
 
-        let report = report_for(&line);
+        let report = check_config_report(&args);
         assert_contains(&report, "discovery = \"http://10.0.0.9/0123");
         assert!(!report.contains("ffeedd"), "{report}");
     }
 }
 
-/// Returns the settings of a standalone discovery service.
+/// Returns the settings of a standalone discovery service, through which new boards find their
+/// cluster.
 fn discovery_settings(flags: &[(&'static str, &str)], variables: &str) -> Settings {
     let flags = flags.iter().map(|(name, value)| (*name, Some(value.to_string())));
-    solder_config::resolve(&Flags::for_discovery(flags), &host(variables)).unwrap()
+    solder_config::resolve(&Flags::for_discovery(flags), &fake_host_with_env(variables)).unwrap()
 }
 
 #[test]
@@ -156,17 +157,17 @@ fn a_discovery_service_reads_the_same_flags_and_variables() {
 
 #[test]
 fn a_member_serves_public_discovery_only_on_request() {
-    let defaults = settings_for("");
+    let defaults = settings_for_flags("");
     assert!(!defaults.api.discovery_only && !defaults.api.discovery_public);
 
-    assert!(settings_for("--discovery-public").api.discovery_public);
+    assert!(settings_for_flags("--discovery-public").api.discovery_public);
 }
 
 #[test]
 fn the_packaged_example_is_valid() {
     let path = repo_path("systemd/solder.toml");
 
-    let settings = settings_for(&format!("--config-file {}", path.display()));
+    let settings = settings_for_flags(&format!("--config-file {}", path.display()));
 
     // The example has `board = "auto"`, which detects the fake host's model.
     assert_eq!(settings.board.profile.as_deref(), Some("rpi-4b"));

@@ -1,39 +1,38 @@
-//! How the text of flags is parsed into values, and what the defaults are.
+//! How the flags of `solder serve` are parsed into values, and what the defaults are.
 //!
-//! `settings_for` resolves flags of `solder serve` in this process. It splits them at spaces, and
-//! keeps quotes. Most flags come from etcd, which is written in Go. `--board` selects a *profile*,
-//! a set of defaults for one kind of hardware.
+//! Most flags come from etcd, which is written in Go. No shell processes the flags here, so they
+//! keep their quotes. `--board` selects a set of defaults for one kind of hardware.
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Parser as _;
 use clap::error::ErrorKind;
 use solder_base::logging;
 use solder_node::board::AutoCompaction;
 use test_support::assert_contains;
 
-use super::{CommandLine, settings_for};
+use super::{CommandLine, settings_for_flags};
 
 #[test]
 fn accepts_the_flag_syntax_of_go() {
-    for line in
+    for args in
         ["--name x", "--name=x", "-name x", "-name=x", "--name y --name x", "--name=y -name x"]
     {
-        assert_eq!(settings_for(line).name, "x", "{line}");
+        assert_eq!(settings_for_flags(args).name, "x", "{args}");
     }
 
-    for (line, expected) in [
+    for (args, expected) in [
         ("", true),
         ("--strict-reconfig-check", true),
         ("--strict-reconfig-check=false", false),
         ("-strict-reconfig-check=F", false),
         ("--strict-reconfig-check=0 --strict-reconfig-check=1", true),
     ] {
-        assert_eq!(settings_for(line).cluster.strict_reconfig_check, expected, "{line}");
+        assert_eq!(settings_for_flags(args).cluster.strict_reconfig_check, expected, "{args}");
     }
 
     // A negative number is a value, not a flag. As in etcd, a negative quota means no quota.
-    assert_eq!(settings_for("--quota-backend-bytes -1").store.quota_bytes, None);
+    assert_eq!(settings_for_flags("--quota-backend-bytes -1").store.quota_bytes, None);
 }
 
 #[test]
@@ -47,19 +46,19 @@ fn suggests_the_correct_flag_for_a_typo() {
 
 #[test]
 fn parses_listen_addresses() {
-    for (line, expected) in [
+    for (args, expected) in [
         ("", vec!["127.0.0.1:2379"]),
         ("--listen-client-urls http://localhost:0,http://[::1]:7", vec!["127.0.0.1:0", "[::1]:7"]),
     ] {
-        let addresses = settings_for(line).clients.listen_client;
+        let addresses = settings_for_flags(args).clients.listen_client;
         let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        assert_eq!(addresses, expected, "{line}");
+        assert_eq!(addresses, expected, "{args}");
     }
 }
 
 #[test]
 fn advertised_client_urls_default_to_the_listen_urls() {
-    for (line, expected) in [
+    for (args, expected) in [
         ("", "http://localhost:2379"),
         ("--listen-client-urls http://10.0.0.7:1", "http://10.0.0.7:1"),
         ("--listen-client-urls http://0.0.0.0:1,http://[::]:1", "http://0.0.0.0:1 http://[::]:1"),
@@ -72,13 +71,17 @@ fn advertised_client_urls_default_to_the_listen_urls() {
         ("--advertise-client-urls http://0.0.0.0:1", "http://0.0.0.0:1"),
         ("--advertise-client-urls http://a:1,http://b:1", "http://a:1 http://b:1"),
     ] {
-        assert_eq!(settings_for(line).clients.advertise_client_urls.join(" "), expected, "{line}");
+        assert_eq!(
+            settings_for_flags(args).clients.advertise_client_urls.join(" "),
+            expected,
+            "{args}"
+        );
     }
 }
 
 #[test]
 fn advertised_peer_urls_default_to_the_initial_cluster() {
-    for (line, expected) in [
+    for (args, expected) in [
         ("", "http://localhost:2380"),
         ("--initial-cluster default=http://a:1", "http://a:1"),
         (
@@ -87,7 +90,11 @@ fn advertised_peer_urls_default_to_the_initial_cluster() {
             "http://a:1 http://b:1",
         ),
     ] {
-        assert_eq!(settings_for(line).peers.advertise_peer_urls.join(" "), expected, "{line}");
+        assert_eq!(
+            settings_for_flags(args).peers.advertise_peer_urls.join(" "),
+            expected,
+            "{args}"
+        );
     }
 }
 
@@ -95,7 +102,7 @@ fn advertised_peer_urls_default_to_the_initial_cluster() {
 fn parses_auto_compaction() {
     let hours = |count| Some(AutoCompaction::Periodic(Duration::from_hours(count)));
 
-    for (line, expected) in [
+    for (args, expected) in [
         ("", None),
         ("--auto-compaction-retention=0", None),
         ("--auto-compaction-retention=0s", None),
@@ -110,30 +117,33 @@ fn parses_auto_compaction() {
         ("--board=rpi-5", hours(1)),
         ("--board=rpi-5 --auto-compaction-retention=0", None),
     ] {
-        assert_eq!(settings_for(line).store.auto_compaction, expected, "{line}");
+        assert_eq!(settings_for_flags(args).store.auto_compaction, expected, "{args}");
     }
 }
 
 #[test]
 fn splits_lists_at_commas() {
-    assert_eq!(settings_for("--cors http://a,https://b:1").api.cors, ["http://a", "https://b:1"]);
-    assert_eq!(settings_for("--host-whitelist a,b").api.host_whitelist, ["a", "b"]);
+    assert_eq!(
+        settings_for_flags("--cors http://a,https://b:1").api.cors,
+        ["http://a", "https://b:1"]
+    );
+    assert_eq!(settings_for_flags("--host-whitelist a,b").api.host_whitelist, ["a", "b"]);
 }
 
 #[test]
 fn parses_the_watch_progress_interval() {
     // 0 selects the default of ten minutes.
-    let default = settings_for("--watch-progress-notify-interval 0");
+    let default = settings_for_flags("--watch-progress-notify-interval 0");
     assert_eq!(default.api.watch_progress_interval, Duration::from_secs(600));
 
-    let old_name = settings_for("--experimental-watch-progress-notify-interval 5s");
+    let old_name = settings_for_flags("--experimental-watch-progress-notify-interval 5s");
     assert_eq!(old_name.api.watch_progress_interval, Duration::from_secs(5));
 }
 
 #[test]
 fn parses_log_options() {
     // Solder has no log level above "error", so etcd's `fatal` turns the log off.
-    let settings = settings_for("--log-level=fatal --log-format=json");
+    let settings = settings_for_flags("--log-level=fatal --log-format=json");
 
     let expected = logging::Options { level: log::LevelFilter::Off, format: logging::Format::Json };
     assert_eq!(settings.log, expected);
@@ -141,7 +151,7 @@ fn parses_log_options() {
 
 #[test]
 fn accepts_other_units_letter_case_and_quotes() {
-    for (line, plain) in [
+    for (args, plain) in [
         (
             "--heartbeat-interval=100ms --election-timeout=2S",
             "--heartbeat-interval=100 --election-timeout=2000",
@@ -170,13 +180,13 @@ fn accepts_other_units_letter_case_and_quotes() {
             "--initial-cluster=a=http://a:1,b=http://b:1 --name=a",
         ),
     ] {
-        assert_eq!(settings_for(line), settings_for(plain), "{line}");
+        assert_eq!(settings_for_flags(args), settings_for_flags(plain), "{args}");
     }
 }
 
 #[test]
 fn stating_a_default_changes_nothing() {
-    for line in [
+    for args in [
         "--force-new-cluster=false --unsafe-no-fsync=false --client-cert-auth=false \
          --auto-tls=f --enable-v2=false",
         "--wal-dir= --discovery= --cert-file= --trusted-ca-file= --peer-cert-file= \
@@ -184,6 +194,6 @@ fn stating_a_default_changes_nothing() {
         "--initial-cluster-state=new --initial-cluster-token=etcd-cluster",
         "--listen-peer-urls http://localhost:2380 --quota-backend-bytes=2147483648",
     ] {
-        assert_eq!(settings_for(line), settings_for(""), "{line}");
+        assert_eq!(settings_for_flags(args), settings_for_flags(""), "{args}");
     }
 }

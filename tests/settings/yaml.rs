@@ -6,13 +6,13 @@
 use solder_config::Settings;
 use test_support::golden;
 
-use super::{ConfigFile, settings_for};
+use super::{ConfigFile, settings_for_flags};
 
 /// Checks that the file has the same effect as the flags. Warnings differ, as they name the source.
 #[track_caller]
 fn assert_same_as_flags(text: &str, flags: &str) {
     let actual = ConfigFile::new(text).settings();
-    let expected = Settings { warnings: actual.warnings.clone(), ..settings_for(flags) };
+    let expected = Settings { warnings: actual.warnings.clone(), ..settings_for_flags(flags) };
     assert_eq!(actual, expected, "{text:?}");
 }
 
