@@ -6,378 +6,356 @@ bridge silently drops its packets. The exit status is 1 if a short gap removed o
 """
 
 import argparse
+import functools
 import json
 import os
 import re
 import socket
 import statistics
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent
-PARTS = ["load", "detection", "gaps", "profiles"]
-BOARDS = [1, 2, 3, 4]
+from harness import (
+    ROOT,
+    Process,
+    cached_path,
+    in_parallel,
+    isolate,
+    markdown_table,
+    role_of,
+    run,
+    run_silently,
+    wait_until,
+)
+from network import DNS_PORT, Board, Lan, resolve_forever, resolves
+
+PARTS = ["load", "detection", "profiles", "gaps"]
+ROLES = ["follower", "learner", "leader"]
 SLOW_PROFILES = ["rpi-3b", "rpi-zero-w"]
+ROUNDS = 3
 SERVICES = 100
 INSTANCES = 1000
 WAITERS = 200
-QUERIES_IN_FLIGHT = 32
-LOAD_S = 5
+LOAD_S = 3
 GAP_S = 3
+# Connections and relays recover within this time, so that one round does not affect the next.
+SETTLE_S = 5
+API_PORT = 8500
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
-Figures = dict[str, str]
+# The cells of one product's column, by the title of their row.
+Column = dict[str, str]
 
 
-def run(*command: str | Path) -> str:
-    return subprocess.run(command, check=True, text=True, capture_output=True).stdout
+def consul_binary() -> str:
+    def install() -> str:
+        run(ROOT / "tests/clients/consul/run.sh", "--install")
+        cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+        return f"{cache}/solder-clients/consul-1.7.3/bin/consul"
+
+    return cached_path("CONSUL", install)
 
 
-def ip(arguments: str) -> None:
-    run("ip", *arguments.split())
-
-
-def address(board: int) -> str:
-    return f"10.7.0.{board}"
-
-
-def wait_for(what: str, condition: Callable[[], object], interval_s: float = 0.2) -> None:
-    deadline = time.monotonic() + 180
-    while time.monotonic() < deadline:
-        with suppress(OSError, subprocess.CalledProcessError):
-            if condition():
-                return
-        time.sleep(interval_s)
-    sys.exit(f"timed out waiting until {what}")
-
-
-def create_network(rto_min_ms: int) -> None:
-    run("mount", "-t", "tmpfs", "none", "/run")
-    ip("link set lo up")
-    ip("link add lan address 02:00:00:00:00:64 up type bridge")
-    ip("address add 10.7.0.100/24 dev lan")
-
-    for board in BOARDS:
-        ip(f"netns add b{board}")
-        ip(f"link add port{board} type veth peer name eth0 netns b{board}")
-        ip(f"link set port{board} master lan up")
-        ip(f"-n b{board} link set lo up")
-        ip(f"-n b{board} link set eth0 up")
-        ip(f"-n b{board} address add {address(board)}/24 dev eth0")
-        ip(f"-n b{board} route replace 10.7.0.0/24 dev eth0 rto_min {rto_min_ms}ms")
-
-
-@contextmanager
-def disconnected(board: int) -> Iterator[None]:
-    ip(f"link set port{board} nomaster")
-    yield
-    ip(f"link set port{board} master lan")
-
-
-def dns_query(name: str) -> bytes:
-    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
-    return struct.pack(">6H", 1, 0, 1, 0, 0, 0) + labels + struct.pack(">BHH", 0, 1, 1)
-
-
-def dns_socket(board: int) -> socket.socket:
-    client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    client.settimeout(5)
-    client.connect((address(board), 8600))
-    return client
-
-
-def has_answer(response: bytes) -> bool:
-    return response[6:8] != b"\0\0"
+def call_consul_api(board: Board, path: str, body: object = None) -> Any:
+    """Sends a GET, or a PUT if there is a body."""
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"http://{board.host}:{API_PORT}/v1/{path}", data, method="PUT" if data else "GET")
+    with HTTP.open(request, timeout=30) as response:
+        return json.loads(response.read() or "null")
 
 
 class Cluster(ABC):
-    """Servers of one product. In a cluster of four, board N has the service `onN`."""
+    """Servers of one product. In a cluster of four, each board has a service that is named after the board."""
 
     domain: str
 
-    def __init__(self, binary: str) -> None:
+    def __init__(self, binary: str, boards: list[Board]) -> None:
         self.binary = binary
-        self.directory = tempfile.TemporaryDirectory()
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.boards = boards
+        self.stack = ExitStack()
+        self.directory = self.stack.enter_context(tempfile.TemporaryDirectory())
+        self.processes: list[Process] = []
 
     @abstractmethod
     def start_alone(self) -> None:
-        """Starts board 1, with Consul's API on port 8500."""
+        """Starts the first board, which serves Consul's API."""
 
     @abstractmethod
     def start_four(self) -> None:
         """Starts three voters and a board that does not vote."""
 
     @abstractmethod
-    def roles(self) -> dict[str, int]:
-        """Returns a board for each of "leader", "follower" and "learner"."""
+    def roles(self) -> dict[str, Board]:
+        """Returns a board for each of `ROLES`."""
 
-    def spawn(self, board: int, *arguments: str) -> None:
-        data_dir = f"{self.directory.name}/b{board}"
-        command = ["ip", "netns", "exec", f"b{board}", self.binary, *arguments, f"--data-dir={data_dir}"]
-        with Path(f"{data_dir}.log").open("w") as log:
-            self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+    def spawn(self, board: Board, *arguments: str) -> None:
+        command = board.command(self.binary, *arguments, f"--data-dir={self.directory}/{board.name}")
+        process = Process(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.processes.append(self.stack.enter_context(process))
 
     def close(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait()
-        self.directory.cleanup()
+        self.stack.close()
 
-    def resolves(self, observer: int, service: str) -> bool:
-        with dns_socket(observer) as client:
-            client.send(dns_query(f"{service}.{self.domain}"))
-            return has_answer(client.recv(4096))
+    def lists(self, observer: Board, board: Board) -> bool:
+        """Returns whether the observer's DNS has the board's service."""
+        return resolves(observer.host, f"on-{board.name}.{self.domain}")
 
-    def settle(self) -> None:
-        wait_for("all services resolve", lambda: all(self.resolves(a, f"on{b}") for a in BOARDS for b in BOARDS))
-        wait_for("the roles are assigned", lambda: len(self.roles()) == 3)
-        # Let connections and relays recover, so that one round does not affect the next.
-        time.sleep(5)
+    def lists_all(self, observer: Board) -> bool:
+        return all(self.lists(observer, board) for board in self.boards)
+
+    def pick_boards(self, role: str, phase_s: float) -> tuple[Board, Board]:
+        """Returns a board with this role and an observer. The delay varies the phase of the board's timers."""
+        wait_until("all services resolve", lambda: all(map(self.lists_all, self.boards)), interval_s=0.2)
+        wait_until("the roles are assigned", lambda: len(self.roles()) == len(ROLES), interval_s=0.5)
+        time.sleep(SETTLE_S)
+        roles = self.roles()
+        time.sleep(phase_s)
+        return roles[role], roles["follower" if role == "leader" else "leader"]
 
     def memory(self) -> str:
-        status = Path(f"/proc/{self.processes[0].pid}/status").read_text()
-        kibibytes = int(re.findall(r"RssAnon:\s+(\d+)", status)[0])
-        return f"{kibibytes * 1024 / 1e6:.1f} MB"
-
-
-def call(board: int, path: str, body: object = None) -> Any:
-    """Sends a GET, or with a body a PUT, to Consul's API."""
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"http://{address(board)}:8500/v1/{path}", data, method="PUT" if data else "GET")
-    with HTTP.open(request, timeout=30) as response:
-        return json.loads(response.read() or "null")
+        return f"{self.processes[0].anonymous_bytes() / 1e6:.1f} MB"
 
 
 class Solder(Cluster):
     domain = "solder.internal"
 
-    def __init__(self, binary: str, *flags: str) -> None:
-        super().__init__(binary)
-        self.flags = flags
+    def __init__(self, binary: str, boards: list[Board], profile: str | None = None) -> None:
+        super().__init__(binary, boards)
+        self.flags = [f"--board={profile}"] if profile else []
 
-    def command(self, board: int, *arguments: str) -> str:
-        return run("ip", "netns", "exec", f"b{board}", self.binary, *arguments)
+    def command(self, board: Board, *arguments: str) -> str:
+        return run_silently(*board.command(self.binary, *arguments))
 
-    def serve(self, board: int, *flags: str) -> None:
-        self.spawn(board, "serve", f"--name=b{board}", "--no-mdns", f"--dns={address(board)}:8600", *self.flags, *flags)
+    def serve(self, board: Board, *flags: str) -> None:
+        dns = f"--dns={board.host}:{DNS_PORT}"
+        self.spawn(board, "serve", f"--name={board.name}", "--no-mdns", dns, *self.flags, *flags)
 
     def start_alone(self) -> None:
-        url = f"http://{address(1)}:8500"
-        self.serve(1, f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
+        url = f"http://{self.boards[0].host}:{API_PORT}"
+        self.serve(self.boards[0], f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
 
-    def start_board(self, board: int, *flags: str) -> None:
+    def start_board(self, board: Board, *flags: str) -> None:
         self.serve(board, *flags)
-        wait_for(f"board {board} serves", lambda: self.command(board, "put", "ready", "yes"))
-        self.command(board, "service", "add", f"on{board}", "--port=80", "--check=off")
+        wait_until(f"{board.name} serves", lambda: self.command(board, "put", "ready", "yes"), interval_s=0.2)
+        self.command(board, "service", "add", f"on-{board.name}", "--port=80", "--check=off")
 
     def start_four(self) -> None:
-        self.start_board(1)
-        for board in BOARDS[1:]:
-            url = re.findall(r"https://\S+", self.command(1, "invite"))[0]
+        first, *others = self.boards
+        self.start_board(first)
+        for board in others:
+            url = re.findall(r"https://\S+", self.command(first, "invite"))[0]
             self.start_board(board, f"--discovery={url}")
 
-    def roles(self) -> dict[str, int]:
-        roles = {}
-        for board in BOARDS:
-            status = json.loads(self.command(board, "endpoint", "status", "-w", "json"))[0]["Status"]
-            if status.get("isLearner"):
-                roles["learner"] = board
-            elif status.get("leader") == status["header"]["member_id"]:
-                roles["leader"] = board
-            else:
-                roles["follower"] = board
-        return roles
+    def roles(self) -> dict[str, Board]:
+        def status(board: Board) -> Any:
+            return json.loads(self.command(board, "endpoint", "status", "-w", "json"))[0]["Status"]
+
+        return {role_of(status(board)): board for board in self.boards}
 
 
 class Consul(Cluster):
     domain = "service.consul"
 
-    def agent(self, board: int, *flags: str) -> None:
+    def agent(self, board: Board, *flags: str) -> None:
         settings = ["-hcl=disable_update_check = true", "-hcl=limits { http_max_conns_per_client = 1000 }"]
-        addresses = [f"-bind={address(board)}", f"-client={address(board)}"]
-        self.spawn(board, "agent", f"-node=b{board}", *addresses, *settings, *flags)
+        addresses = [f"-bind={board.host}", f"-client={board.host}"]
+        self.spawn(board, "agent", f"-node={board.name}", *addresses, *settings, *flags)
 
     def start_alone(self) -> None:
-        self.agent(1, "-server", "-bootstrap")
+        self.agent(self.boards[0], "-server", "-bootstrap")
 
     def start_four(self) -> None:
-        for board in BOARDS:
-            role = [] if board == BOARDS[-1] else ["-server", "-bootstrap-expect=3"]
-            service = f'-hcl=service {{ name = "on{board}", port = 80 }}'
-            self.agent(board, f"-retry-join={address(1)}", "-retry-interval=1s", service, *role)
+        for board in self.boards:
+            server = [] if board == self.boards[-1] else ["-server", "-bootstrap-expect=3"]
+            service = f'-hcl=service {{ name = "on-{board.name}", port = 80 }}'
+            self.agent(board, f"-retry-join={self.boards[0].host}", "-retry-interval=1s", service, *server)
 
-    def roles(self) -> dict[str, int]:
-        leader = call(1, "status/leader")
-        roles = {"learner": BOARDS[-1]}
-        for board in BOARDS[:-1]:
-            roles["leader" if leader == f"{address(board)}:8300" else "follower"] = board
-        return roles
+    def roles(self) -> dict[str, Board]:
+        *servers, client = self.boards
+        leader = call_consul_api(servers[0], "status/leader")
+        roles = {"leader" if leader == f"{board.host}:8300" else "follower": board for board in servers}
+        return roles | {"learner": client}
+
+
+NewCluster = Callable[[list[Board]], Cluster]
 
 
 def dns_rate(cluster: Cluster) -> float:
-    queries = [dns_query(f"s{number}.{cluster.domain}") for number in range(SERVICES)]
-    with dns_socket(1) as client:
-        for query in queries[:QUERIES_IN_FLIGHT]:
-            client.send(query)
-
-        answered = 0
-        end = time.monotonic() + LOAD_S
-        while time.monotonic() < end:
-            answered += has_answer(client.recv(4096))
-            client.send(queries[answered % SERVICES])
-    return answered / LOAD_S
+    names = [f"s{number}.{cluster.domain}" for number in range(SERVICES)]
+    responses = resolve_forever(cluster.boards[0].host, names)
+    count = 0
+    end = time.monotonic() + LOAD_S
+    while time.monotonic() < end:
+        next(responses)
+        count += 1
+    return count / LOAD_S
 
 
-def open_blocking_query(service: str) -> socket.socket:
+def open_blocking_query(board: Board, service: str) -> socket.socket:
     path = f"/v1/health/service/{service}"
-    with HTTP.open(f"http://{address(1)}:8500{path}", timeout=30) as response:
+    with HTTP.open(f"http://{board.host}:{API_PORT}{path}", timeout=30) as response:
         index = response.headers["X-Consul-Index"]
 
-    client = socket.create_connection((address(1), 8500))
-    client.sendall(f"GET {path}?index={index} HTTP/1.1\r\nHost: {address(1)}\r\n\r\n".encode())
+    client = socket.create_connection((board.host, API_PORT))
+    client.sendall(f"GET {path}?index={index} HTTP/1.1\r\nHost: {board.host}\r\n\r\n".encode())
     return client
 
 
-def measure_load(cluster: Cluster) -> Figures:
-    cluster.start_alone()
-    wait_for("there is a leader", lambda: call(1, "status/leader"))
-    figures = {"Anonymous memory without services": cluster.memory()}
-
+def register_instances(board: Board) -> None:
     def register(number: int) -> None:
-        call(1, "agent/service/register", {"Name": f"s{number % SERVICES}", "ID": f"i{number}", "Port": 1000 + number})
+        instance = {"Name": f"s{number % SERVICES}", "ID": f"i{number}", "Port": 1000 + number}
+        call_consul_api(board, "agent/service/register", instance)
+
+    def listed() -> int:
+        return len(call_consul_api(board, f"catalog/node/{board.name}")["Services"])
 
     with ThreadPoolExecutor(max_workers=16) as pool:
         list(pool.map(register, range(INSTANCES)))
-    wait_for("all instances are listed", lambda: len(call(1, "catalog/node/b1")["Services"]) >= INSTANCES)
+    wait_until("all instances are listed", lambda: listed() >= INSTANCES, interval_s=0.2)
 
+
+def measure_load(cluster: Cluster) -> Column:
+    [board] = cluster.boards
+    cluster.start_alone()
+    wait_until("there is a leader", lambda: call_consul_api(board, "status/leader"))
+    column = {"Anonymous memory of a DNS server without services": cluster.memory()}
+
+    register_instances(board)
     with ExitStack() as waiters:
         for number in range(WAITERS):
-            waiters.enter_context(open_blocking_query(f"s{number % SERVICES}"))
+            waiters.enter_context(open_blocking_query(board, f"s{number % SERVICES}"))
         time.sleep(LOAD_S)
-        figures[f"Anonymous memory with {INSTANCES} instances and {WAITERS} blocking queries"] = cluster.memory()
+        column[f"Anonymous memory with {INSTANCES} instances and {WAITERS} blocking queries"] = cluster.memory()
 
-    figures["DNS queries per second"] = f"{dns_rate(cluster):.0f}"
-    return figures
-
-
-def pick_boards(cluster: Cluster, role: str, phase_s: float) -> tuple[int, int]:
-    """Returns a board with this role and an observer. The delay varies the phase of the board's timers."""
-    cluster.settle()
-    roles = cluster.roles()
-    time.sleep(phase_s)
-    return roles[role], roles["follower" if role == "leader" else "leader"]
+    column["DNS queries per second"] = f"{dns_rate(cluster):.0f}"
+    return column
 
 
-def detection_time(cluster: Cluster, role: str, phase_s: float) -> float:
-    board, observer = pick_boards(cluster, role, phase_s)
-
+def detection_time(cluster: Cluster, board: Board, observer: Board) -> float:
     def is_removed() -> bool:
-        return not cluster.resolves(observer, f"on{board}") and cluster.resolves(observer, f"on{observer}")
+        return not cluster.lists(observer, board) and cluster.lists(observer, observer)
 
-    with disconnected(board):
+    with board.disconnected():
         start = time.monotonic()
-        wait_for("the instance leaves DNS", is_removed, interval_s=0.05)
+        wait_until("the instance leaves DNS", is_removed)
         return time.monotonic() - start
 
 
-def survives_gap(cluster: Cluster, role: str, phase_s: float) -> bool:
-    board, observer = pick_boards(cluster, role, phase_s)
-    with disconnected(board):
+def gap_removes_instance(cluster: Cluster, board: Board, observer: Board) -> bool:
+    with board.disconnected():
         time.sleep(GAP_S)
 
     end = time.monotonic() + 7
     while time.monotonic() < end:
-        if not all(cluster.resolves(observer, f"on{each}") for each in BOARDS):
-            return False
+        if not cluster.lists_all(observer):
+            return True
         time.sleep(0.02)
-    return True
+    return False
 
 
-def measure_detection(cluster: Cluster, phases: list[float], note: str = "") -> Figures:
-    figures = {}
-    for role in ["follower", "learner", "leader"]:
-        times = [detection_time(cluster, role, phase) for phase in phases]
-        figures[f"A dead {role} leaves DNS{note}"] = f"{statistics.median(times):.1f} s, max {max(times):.1f} s"
-    return figures
+def format_times(times: list[float]) -> str:
+    return f"{statistics.median(times):.1f} s, max {max(times):.1f} s"
 
 
-def measure(new_cluster: Callable[[], Cluster], parts: list[str], phases: list[float]) -> tuple[Figures, int]:
-    """Returns the figures, and the number of gaps that removed an instance."""
-    figures = {}
-    removals = 0
-    if "load" in parts:
-        with closing(new_cluster()) as cluster:
-            figures.update(measure_load(cluster))
-
-    if "detection" in parts:
-        with closing(new_cluster()) as cluster:
-            cluster.start_four()
-            figures.update(measure_detection(cluster, phases))
-
-    if "gaps" in parts:
-        with closing(new_cluster()) as cluster:
-            cluster.start_four()
-            for role in ["follower", "learner", "leader"]:
-                count = sum(not survives_gap(cluster, role, phase) for phase in phases)
-                figures[f"Gaps of {GAP_S} s at a {role} that removed an instance"] = f"{count} of {len(phases)}"
-                removals += count
-    return figures, removals
+def format_removals(removals: list[float]) -> str:
+    return f"{sum(removals)} of {len(removals)}"
 
 
-def parse_options() -> argparse.Namespace:
+@dataclass
+class Experiment:
+    """Repeated failures of a board with one role, in a cluster of its own. The result is one cell of the table."""
+
+    product: str
+    title: str
+    cluster: Cluster
+    role: str
+    fail: Callable[[Cluster, Board, Board], float] = detection_time
+    format: Callable[[list[float]], str] = format_times
+
+    def run(self, rounds: int) -> list[float]:
+        results = []
+        with closing(self.cluster):
+            self.cluster.start_four()
+            for number in range(rounds):
+                board, observer = self.cluster.pick_boards(self.role, phase_s=number / rounds)
+                results.append(self.fail(self.cluster, board, observer))
+        return results
+
+
+def plan_experiments(lan: Lan, solder: str, products: dict[str, NewCluster], parts: Sequence[str]) -> list[Experiment]:
+    experiments = []
+    for product, new_cluster in products.items():
+        if "detection" in parts:
+            for role in ROLES:
+                title = f"A dead {role} leaves DNS"
+                experiments.append(Experiment(product, title, new_cluster(lan.add_boards(4)), role))
+
+        if "gaps" in parts:
+            for role in ROLES:
+                title = f"Gaps of {GAP_S} s at a {role} that removed an instance"
+                cluster = new_cluster(lan.add_boards(4))
+                experiments.append(Experiment(product, title, cluster, role, gap_removes_instance, format_removals))
+
+    if "profiles" in parts:
+        for profile in SLOW_PROFILES:
+            for role in ("follower", "leader"):
+                title = f"A dead {role} leaves DNS, with the profile `{profile}`"
+                experiments.append(Experiment("Solder", title, Solder(solder, lan.add_boards(4), profile), role))
+    return experiments
+
+
+def measure(
+    solder: str, consul: str | None, parts: Sequence[str], rounds: int = ROUNDS, rto_min_ms: int = 200
+) -> tuple[str, bool]:
+    """Returns the table, and whether a gap removed one of Solder's instances."""
+    products: dict[str, NewCluster] = {"Consul": functools.partial(Consul, consul)} if consul else {}
+    products["Solder"] = functools.partial(Solder, solder)
+    columns: dict[str, Column] = {product: {} for product in products}
+
+    with Lan(rto_min_ms) as lan:
+        if "load" in parts:
+            for product, new_cluster in products.items():
+                with closing(new_cluster(lan.add_boards(1))) as cluster:
+                    columns[product] |= measure_load(cluster)
+
+        # These clusters mostly wait for timers, so they can share the machine.
+        experiments = plan_experiments(lan, solder, products, parts)
+        results = in_parallel(lambda experiment: experiment.run(rounds), experiments)
+
+    has_removal = False
+    for experiment, values in zip(experiments, results, strict=True):
+        columns[experiment.product][experiment.title] = experiment.format(values)
+        if experiment.product == "Solder" and experiment.fail is gap_removes_instance:
+            has_removal |= any(values)
+
+    rows = [[title, *(column.get(title, "") for column in columns.values())] for title in columns["Solder"]]
+    return markdown_table(["Measurement", *columns], rows), has_removal
+
+
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("solder", help="Solder's binary")
     parser.add_argument("--consul", help="Consul's binary, or 'none' (default: install Consul 1.7.3)")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
-    parser.add_argument("--rounds", type=int, default=3, help="the failures for each figure")
+    parser.add_argument("--rounds", type=int, default=ROUNDS, help="the failures for each figure")
     parser.add_argument("--rto-min", type=int, default=200, help="TCP's shortest retransmission timeout, in ms")
-    return parser.parse_args()
+    options = parser.parse_args()
+    consul = None if options.consul == "none" else options.consul or consul_binary()
 
-
-def enter_namespaces(consul: str | None) -> None:
-    if consul is None:
-        run(ROOT / "tests/clients/consul/run.sh", "--install")
-        cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-        consul = f"{cache}/solder-clients/consul-1.7.3/bin/consul"
-
-    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    os.environ["IN_DISCOVERY_NAMESPACES"] = "yes"
-    os.execvp("unshare", [*unshare, sys.executable, *sys.argv, f"--consul={consul}"])
-
-
-def main() -> None:
-    options = parse_options()
-    if "IN_DISCOVERY_NAMESPACES" not in os.environ:
-        enter_namespaces(options.consul)
-    create_network(options.rto_min)
-    phases = [number / options.rounds for number in range(options.rounds)]
-
-    solder, removals = measure(lambda: Solder(options.solder), options.parts, phases)
-    if "profiles" in options.parts:
-        for profile in SLOW_PROFILES:
-            with closing(Solder(options.solder, f"--board={profile}")) as cluster:
-                cluster.start_four()
-                solder.update(measure_detection(cluster, phases, f", with the profile `{profile}`"))
-
-    consul: Figures = {}
-    if options.consul != "none":
-        consul, _ = measure(lambda: Consul(options.consul), options.parts, phases)
-
-    print("| Measurement | Consul | Solder |\n| --- | --- | --- |")
-    for name, figure in solder.items():
-        print(f"| {name} | {consul.get(name, '')} | {figure} |")
-    sys.exit(1 if removals else 0)
+    isolate()
+    table, has_removal = measure(options.solder, consul, options.parts, options.rounds, options.rto_min)
+    print(table)
+    sys.exit(1 if has_removal else 0)
 
 
 if __name__ == "__main__":

@@ -2,33 +2,41 @@
 
 import base64
 import contextlib
-import ctypes
-import functools
 import http.client
 import json
 import os
 import re
 import resource
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 ROOT = Path(__file__).resolve().parent.parent
 
 # The figures of one measurement, by name.
 Figures = dict[str, float]
 
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
 
 def run(*command: object, **variables: str) -> str:
     """Runs a command with additional environment variables, and returns its output."""
     words = [str(word) for word in command]
     return subprocess.run(words, env=os.environ | variables, check=True, text=True, stdout=subprocess.PIPE).stdout
+
+
+def run_silently(*command: str) -> str:
+    """Like `run`, but hides the advice that Solder's commands print on standard error."""
+    return subprocess.run(command, check=True, text=True, capture_output=True).stdout
 
 
 def wait_until(what: str, condition: Callable[[], object], interval_s: float = 0.05) -> None:
@@ -42,32 +50,52 @@ def wait_until(what: str, condition: Callable[[], object], interval_s: float = 0
     sys.exit(f"timed out waiting until {what}")
 
 
+def in_parallel(function: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+    """Calls the function with each item, each on its own thread."""
+    with ThreadPoolExecutor(max_workers=max(1, len(items))) as pool:
+        return list(pool.map(function, items))
+
+
 def markdown_table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join("| " + " | ".join(row) + " |" for row in [head, ["---"] * len(head), *rows])
 
 
-@functools.cache
+def cached_path(variable: str, find: Callable[[], object]) -> str:
+    """Returns the path in an environment variable. If it is not set, `find` provides it, which may need the network."""
+    if not os.environ.get(variable):
+        os.environ[variable] = str(find()).strip()
+    return os.environ[variable]
+
+
 def etcd_binary() -> str:
-    return os.environ.get("ETCD") or run(ROOT / "tests/tools/get-etcd").strip()
+    return cached_path("ETCD", lambda: run(ROOT / "tests/tools/get-etcd"))
 
 
-@functools.cache
 def loadgen_binary() -> str:
-    if prebuilt := os.environ.get("LOADGEN"):
-        return prebuilt
-    target = ROOT / "target/loadgen"
-    manifest = ROOT / "benches/loadgen/Cargo.toml"
-    run("cargo", "build", "--locked", "--release", "--quiet", "--manifest-path", manifest, "--target-dir", target)
-    return str(target / "release/loadgen")
+    def build() -> Path:
+        target = ROOT / "target/loadgen"
+        manifest = ROOT / "benches/loadgen/Cargo.toml"
+        run("cargo", "build", "--locked", "--release", "--quiet", "--manifest-path", manifest, "--target-dir", target)
+        return target / "release/loadgen"
+
+    return cached_path("LOADGEN", build)
+
+
+def is_isolated() -> bool:
+    return "BENCH_IS_ISOLATED" in os.environ
 
 
 def isolate() -> None:
-    """Moves this process to a new mount namespace, and a new network namespace that has only loopback. Needs root."""
-    clone_newns, clone_newnet = 0x0002_0000, 0x4000_0000
-    if ctypes.CDLL(None, use_errno=True).unshare(clone_newns | clone_newnet) != 0:
-        sys.exit(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}\nRun this script as root.")
-    run("mount", "--make-rprivate", "/")
+    """Restarts this script in new namespaces, unless it is already there. Needs root.
+
+    The network then has only loopback, and no server outlives the script.
+    """
+    if not is_isolated():
+        os.environ["BENCH_IS_ISOLATED"] = "yes"
+        unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        os.execvp("unshare", [*unshare, sys.executable, *sys.argv])
     run("ip", "link", "set", "lo", "up")
+    raise_file_limit()
 
 
 def raise_file_limit() -> None:
@@ -96,7 +124,15 @@ def call(endpoint: str, path: str, timeout_s: float = 60, **request: object) -> 
     return json.loads(body)
 
 
-def role(status: Any) -> str:
+def unverified_tls_context() -> ssl.SSLContext:
+    """Returns a client's context that accepts a board's self-signed certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def role_of(status: Any) -> str:
     """Returns "leader", "follower" or "learner", given a member's response to maintenance/status."""
     if status.get("isLearner"):
         return "learner"
@@ -193,10 +229,6 @@ class Address:
     peer_port: int
     namespace: str | None = None
 
-    @staticmethod
-    def on_loopback() -> "Address":
-        return Address("127.0.0.1", unused_port(), unused_port())
-
     @property
     def endpoint(self) -> str:
         return f"{self.host}:{self.client_port}"
@@ -240,9 +272,6 @@ class Member:
         self.process.kill()
         self.process.wait()
 
-    def put(self, timeout_s: float = 2) -> Any:
-        return call(self.endpoint, "kv/put", timeout_s, key=encode(b"ready"), value=encode(b"yes"))
-
     def status(self) -> Any:
         return call(self.endpoint, "maintenance/status")
 
@@ -250,7 +279,7 @@ class Member:
         def is_writable() -> bool:
             if self.process.poll() is not None:
                 sys.exit(f"{self.command[0]} exited:\n{self.log.read_text()}")
-            return bool(self.put())
+            return bool(call(self.endpoint, "kv/put", timeout_s=2, key=encode(b"ready")))
 
         wait_until(f"{self.endpoint} accepts a put", is_writable, interval_s=0.002)
 
@@ -268,7 +297,7 @@ class Cluster:
             member.wait_until_writable()
 
     def leader(self) -> Member:
-        [leader] = [member for member in self.members if role(member.status()) == "leader"]
+        [leader] = [member for member in self.members if role_of(member.status()) == "leader"]
         return leader
 
     def total(self, figure: Callable[[Process], float]) -> float:
@@ -280,9 +309,12 @@ class Cluster:
 
 @contextlib.contextmanager
 def running_cluster(
-    server: Server, addresses: Sequence[Address], slow_card: bool = False, flags: Sequence[Sequence[str]] = ()
+    server: Server,
+    addresses: Sequence[Address],
+    slow_card: bool = False,
+    flags: Callable[[Address], list[str]] = lambda _: [],
 ) -> Iterator[Cluster]:
-    """Starts a new cluster of voters, and waits until each accepts a put. `flags` has more flags for each member."""
+    """Starts a new cluster of voters, and waits until each accepts a put. `flags` returns more flags for a member."""
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))
         peers = ",".join(f"n{number}={address.peer_url}" for number, address in enumerate(addresses))
@@ -303,7 +335,7 @@ def running_cluster(
                 f"--initial-advertise-peer-urls={address.peer_url}",
                 f"--initial-cluster={peers}",
                 f"--quota-backend-bytes={quota_bytes}",
-                *(flags[number] if flags else ()),
+                *flags(address),
             ]
             card = SlowCard(stack, disk) if slow_card else None
             members.append(Member(address, command, disk.with_suffix(".log"), card))
@@ -317,7 +349,7 @@ def running_cluster(
 
 
 def loopback_addresses(count: int) -> list[Address]:
-    return [Address.on_loopback() for _ in range(count)]
+    return [Address("127.0.0.1", unused_port(), unused_port()) for _ in range(count)]
 
 
 def loadgen_command(endpoints: str, flags: str) -> list[str]:
