@@ -23,7 +23,7 @@ mod checker_tests;
 mod simulator;
 
 use std::ops::Range;
-use std::{env, thread};
+use std::thread;
 
 use simulator::{Config, SECOND, Stats};
 use solder_base::types::{Bug, Bugs};
@@ -54,6 +54,10 @@ fn guarantees_hold_when_members_relay_entries() {
     let total = run_all(&seeds, Config::with_relays);
 
     let seed_count = seeds.count();
+    // The bounds grow with the number of seeds. A default run has 34.
+    if seed_count >= 34 {
+        assert!(total.entries_relayed > 0, "{total:?}");
+    }
     if seed_count >= 100 {
         // A real server sleeps through the ticks that Raft declares idle. The simulator checks that
         // such a tick does nothing, which needs many of them to occur.
@@ -76,7 +80,13 @@ fn autopilot_chooses_connected_voters_behind_nat() {
     let seeds = random::seed_range(0..40);
     let total = run_all(&seeds, Config::with_nat);
 
-    if seeds.count() >= 40 {
+    let seed_count = seeds.count();
+    // Each run has checked its own final voters. These bounds show that autopilot had to act. A
+    // default run has 14 seeds.
+    if seed_count >= 14 {
+        assert!(total.autopilot_changes > 0, "{total:?}");
+    }
+    if seed_count >= 40 {
         assert!(total.autopilot_changes > 30, "{total:?}");
         assert!(total.disconnected_voters_demoted > 0, "{total:?}");
     }
@@ -109,15 +119,10 @@ fn same_seed_gives_same_run() {
 
 #[test]
 fn finds_every_deliberate_bug() {
-    let mut bugs = bugs::STORE_BUGS.to_vec();
-    if let Ok(name) = env::var("BUG") {
-        bugs.retain(|bug| format!("{bug:?}") == name);
-    }
-
     let mut missed = Vec::new();
     thread::scope(|scope| {
         let mut searches = Vec::new();
-        for bug in bugs {
+        for bug in bugs::STORE_BUGS.into_iter().filter(|&bug| bugs::is_selected(bug)) {
             searches.push((bug, scope.spawn(move || search_for_bug(bug))));
         }
         for (bug, search) in searches {

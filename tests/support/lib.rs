@@ -30,7 +30,7 @@
 //! | Validate a response, or parse metrics | `openapi`, `prometheus` |
 //! | Measure a process's resource usage | `usage` |
 //! | Test the write-ahead log on an in-memory disk | `wal`, `sim_disk` |
-//! | List the deliberate bugs that the simulator must find | `bugs` |
+//! | Select the deliberate bugs that a simulator must find | `bugs` |
 //!
 //! A failed test prints the logs of its servers, and the command that repeats it (`failure`).
 //!

@@ -31,7 +31,8 @@ pub fn unsupported(reason: &str) {
     report(reason);
 }
 
-/// Returns whether this process is root. If not, the test is skipped.
+/// Returns whether this process is root. If not, reports the test as skipped.
+#[must_use = "the test must return if this is false"]
 #[track_caller]
 pub fn require_root(purpose: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
@@ -41,7 +42,8 @@ pub fn require_root(purpose: &str) -> bool {
     is_root
 }
 
-/// Returns whether all these programs are in `PATH`. If not, the test is skipped.
+/// Returns whether all these programs are in `PATH`. If not, reports the test as skipped.
+#[must_use = "the test must return if this is false"]
 #[track_caller]
 pub fn require_programs(programs: &[&str]) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();

@@ -89,7 +89,7 @@ impl World {
         if has_last_call_failed && must_be_on == Yes {
             return None;
         }
-        match boiler.last_call {
+        match boiler.last_driver_call {
             Some(call) if has_last_call_failed => Some(call.level.is_on()),
             _ => Some(boiler.level.is_on()),
         }

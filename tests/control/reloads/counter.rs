@@ -5,8 +5,6 @@
 //! simulator counts the pulses that it sends, and compares that with each count that the board
 //! saves.
 
-use std::mem;
-
 use solder_control::device::controller::{CounterSpec, Role, SavedOutputs};
 
 use crate::sim::invariants::Invariant;
@@ -38,7 +36,8 @@ impl World {
         let state = self.reload_state(board_id);
         let name = state.names.counter();
         let count = saved[name].count;
-        let count_min = mem::replace(&mut state.saved_pulses_min, count);
+        let count_min = state.saved_pulses_min;
+        state.saved_pulses_min = count;
 
         if count < count_min {
             let details = format!("b{board_id}/{name} saves {count} instead of {count_min}");

@@ -71,9 +71,9 @@ impl World {
     fn check_command_does_not_resume(&mut self, board_id: BoardId, name: &str, level: Level) {
         let board = &self.boards[board_id];
         // Each simulated command has a dimming level of its own, which identifies it.
-        let Some(id) = self.command_with_level(level) else { return };
+        let Some(id) = self.command_identified_by(level) else { return };
         let Some(applied_at) = self.commands[id].first_applied_at else { return };
-        let Some(&retired_at) = board.outputs[name].retired_at.last() else { return };
+        let Some(&retired_at) = board.outputs[name].reset_by_reload_at.last() else { return };
 
         let was_applied_by_this_process = board.running_process().started_at < applied_at;
         let was_retired_since = applied_at < retired_at;

@@ -129,11 +129,11 @@ impl World {
 
     fn retire(&mut self, board_id: BoardId, retired: &BTreeSet<String>) {
         self.trace(|| format!("b{board_id} retires {retired:?}"));
-        // A retirement ends an output's command. The invariants read `retired_at` to check that the
+        // A retirement ends an output's command. The invariants need its time to check that the
         // command does not resume, and to accept the resulting change of level.
         for (name, output) in &mut self.boards[board_id].outputs {
             if retired.contains(*name) {
-                output.retired_at.push(self.now);
+                output.reset_by_reload_at.push(self.now);
             }
         }
         self.run_reload_step(board_id, retired.clone(), |controller, now| {

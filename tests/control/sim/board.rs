@@ -38,6 +38,9 @@ use crate::time::{millis, secs};
 /// How long a `hold` wire keeps its output on after its input has gone off.
 pub(crate) const HOLD_TIME: Duration = secs(3);
 pub(crate) const SENSOR_INTERVAL: Duration = secs(4);
+/// The only sensor whose reads a fault can delay.
+pub(crate) const HANGING_SENSOR: &str = "cellar";
+pub(crate) const HEALTHY_SENSOR: &str = "freezer";
 
 #[derive(Default)]
 pub(crate) struct SimBoard {
@@ -85,7 +88,7 @@ pub(crate) struct SimOutput {
     /// The actual level of the hardware.
     pub(crate) level: Level,
     /// The current process's last call to the driver.
-    pub(crate) last_call: Option<DriverCall>,
+    pub(crate) last_driver_call: Option<DriverCall>,
     /// When the first call for "on" finished. A successful "off" or a restart resets this.
     pub(crate) on_since: Option<Duration>,
     /// How often the output has pulsed or toggled. The invariants compare this with the number of
@@ -98,7 +101,7 @@ pub(crate) struct SimOutput {
     pub(crate) has_driver_succeeded: bool,
     /// The times at which a config reload has put the output into its safe state. The invariants
     /// accept the resulting change of level, and check that the output's command does not resume.
-    pub(crate) retired_at: Vec<Duration>,
+    pub(crate) reset_by_reload_at: Vec<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -147,8 +150,8 @@ impl SimBoard {
             board.inputs.insert("meter", SimInput::default());
         }
         if one_in(rng, 4) {
-            board.sensor_read_times.insert("cellar", Duration::ZERO);
-            board.sensor_read_times.insert("freezer", Duration::ZERO);
+            board.sensor_read_times.insert(HANGING_SENSOR, Duration::ZERO);
+            board.sensor_read_times.insert(HEALTHY_SENSOR, Duration::ZERO);
         }
         board
     }
@@ -241,12 +244,12 @@ impl SimOutput {
     }
 
     pub(crate) fn is_driver_running(&self) -> bool {
-        self.last_call.is_some_and(|call| call.is_running)
+        self.last_driver_call.is_some_and(|call| call.is_running)
     }
 
     /// Returns the level of the last driver call, if that call has finished.
     pub(crate) fn level_of_finished_call(&self) -> Option<Level> {
-        let call = self.last_call?;
+        let call = self.last_driver_call?;
         if call.is_running { None } else { Some(call.level) }
     }
 }

@@ -1,10 +1,9 @@
-//! The simulated drivers of outputs, inputs and sensors.
+//! The drivers of outputs, inputs and sensors in the device simulator (`World`).
 //!
 //! An output is either a GPIO line, which switches immediately, or an external program, which takes
 //! time. Both can fail, and a driver that reports a failure may have switched the hardware anyway.
 //!
-//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
-//! virtual time. A controller requests a driver call, and gets the result through `driven`,
+//! A board's real device controller requests a driver call, and gets the result through `driven`,
 //! `opened` or `measured`. The calls to a `model` serve the `priorities` tests, and do nothing in
 //! other runs.
 
@@ -12,7 +11,7 @@ use std::time::Duration;
 
 use solder_control::device::{EffectError, Level};
 
-use super::board::DriverCall;
+use super::board::{DriverCall, HANGING_SENSOR};
 use super::{BoardId, World, one_in};
 use crate::priorities::Observation;
 use crate::time::{millis, secs};
@@ -52,7 +51,7 @@ impl World {
         let drive = Drive { board_id, name, level, fails };
 
         let output = board.output_mut(name);
-        output.last_call = Some(DriverCall { level, is_running: true });
+        output.last_driver_call = Some(DriverCall { level, is_running: true });
         if output.is_program {
             self.run_program(drive);
         } else {
@@ -106,13 +105,13 @@ impl World {
     fn record_finished_drive(&mut self, drive: Drive) {
         if !drive.fails
             // Most "on" commands request a unique dimming level, which identifies them.
-            && let Some(command_id) = self.command_with_level(drive.level)
+            && let Some(command_id) = self.command_identified_by(drive.level)
         {
             self.commands[command_id].first_applied_at.get_or_insert(self.now);
         }
 
         let output = self.boards[drive.board_id].output_mut(drive.name);
-        output.last_call = Some(DriverCall { level: drive.level, is_running: false });
+        output.last_driver_call = Some(DriverCall { level: drive.level, is_running: false });
         // A config reload may drop an output whose driver has ever worked only once it is off.
         output.has_driver_succeeded |= !drive.fails;
         // Even a failed "on" may have switched the hardware, so it starts the on time. Only a
@@ -129,10 +128,9 @@ impl World {
         self.controller(board_id).opened(uptime, name, Ok(is_on));
     }
 
-    /// Only the sensor `cellar` ever hangs. An invariant checks that this does not block `freezer`.
     pub(crate) fn read_sensor(&mut self, board_id: BoardId, name: String) {
         let mut delay = self.random_duration(millis(800));
-        if name == "cellar" {
+        if name == HANGING_SENSOR {
             delay += self.boards[board_id].faults.hung_sensor_until.saturating_sub(self.now);
         }
         self.schedule_unless_process_exits(board_id, delay, move |world| {

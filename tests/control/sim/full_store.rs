@@ -1,14 +1,13 @@
-//! The last phase of a simulated run: the cluster has a quorum, but rejects writes for a long time.
+//! The last phase of a run of the device simulator (`World`): the cluster has a quorum, but rejects
+//! writes for a long time.
 //!
 //! Boards cannot publish their inputs then. So a pump whose float switch is on another board must
 //! fall back to its wire's `if-unknown` level. If the store is only over its quota, its reserve
 //! must still let a client switch a heater off. Afterwards, everything must return to normal.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Every board has an
-//! input `float`, and some have the outputs `pump` and `heater`. A pump's *wire* makes it follow
-//! the float switch of some board. The *reserve* is space beyond the quota, which only device
-//! reports and "off" commands may use. `report_violation` fails the run.
+//! Every board has an input `float`, and some have the outputs `pump` and `heater`. A pump's *wire*
+//! makes it follow the float switch of some board. The *reserve* is space beyond the quota, which
+//! only device reports and "off" commands may use.
 
 use std::time::Duration;
 

@@ -1,12 +1,11 @@
-//! The third phase of a simulated run. After all faults have ended, commands and wires must take
-//! effect within a second, even while noisy meters use up the boards' write budgets.
+//! The third phase of a run of the device simulator (`World`). After all faults have ended,
+//! commands and wires must take effect within a second, even while noisy meters use up the boards'
+//! write budgets.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Every board has the
-//! inputs `button` and `float`, and a random set of outputs. A *wire* makes an output react to an
-//! input, which may be on another board. `lamp` and `heater` have no wire, and take commands. A
-//! *meter* is an input that pulses ten times a second. The *write budget* limits how often a board
-//! publishes changes, to protect SD cards.
+//! Every board has the inputs `button` and `float`, and a random set of outputs. A *wire* makes an
+//! output react to an input, which may be on another board. `lamp` and `heater` have no wire, and
+//! take commands. A *meter* is an input that pulses ten times a second. The *write budget* limits
+//! how often a board publishes changes, to protect SD cards.
 
 use std::time::Duration;
 

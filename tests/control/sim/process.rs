@@ -95,7 +95,7 @@ impl World {
         // The invariants track driver calls per process. The hardware keeps its level.
         for output in board.outputs.values_mut() {
             output.on_since = None;
-            output.last_call = None;
+            output.last_driver_call = None;
             output.has_driver_succeeded = false;
         }
         self.notify_model(board_id, Observation::Started(&rows));
@@ -187,7 +187,7 @@ impl World {
         for output in board.outputs.values_mut() {
             if exit == Exit::PowerCut && !output.is_program {
                 output.level = Level::OFF;
-            } else if let Some(call) = output.last_call
+            } else if let Some(call) = output.last_driver_call
                 && call.is_running
                 && self.rng.bool()
             {

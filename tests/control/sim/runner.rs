@@ -7,11 +7,10 @@
 //! A run also counts *events*, such as "power cuts", by name. Tests use the counts to check that
 //! their seeds have reached the situations that they are meant to cover.
 
-use std::env;
 use std::ops::Range;
 
 use solder_base::types::{Bug, Bugs};
-use test_support::random;
+use test_support::{bugs, random};
 
 use super::invariants::Invariant;
 use super::{Counts, RunResult};
@@ -50,7 +49,7 @@ pub(crate) fn assert_coverage(counts: &Counts, events: &[&str], min: u64) {
 /// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug. If
 /// the environment variable `BUG` names another bug, this does nothing.
 pub(crate) fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
-    if env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
+    if !bugs::is_selected(bug) {
         return;
     }
 

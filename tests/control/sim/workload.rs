@@ -1,9 +1,8 @@
-//! What the simulated users do while faults occur: they press buttons, move float switches and send
-//! commands.
+//! What the users in the device simulator (`World`) do while faults occur: they press buttons, move
+//! float switches and send commands.
 //!
-//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
-//! virtual time. A *wire* makes an output react to an input. The input `float` changes its level
-//! now and then, `meter` pulses in one fast burst, and the other inputs are pressed briefly.
+//! A *wire* makes an output react to an input. The input `float` changes its level now and then,
+//! `meter` pulses in one fast burst, and the other inputs are pressed briefly.
 
 use std::time::Duration;
 

@@ -61,8 +61,8 @@ fn corrupt_rows_do_not_cause_a_panic() {
     }
 }
 
-/// The receiver ignores an invalid slice without returning an error. Corrupt data may also look
-/// valid, so this checks only that no stored row has an oversized key or a negative revision.
+/// A slice or a tail that is clearly invalid must leave the database unchanged. Other corrupt data
+/// may look valid and be stored, but never as a row with an oversized key or a negative revision.
 #[test]
 fn invalid_transfer_data_is_not_stored() {
     let mut sender = sample_store().store;
@@ -82,11 +82,21 @@ fn invalid_transfer_data_is_not_stored() {
 
         let mut receiver = empty_receiver();
         receiver.store.receive_begin(base).unwrap();
+        let rows_before_slice = receiver.rows();
         let cursor = receiver.store.receive_slice(&slice).unwrap();
         let cursor_after_duplicate = receiver.store.receive_slice(&slice).unwrap();
         assert!(cursor_after_duplicate >= cursor);
+        let rows_after_slice = receiver.rows();
+        if has_invalid_records(&slice) {
+            assert_eq!(rows_after_slice, rows_before_slice);
+        }
 
-        if receiver.store.receive_finish(&tail).unwrap() == ReceiveResult::Done {
+        let result = receiver.store.receive_finish(&tail).unwrap();
+        if has_impossible_revisions(&tail) {
+            assert_eq!(result, ReceiveResult::Invalid);
+            assert_eq!(receiver.rows(), rows_after_slice);
+        }
+        if result == ReceiveResult::Done {
             run_all_reads(&receiver.store);
             let _ = run_all_writes(&mut receiver);
         }
@@ -207,6 +217,17 @@ fn set_extreme_field(slice: &mut TransferSlice, tail: &mut TransferTail, rng: &m
         }
         _ => slice.after = position,
     }
+}
+
+fn has_invalid_records(slice: &TransferSlice) -> bool {
+    let is_in_order = slice.records.is_sorted_by(|a, b| a.rev < b.rev);
+    let mut keys = slice.records.iter().map(|record| &record.key);
+    !is_in_order || keys.any(|key| key.is_empty() || key.len() > limits::KEY_BYTES_MAX)
+}
+
+/// Even an empty store is at revision 1, and no store can compact a future revision.
+fn has_impossible_revisions(tail: &TransferTail) -> bool {
+    tail.revision < Revision(1) || tail.compacted > tail.revision
 }
 
 /// Checks that a row holds neither an oversized user key nor a negative revision.

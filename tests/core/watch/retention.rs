@@ -9,24 +9,25 @@
 //! | The store compacts at 10, and pins all that was readable | As before |
 //! | The hub reports that a watcher has yet to send revision 7 | From 7 on |
 //! | The hub reports that no watcher needs compacted history | From 10 on |
+//!
+//! The hub makes these reports in each `Scan`, its request to read history. `scan.pinned_from` is
+//! the pin that the hub asks for, and `Retention::pinned_from` is the pin that the store holds.
 
 use solder_base::types::Revision;
 use solder_core::watch::Scan;
-
-use super::event::previous;
 
 /// As in the real store.
 const NEVER_COMPACTED: Revision = Revision(-1);
 
 pub(super) struct Retention {
     compacted: Revision,
-    /// The state at this revision and all changes after it stay readable, even if compacted.
-    pinned_state: Option<Revision>,
+    /// The changes from this revision on stay readable, with the values that they replaced.
+    pinned_from: Option<Revision>,
 }
 
 impl Retention {
     pub(super) fn new() -> Retention {
-        Retention { compacted: NEVER_COMPACTED, pinned_state: None }
+        Retention { compacted: NEVER_COMPACTED, pinned_from: None }
     }
 
     /// Returns the revision of the last compaction.
@@ -35,53 +36,51 @@ impl Retention {
     }
 
     pub(super) fn compact(&mut self, revision: Revision) {
-        self.pinned_state = Some(self.oldest_readable_state());
+        self.pinned_from = Some(self.first_with_previous_values());
         self.compacted = revision;
     }
 
     /// Discards all compacted history, even if the hub still needs it.
     pub(super) fn drop_pin(&mut self) {
-        self.pinned_state = None;
+        self.pinned_from = None;
     }
 
-    /// Discards the compacted history that the hub no longer needs. With each request (`scan`), the
-    /// hub reports the last compaction that it knows, and the first revision that it needs.
+    /// Discards the compacted history that the hub no longer needs.
     pub(super) fn release_unneeded(&mut self, scan: &Scan) {
         // Until the hub knows of the last compaction, it may need more history than it reports.
         if scan.compacted < self.compacted {
             return;
         }
-        let Some(pinned_state) = self.pinned_state else { return };
 
-        match scan.pinned_from {
-            Some(first_needed) => {
-                // The previous values of a revision's changes are in the state before it.
-                let needed_state = previous(first_needed);
-                // Discarded history cannot return, so the pin only moves forward.
-                self.pinned_state = Some(pinned_state.max(needed_state));
-            }
-            None => self.drop_pin(),
-        }
+        self.pinned_from = match (self.pinned_from, scan.pinned_from) {
+            // Discarded history cannot return, so the pin only moves forward.
+            (Some(held), Some(requested)) => Some(held.max(requested)),
+            _ => None,
+        };
     }
 
     /// Returns whether the hub may read the changes from `scan.from` on.
     pub(super) fn allows(&self, scan: &Scan) -> bool {
-        let first = scan.from.main;
-        if first >= self.compacted {
+        let first_revision = scan.from.main;
+        if first_revision >= self.compacted {
             return true;
         }
 
-        // Pinned history is only for the watchers that pinned it, and not for a new watch.
-        let is_pinned = self.pinned_state.is_some_and(|state| first > state);
-        is_pinned && scan.reads_pinned()
+        // The store may hold more compacted history than the hub has asked for. A scan must not get
+        // that extra history, so it must start within both pins.
+        let starts_within_held_pin = self.pinned_from.is_some_and(|held| first_revision >= held);
+        let starts_within_requested_pin = scan.reads_pinned();
+        starts_within_held_pin && starts_within_requested_pin
     }
 
     /// Returns whether the values that keys had just before `revision` are readable.
     pub(super) fn has_values_before(&self, revision: Revision) -> bool {
-        revision > self.oldest_readable_state()
+        revision >= self.first_with_previous_values()
     }
 
-    fn oldest_readable_state(&self) -> Revision {
-        self.pinned_state.map_or(self.compacted, |pinned| pinned.min(self.compacted))
+    /// A compaction keeps the changes of its own revision, but not the values that they replaced.
+    fn first_with_previous_values(&self) -> Revision {
+        let after_compaction = self.compacted.next();
+        self.pinned_from.map_or(after_compaction, |held| held.min(after_compaction))
     }
 }

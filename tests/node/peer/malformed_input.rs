@@ -14,12 +14,13 @@ use std::time::Duration;
 use futures_lite::future;
 use futures_lite::io::AsyncWriteExt as _;
 use solder_core::raft::PeerMemory;
-use solder_node::peer::{CloseReason, Frame};
+use solder_node::peer::{CloseReason, Frame, MemberAddress};
 use test_support::program;
 use test_support::wait::until_async;
 
 use super::fixture::{
-    FRAME_BYTES_MAX, PeerNode, RawConnection, encode, greeting, heartbeat, limits, options,
+    FRAME_BYTES_MAX, PeerNode, RawConnection, encode, greeting, heartbeat, limits, member_at,
+    options, unused_url,
 };
 use crate::runtime::{run, sleep_ms, spawn};
 
@@ -112,11 +113,6 @@ fn closes_the_connection_after_an_invalid_frame() {
             connection.write(&bytes).await;
 
             assert_eq!(connection.close_reason().await, Some(CloseReason::Malformed), "{case}");
-            // The condition also holds if the node has already forgotten the guest and its metrics.
-            until_async("the frame is counted", || {
-                node.peers.metrics().iter().all(|metrics| metrics.malformed == 1)
-            })
-            .await;
             drop(connection);
             until_async("the node has forgotten the peer", || node.peer_count() == 0).await;
         }
@@ -124,6 +120,24 @@ fn closes_the_connection_after_an_invalid_frame() {
         assert!(node.messages().is_empty());
         assert!(node.lost_peers().is_empty(), "the node closed these connections itself");
         assert_still_serves(&node).await;
+    });
+}
+
+#[test]
+fn counts_an_invalid_frame() {
+    run(async {
+        for (case, bytes) in invalid_frames() {
+            // Member 3 is not a guest here, so its metrics outlast its connection.
+            let node = PeerNode::start(1);
+            let member = MemberAddress { keep_alive: false, ..member_at(3, unused_url("http")) };
+            node.set_members([member]);
+            let mut connection = RawConnection::establish(&node.url, greeting(3, 1)).await;
+
+            connection.write(&bytes).await;
+
+            assert_eq!(connection.close_reason().await, Some(CloseReason::Malformed), "{case}");
+            assert_eq!(node.metrics_for_peer(3).malformed, 1, "{case}");
+        }
     });
 }
 

@@ -1,9 +1,9 @@
 //! Tests the checker for automatic changes of the voters.
 //!
-//! Solder's autopilot promotes learners (members without a vote) to voters, and demotes voters.
-//! `check_quorum_kept` checks one such change. `RoleCounts::check` checks the final result, after
-//! the faults have stopped: `voters` includes the `dead_voters`, which never run again, and
-//! `voters_max` is the configured limit.
+//! Solder's autopilot promotes learners to voters, and demotes voters. `check_quorum_kept` checks
+//! one such change. `RoleCounts::check` checks the final result, after the faults have stopped:
+//! `voters` includes the `dead_voters`, which never run again, and `voters_max` is the configured
+//! limit.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +16,22 @@ use test_support::checkers::{Anomaly, CheckResult};
 const SETTLED: RoleCounts = RoleCounts { voters: 3, dead_voters: 0, learners: 1, voters_max: 5 };
 
 /// Checks a change of the voters while only members 1 and 2 are available.
-fn change_voters(before: &[u64], after: &[u64]) -> CheckResult {
+fn check_voter_change(before: &[u64], after: &[u64]) -> CheckResult {
     let to_set = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
     check_quorum_kept(&to_set(before), &to_set(after), |id| id.0 <= 2)
 }
 
 #[test]
 fn change_must_keep_an_available_quorum() {
-    change_voters(&[1, 2, 3], &[1, 2]).unwrap();
+    check_voter_change(&[1, 2, 3], &[1, 2]).unwrap();
     // A quorum is more than half of the voters, so one of two and two of four are too few.
-    assert_anomaly(change_voters(&[1, 2, 3], &[1, 3]), Anomaly::QuorumLost);
-    assert_anomaly(change_voters(&[1, 2, 3], &[1, 2, 3, 4]), Anomaly::QuorumLost);
+    assert_anomaly(check_voter_change(&[1, 2, 3], &[1, 3]), Anomaly::QuorumLost);
+    assert_anomaly(check_voter_change(&[1, 2, 3], &[1, 2, 3, 4]), Anomaly::QuorumLost);
 }
 
 #[test]
 fn accepts_change_if_there_was_no_quorum_before() {
-    change_voters(&[1, 3, 4], &[3, 4]).unwrap();
+    check_voter_change(&[1, 3, 4], &[3, 4]).unwrap();
 }
 
 #[test]

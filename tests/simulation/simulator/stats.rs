@@ -1,8 +1,7 @@
 //! Counts what happened in a run, so that tests can check that the runs cover enough.
 //!
 //! A run is one simulation of a cluster under random faults. `faults::Fault` describes each kind of
-//! fault. A learner is a member that receives the log, but does not vote. Autopilot is the part of
-//! Solder that chooses which members are voters.
+//! fault. Autopilot is the part of Solder that chooses which members are voters.
 
 use super::Micros;
 
@@ -59,8 +58,8 @@ define_stats! {
     crashes_during_partial_apply,
     /// Restarts that found a partly written batch at the end of the WAL.
     torn_wal_batches,
-    /// Faults that isolate two successive leaders, and then crash all nodes.
-    brownouts,
+    /// Times that `Fault::OverwriteThenCrash` began.
+    slow_leaders_isolated,
 
     // Network and timing faults.
     partitions,

@@ -30,7 +30,7 @@ pub(crate) struct Observer {
     pub(crate) model: Model,
 
     /// Each setting that was ever written, by key and value, so that the model needs no parser.
-    known_settings: BTreeMap<Bytes, BTreeMap<Bytes, Setting>>,
+    written_settings: BTreeMap<Bytes, BTreeMap<Bytes, Setting>>,
     /// The keys with settings that the board currently has.
     setting_rows: BTreeMap<Bytes, KeyRow>,
     /// The other board's devices, by the key of their report.
@@ -58,7 +58,7 @@ impl Observer {
             board_id,
             view: View::default(),
             model: Model::new(safety),
-            known_settings: BTreeMap::new(),
+            written_settings: BTreeMap::new(),
             setting_rows: BTreeMap::new(),
             remotes: remote_devices(board_id),
             expired_leases: BTreeSet::new(),

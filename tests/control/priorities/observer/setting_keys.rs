@@ -19,7 +19,7 @@ impl Observer {
     /// Records what a key and a value mean, before they are written to the store. This spares the
     /// model a parser.
     pub(crate) fn register_setting(&mut self, key: &str, value: &str, setting: Setting) {
-        self.known_settings.entry(key.into()).or_default().insert(value.into(), setting);
+        self.written_settings.entry(key.into()).or_default().insert(value.into(), setting);
     }
 
     pub(super) fn replace_setting_rows(&mut self, rows: &[KeyRow]) {
@@ -31,7 +31,7 @@ impl Observer {
 
     /// Returns whether the row is a setting.
     pub(super) fn store_if_setting(&mut self, row: &KeyRow) -> bool {
-        if !self.known_settings.contains_key(&row.key) {
+        if !self.written_settings.contains_key(&row.key) {
             return false;
         }
 
@@ -45,7 +45,7 @@ impl Observer {
 
     pub(super) fn current_settings(&self) -> Vec<Setting> {
         let rows = self.setting_rows.values();
-        rows.map(|row| self.known_settings[&row.key][&row.value].clone()).collect()
+        rows.map(|row| self.written_settings[&row.key][&row.value].clone()).collect()
     }
 
     /// Copies the current settings to the view, and tells the model what has changed.
@@ -81,12 +81,13 @@ impl Observer {
         let last_seen_limit = self.setting_rows.remove(&limit_key);
         self.replace_setting_rows(rows);
 
-        // The board had no limit. If one was ever written (`known_settings`), the replica or the
-        // file may still have it.
         let Some(seen) = last_seen_limit else {
-            return !self.known_settings.contains_key(&limit_key);
+            // The board had no limit, but the replica or the file may still have a deleted one.
+            let was_limit_ever_written = self.written_settings.contains_key(&limit_key);
+            return !was_limit_ever_written;
         };
-        if self.setting_rows.get(&limit_key).is_some_and(|stored| stored.rev >= seen.rev) {
+        let replica_limit = self.setting_rows.get(&limit_key);
+        if replica_limit.is_some_and(|limit| limit.rev >= seen.rev) {
             return true;
         }
 

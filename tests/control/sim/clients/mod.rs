@@ -80,7 +80,7 @@ impl World {
     }
 
     /// The inverse of [`World::level_for_next_command`]. Plain "on" and "off" identify no command.
-    pub(crate) fn command_with_level(&self, level: Level) -> Option<CommandId> {
+    pub(crate) fn command_identified_by(&self, level: Level) -> Option<CommandId> {
         if level == Level::OFF || level == Level::ON {
             return None;
         }

@@ -1,22 +1,23 @@
-//! The invariants that the simulator checks whenever time advances: no output is on for too long,
-//! and no sensor's value is trusted for too long. They apply only while a board's process runs.
+//! The invariants that the device simulator (`World`) checks whenever time advances: no output is
+//! on for too long, and no sensor's value is trusted for too long. They apply only while a board's
+//! process runs.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. Four things limit
-//! how long an output is on: a timed command, its `longest-on` time or pulse length, a `hold` wire,
-//! and a failsafe. A `hold` wire switches off `HOLD_TIME` after its input's release. A failsafe
-//! switches off once the board has had no quorum for a delay. Each `_deadline` function returns
-//! `None` if it does not apply.
+//! | An output with | Must go off |
+//! |---|---|
+//! | a command such as `on for 5s` | when that time has passed |
+//! | a `longest-on` time or a pulse length | when it has been on for that long |
+//! | a `hold` wire from an input | `HOLD_TIME` after the input's release |
+//! | a failsafe | when its board has had no quorum for the failsafe's delay |
 //!
-//! A deadline is met once the controller has *called* the driver with "off". The checks look at the
-//! last call and not at the hardware, because a simulated driver may be slow or may fail.
+//! A deadline is met once the board's controller has *called* the driver with "off". The checks do
+//! not look at the hardware, because a simulated driver may be slow or may fail.
 
 use std::time::Duration;
 
 use solder_control::device::{Action, Level, Trigger, UNKNOWN};
 
 use super::Invariant;
-use crate::sim::board::{HOLD_TIME, SENSOR_INTERVAL, SimOutput};
+use crate::sim::board::{HEALTHY_SENSOR, HOLD_TIME, SENSOR_INTERVAL, SimOutput};
 use crate::sim::{BoardId, World};
 
 impl World {
@@ -66,7 +67,7 @@ impl World {
     /// The time of a command such as `on for 5s` runs from the first successful driver call.
     fn command_deadline(&self, level: Level) -> Option<Duration> {
         // Each timed command requests a unique dimming level, which identifies it.
-        let command = &self.commands[self.command_with_level(level)?];
+        let command = &self.commands[self.command_identified_by(level)?];
         let Action::Timed(_, duration) = command.action else { return None };
         Some(command.first_applied_at? + duration)
     }
@@ -97,11 +98,10 @@ impl World {
             // fault.
             let age = self.now - read_at.max(process.started_at);
 
-            // Only the sensor `cellar` ever hangs. The controller reads one sensor at a time, but
-            // stops waiting for a read after 1 s. With an interval of 4 s and reads of up to 0.8 s,
-            // `freezer` thus has a new value well within two intervals. A stopping process starts
-            // no reads.
-            if name == "freezer" && age > 2 * SENSOR_INTERVAL && !process.is_stopping() {
+            // A sensor that hangs must not delay the healthy sensor. The controller reads one at a
+            // time, but stops waiting for a read after 1 s. With an interval of 4 s and reads of up
+            // to 0.8 s, two intervals are ample. A stopping process starts no reads.
+            if name == HEALTHY_SENSOR && age > 2 * SENSOR_INTERVAL && !process.is_stopping() {
                 return Some((Invariant::SensorsAreIndependent, name));
             }
             // A controller must report a sensor as unknown after three intervals without a value.

@@ -1,14 +1,13 @@
-//! The invariants that the simulator checks when something happens: a driver call, the outcome of a
-//! command, a write to the store, or a clean stop.
+//! The invariants that the device simulator (`World`) checks when something happens: a driver call,
+//! the outcome of a command, a write to the store, or a clean stop.
 //!
 //! An output's name determines its settings. `lamp` is a plain output, and `heater` has a failsafe.
 //! `door` pulses on command, and `gate` at a button press. A button toggles `bulb`, and `light` has
 //! a `hold` wire. The full table is in `sim/board.rs`.
 //!
-//! The fault simulator (`World`) runs the real device controller of each board (`b0`, `b1`, ...) in
-//! virtual time. A *failsafe* forces a level while the board has no quorum. An *interlock* allows
-//! only one output of a group to be on. Most "on" commands request a unique dimming level, so
-//! `command_with_level` can trace a driver call back to its command.
+//! A *failsafe* forces a level while the board has no quorum. An *interlock* allows only one output
+//! of a group to be on. Most "on" commands request a unique dimming level, so
+//! `command_identified_by` can trace a driver call back to its command.
 
 use solder_base::types::{TxnOp, TxnRequest};
 use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome};
@@ -26,7 +25,7 @@ const OFF_AT_STARTUP: [&str; 5] = ["valve", "up", "down", "door", "gate"];
 impl World {
     /// Checks a driver call, before the driver runs.
     pub(crate) fn check_drive(&mut self, board_id: BoardId, name: &'static str, level: Level) {
-        if let Some(id) = self.command_with_level(level)
+        if let Some(id) = self.command_identified_by(level)
             && self.commands[id].has_failed()
         {
             let details = format!("command {id} takes effect");
@@ -36,7 +35,7 @@ impl World {
         let output = self.boards[board_id].output_mut(name);
         // A pulse counts when it starts, and a toggle in both directions. A retry with the same
         // level does not count, nor does the first call of a process.
-        let is_change = output.last_call.is_some_and(|call| call.level != level);
+        let is_change = output.last_driver_call.is_some_and(|call| call.level != level);
         if is_change && (level.is_on() || name == "bulb") {
             output.pulse_or_toggle_count += 1;
         }
@@ -56,8 +55,8 @@ impl World {
         level: Level,
     ) -> Option<Invariant> {
         let output = &self.boards[board_id].outputs[name];
-        // `last_call` is the previous driver call of the current process. Each start clears it.
-        let is_startup = output.last_call.is_none();
+        // Each start of the process clears `last_driver_call`.
+        let is_startup = output.last_driver_call.is_none();
         if is_startup && level.is_on() && OFF_AT_STARTUP.contains(&name) {
             return Some(Invariant::OffAtStartup);
         }
@@ -109,7 +108,7 @@ impl World {
     fn bulb_toggles_max(&self, board_id: BoardId) -> u64 {
         let board = &self.boards[board_id];
         let bulb = &board.outputs["bulb"];
-        let reload_count = bulb.retired_at.len() as u64;
+        let reload_count = bulb.reset_by_reload_at.len() as u64;
         self.press_count(bulb) + board.exit_count() + reload_count
     }
 
@@ -144,7 +143,7 @@ impl World {
     /// checked.
     pub(crate) fn check_outcome(&mut self, id: CommandId, outcome: &Outcome) {
         let command = &self.commands[id];
-        let is_traceable = self.command_with_level(command.action.level()).is_some();
+        let is_traceable = self.command_identified_by(command.action.level()).is_some();
         if *outcome == Outcome::Done && is_traceable && command.first_applied_at.is_none() {
             let details = format!("the hardware never had the level of command {id}");
             self.report_violation(Invariant::DoneCommandHadEffect, details);
@@ -168,10 +167,12 @@ impl World {
     fn is_unsafe_after_stop(&self, board_id: BoardId, name: &str) -> bool {
         let board = &self.boards[board_id];
         let output = &board.outputs[name];
-        let Some(call) = output.last_call.filter(|call| call.level.is_on()) else { return false };
+        let Some(call) = output.last_driver_call.filter(|call| call.level.is_on()) else {
+            return false;
+        };
 
         let is_timed_command = self
-            .command_with_level(call.level)
+            .command_identified_by(call.level)
             .is_some_and(|id| matches!(self.commands[id].action, Action::Timed(..)));
         let is_surely_applied =
             output.level == call.level && !board.faults.has_had_broken_drivers();

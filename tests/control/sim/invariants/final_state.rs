@@ -1,13 +1,11 @@
-//! The invariants that the simulator checks long after the last fault: each output has the right
-//! level, the store shows that level, and noisy inputs have not worn out the disk.
+//! The invariants that the device simulator (`World`) checks long after the last fault: each output
+//! has the right level, the store shows that level, and noisy inputs have not worn out the disk.
 //!
 //! An output's name determines its settings and its wire. See the table in `sim/board.rs`.
 //!
-//! This is part of the fault simulator (`sim/mod.rs`). Its `World` runs the real device controller
-//! of each board (`b0`, `b1`, ...) in virtual time, and injects random faults. A *wire* makes an
-//! output react to an input. A *report* is the key `info`, in which a board publishes a device's
-//! state. The input `meter` changes 20 times a second, so its board must *throttle* its reports to
-//! stay within a daily budget of bytes.
+//! A *wire* makes an output react to an input. A *report* is the key `info`, in which a board
+//! publishes a device's state. The input `meter` changes 20 times a second, so its board must
+//! *throttle* its reports to stay within a daily budget of bytes.
 
 use solder_control::device::{Action, Level, Report};
 
@@ -43,8 +41,8 @@ impl World {
 
         // A failed driver call can switch the hardware without the controller's knowledge.
         let published = self.store.text(&format!("devices/b{board_id}/{name}"));
-        if published != level.to_string() && !self.boards[board_id].faults.has_had_broken_drivers()
-        {
+        let is_level_known = !self.boards[board_id].faults.has_had_broken_drivers();
+        if is_level_known && published != level.to_string() {
             let details = format!("b{board_id}/{name} is {level}, but its key has {published:?}");
             self.report_violation(Invariant::FinalLevelIsPublished, details);
         }
@@ -85,9 +83,8 @@ impl World {
         let successes = commands.iter().filter(|command| command.has_succeeded());
         let last_success_sent_at = successes.map(|command| command.sent_at).max();
 
-        // An output starts off, and a config reload that redefines it switches it off. `retired_at`
-        // lists the times of those reloads, and is empty in runs without reloads.
-        let was_reset = output.retired_at.last().copied() > last_success_sent_at;
+        // An output starts off, and a config reload that redefines it switches it off.
+        let was_reset = output.reset_by_reload_at.last().copied() > last_success_sent_at;
         if output.level == Level::OFF && (last_success_sent_at.is_none() || was_reset) {
             return true;
         }

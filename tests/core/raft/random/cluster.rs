@@ -7,7 +7,7 @@
 //! only the disk.
 //!
 //! A *catch-up* is Raft's snapshot transfer: the leader sends a copy of its store to a peer that
-//! needs entries which the leader no longer has. A *learner* is a member without a vote.
+//! needs entries which the leader no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,7 @@ mod safety;
 mod workload;
 
 use solder_base::types::{Bug, Bugs};
-use test_support::random;
+use test_support::{bugs, random};
 
 use self::cluster::RandomCluster;
 
@@ -67,7 +67,7 @@ fn simulate(seed: u64, bugs: Bugs) -> Result<(), String> {
 }
 
 fn assert_detected(bug: Bug) {
-    if std::env::var("BUG").is_ok_and(|name| name != format!("{bug:?}")) {
+    if !bugs::is_selected(bug) {
         return;
     }
 

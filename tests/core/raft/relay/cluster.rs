@@ -1,9 +1,9 @@
 //! A cluster for the relay tests. Messages arrive and writes are synced immediately, unless a test
 //! breaks a link or blocks a disk. Node 1 is always the leader.
 //!
-//! A *learner* is a member without a vote. To take load off the leader, it gets committed entries
-//! from another member, its *source*, which *feeds* it. The leader assigns the sources, but only
-//! among members that announced support for relaying in their connection handshake.
+//! To take load off the leader, a learner gets committed entries from another member, its *source*,
+//! which *feeds* it. The leader assigns the sources, but only among members that announced support
+//! for relaying in their connection handshake.
 
 use std::collections::{BTreeMap, BTreeSet};
 

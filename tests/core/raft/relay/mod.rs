@@ -4,10 +4,10 @@
 //! which *feeds* it. The sources form a tree with the leader at the root. If anything goes wrong,
 //! the learner falls back to the leader. `tests/simulation` covers relaying under random faults.
 //!
-//! A *learner* is a member without a vote. `RelayCluster::start` numbers the voters from 1 and then
-//! the learners, elects node 1, and runs until all learners have their sources. Messages arrive
-//! immediately, and time passes only in `tick`. A source feeds at most `FANOUT` (8) learners.
-//! `depth` is the most hops from the leader to any member.
+//! `RelayCluster::start` numbers the voters from 1 and then the learners, elects node 1, and runs
+//! until all learners have their sources. Messages arrive immediately, and time passes only in
+//! `tick`. A source feeds at most `FANOUT` (8) learners. `depth` is the most hops from the leader
+//! to any member.
 //!
 //! The election timeout is `ELECTION_TICKS` (10). Every `CHECK_TICKS` (150), the leader makes a
 //! *periodic check*: it asks each learner that has a source for its commit index. Unless a comment

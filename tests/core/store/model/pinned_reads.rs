@@ -4,10 +4,8 @@
 //! The reads *pin* their revision, so that garbage collection keeps the records they need. Each
 //! read must therefore return the state at the time when it started.
 //!
-//! The *model test* (see `mod.rs`) applies the same random log entries to real stores and to a
-//! simple in-memory reference model, and compares the results. The range is compared with the
-//! model. The model has no hash or snapshot, so their expected values are read from real stores,
-//! without interruption, when the reads start.
+//! The range is compared with `Model`, a simple in-memory store. The model has no hash or snapshot,
+//! so their expected values are read from real stores, without interruption, when the reads start.
 
 use solder_base::types::RangeAt;
 use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
@@ -21,6 +19,7 @@ use super::reference::Model;
 use crate::store::fixture::{LATEST, hash_at};
 
 const SMALL_SLICE: SliceLimits = SliceLimits { rows: 2, bytes: 300 };
+const SMALL_CHUNK_BYTES: usize = 100;
 
 pub(super) struct PinnedReads {
     pin: PinId,
@@ -79,7 +78,9 @@ impl PinnedReads {
             return None;
         }
 
-        if let Some(chunk) = next_chunk(store, &mut self.snapshot_cursor, 100).unwrap() {
+        if let Some(chunk) =
+            next_chunk(store, &mut self.snapshot_cursor, SMALL_CHUNK_BYTES).unwrap()
+        {
             self.snapshot.extend(chunk);
         }
         if let Some(hash) = store.hash(&mut self.hash_cursor, SMALL_SLICE).unwrap() {

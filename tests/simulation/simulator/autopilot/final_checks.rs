@@ -1,7 +1,7 @@
 //! Checks the voters of a simulated cluster after all faults have stopped.
 //!
-//! Autopilot is the part of Solder that promotes learners (members without a vote) to voters, and
-//! demotes voters. Given time, it must arrive at an odd number of live, well-connected voters.
+//! Autopilot is the part of Solder that promotes learners to voters, and demotes voters. Given
+//! time, it must arrive at an odd number of live, well-connected voters.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Runs autopilot in the simulated cluster. Autopilot is the part of Solder that chooses which
-//! members are voters, and which are learners (members without a vote).
+//! members are voters, and which are learners.
 //!
 //! Once per second, the leader passes its [`view`] of the members to the real [`Autopilot`], which
 //! may advise one step: a promotion or a demotion. The simulator checks the step against the true

@@ -1,5 +1,4 @@
-//! Checks each step that autopilot advises: the promotion of a learner (a member without a vote),
-//! or the demotion of a voter.
+//! Checks each step that autopilot advises: the promotion of a learner, or the demotion of a voter.
 //!
 //! Autopilot runs on the leader, and decides from the leader's view of the members, which can be
 //! outdated. The cluster simulator knows the true state of the network, and compares the step with

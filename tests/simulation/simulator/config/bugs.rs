@@ -83,8 +83,8 @@ fn tune_for_overwrite_during_sync(config: &mut Config) {
     config.workload.value_bytes_max = 0;
     config.network.duplicate_per_mille = 400;
     config.disk.stall_max = 3 * SECOND;
-    // A brownout isolates the leader and slows its disk, and later crashes all nodes.
-    config.fault_intervals.brownout = Some(2 * SECOND);
+    // This fault isolates the leader and slows its disk, and later crashes all nodes.
+    config.fault_intervals.overwrite_then_crash = Some(2 * SECOND);
 }
 
 /// A leader is paused with pending reads, while a new leader commits writes to the same key.
@@ -137,7 +137,7 @@ fn tune_for_crash_after_truncation(config: &mut Config) {
     config.fault_intervals = FaultIntervals {
         partition: Some(SECOND),
         crash: Some(400 * MILLI),
-        brownout: Some(4 * SECOND),
+        overwrite_then_crash: Some(4 * SECOND),
         ..FaultIntervals::default()
     };
 }

@@ -238,7 +238,7 @@ pub struct FaultIntervals {
     pub lost_disk: Option<Micros>,
     pub membership_change: Option<Micros>,
     pub leader_transfer: Option<Micros>,
-    pub brownout: Option<Micros>,
+    pub overwrite_then_crash: Option<Micros>,
     pub connection_reset: Option<Micros>,
     pub timeout_change: Option<Micros>,
     pub rollback: Option<Micros>,

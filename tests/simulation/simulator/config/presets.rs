@@ -89,7 +89,7 @@ impl Config {
         intervals.partition = doubled(intervals.partition);
         intervals.crash = doubled(intervals.crash);
         intervals.leader_transfer = doubled(intervals.leader_transfer);
-        intervals.brownout = doubled(intervals.brownout);
+        intervals.overwrite_then_crash = doubled(intervals.overwrite_then_crash);
     }
 
     /// A cluster with autopilot and a few faults, in which some nodes cannot reach each other.

@@ -145,7 +145,7 @@ impl FaultIntervals {
             lost_disk: choose(6 * SECOND).filter(|_| voters > 2),
             membership_change: choose(2 * SECOND),
             leader_transfer: choose(3 * SECOND).filter(|_| voters > 1),
-            brownout: choose(8 * SECOND).filter(|_| voters > 2),
+            overwrite_then_crash: choose(8 * SECOND).filter(|_| voters > 2),
             connection_reset: choose(SECOND).filter(|_| voters > 1),
             timeout_change: choose(5 * SECOND),
             rollback: None,

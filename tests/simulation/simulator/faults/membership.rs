@@ -3,7 +3,7 @@
 //!
 //! The cluster must never lose its quorum permanently. So a second disk is only lost after the
 //! first lost voter has been replaced. In a run with lost disks, the operator also never removes or
-//! demotes a healthy member, and adds new members only as learners (members without a vote).
+//! demotes a healthy member, and adds new members only as learners.
 //!
 //! Some runs enable autopilot, the part of Solder that promotes and demotes members automatically.
 

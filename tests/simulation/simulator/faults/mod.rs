@@ -6,9 +6,9 @@
 //! permanently.
 
 mod basic;
-mod brownout;
 mod disk;
 mod membership;
+mod overwrite_then_crash;
 mod rollback;
 mod targeted;
 
@@ -43,8 +43,8 @@ pub enum Fault {
     MembershipChange,
     /// The operator moves the leadership to another node.
     LeaderTransfer,
-    /// Isolates two successive leaders, and then crashes all nodes.
-    Brownout,
+    /// Makes a new leader overwrite the old leader's unsynced entries, and then crashes all nodes.
+    OverwriteThenCrash,
     /// Notifies a running node's peers that its connections have closed.
     ConnectionReset,
     /// The operator changes the cluster's timeouts.
@@ -59,10 +59,10 @@ pub enum Fault {
     FreeWal(NodeId),
     FreeDatabase(NodeId),
     RestoreBackup,
-    BrownoutReconnect {
+    ReconnectOldLeader {
         old_leader: NodeId,
     },
-    BrownoutCrash {
+    CrashAfterOverwrite {
         new_leader: NodeId,
     },
 }
@@ -78,7 +78,7 @@ const REPEATING_FAULTS: [Fault; 15] = [
     Fault::LostDisk,
     Fault::MembershipChange,
     Fault::LeaderTransfer,
-    Fault::Brownout,
+    Fault::OverwriteThenCrash,
     Fault::ConnectionReset,
     Fault::TimeoutChange,
     Fault::Rollback,
@@ -99,7 +99,7 @@ impl Fault {
             Fault::LostDisk => intervals.lost_disk,
             Fault::MembershipChange => intervals.membership_change,
             Fault::LeaderTransfer => intervals.leader_transfer,
-            Fault::Brownout => intervals.brownout,
+            Fault::OverwriteThenCrash => intervals.overwrite_then_crash,
             Fault::ConnectionReset => intervals.connection_reset,
             Fault::TimeoutChange => intervals.timeout_change,
             Fault::Rollback => intervals.rollback,
@@ -190,9 +190,9 @@ impl Simulation {
             Fault::LeaderTransfer => self.transfer_leadership()?,
             Fault::Rollback => self.advance_rollback(target),
             Fault::RestoreBackup => self.try_roll_back(),
-            Fault::Brownout => self.start_brownout(),
-            Fault::BrownoutReconnect { old_leader } => self.reconnect_old_leader(old_leader),
-            Fault::BrownoutCrash { new_leader } => self.finish_brownout(new_leader),
+            Fault::OverwriteThenCrash => self.isolate_leader_with_slow_disk(),
+            Fault::ReconnectOldLeader { old_leader } => self.reconnect_old_leader(old_leader),
+            Fault::CrashAfterOverwrite { new_leader } => self.crash_after_overwrite(new_leader),
         }
         Ok(())
     }

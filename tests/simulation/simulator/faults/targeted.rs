@@ -45,12 +45,11 @@ impl Simulation {
             return;
         }
 
-        if is_divergent && self.config.fault_intervals.rollback.is_some() {
+        let allows_rollbacks = self.config.fault_intervals.rollback.is_some();
+        let allows_partitions = self.config.fault_intervals.partition.is_some();
+        if is_divergent && allows_rollbacks {
             self.target_divergent_log(id);
-        } else if is_leader
-            && self.config.fault_intervals.partition.is_some()
-            && !self.rng.one_in(4)
-        {
+        } else if is_leader && allows_partitions && !self.rng.one_in(4) {
             self.target_new_leader(id);
         } else {
             self.target_with_random_fault(id);

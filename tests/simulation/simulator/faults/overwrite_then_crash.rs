@@ -1,5 +1,6 @@
-//! A brownout is a fault in three steps. It makes a node overwrite entries while its disk is still
-//! syncing them, and then tests what has really become durable.
+//! `Fault::OverwriteThenCrash` is a fault of the cluster simulator, in three steps. It makes a node
+//! overwrite entries while its disk is still syncing them, and then tests what has really become
+//! durable.
 //!
 //! 1. The leader is isolated, and its disk becomes slow. It keeps appending entries.
 //! 2. When a new leader has been elected, the two leaders are connected only to each other. The new
@@ -19,16 +20,16 @@ use crate::simulator::{MILLI, Micros, SECOND};
 const ELECTION_POLL_INTERVAL: Micros = 100 * MILLI;
 
 impl Simulation {
-    pub(super) fn start_brownout(&mut self) {
+    pub(super) fn isolate_leader_with_slow_disk(&mut self) {
         let Some(old_leader) = self.leader() else { return };
-        self.stats.brownouts += 1;
+        self.stats.slow_leaders_isolated += 1;
         self.isolate(&[old_leader]);
         self.node_mut(old_leader).slow_disk_until = self.now + 8 * SECOND;
         self.schedule_reconnect(old_leader);
     }
 
     fn schedule_reconnect(&mut self, old_leader: NodeId) {
-        let next_step = Fault::BrownoutReconnect { old_leader };
+        let next_step = Fault::ReconnectOldLeader { old_leader };
         self.schedule(ELECTION_POLL_INTERVAL, SimEvent::Fault(next_step));
     }
 
@@ -41,10 +42,10 @@ impl Simulation {
         self.isolate(&[old_leader, new_leader]);
 
         let delay = self.rng.u64(50 * MILLI..2 * SECOND);
-        self.schedule(delay, SimEvent::Fault(Fault::BrownoutCrash { new_leader }));
+        self.schedule(delay, SimEvent::Fault(Fault::CrashAfterOverwrite { new_leader }));
     }
 
-    pub(super) fn finish_brownout(&mut self, new_leader: NodeId) {
+    pub(super) fn crash_after_overwrite(&mut self, new_leader: NodeId) {
         self.network.heal();
         for id in self.nodes_with_disk() {
             self.crash_node(id);
