@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use test_support::{Cli, Server};
+use test_support::{Cli, Server, wait};
 
 use super::helpers::first_lines;
 use super::locks::{HeldLock, wait_for_contenders};
@@ -22,6 +22,7 @@ use super::locks::{HeldLock, wait_for_contenders};
 /// a lost renewal makes it fail over 2 s later. With the exemption, that happens at 6 s instead of
 /// 4 s, so an ordinary request can reach its own timeout of 5 s first.
 struct DroppingProxy {
+    address: SocketAddr,
     server: SocketAddr,
     /// The URL path of the first request whose response is dropped.
     trigger_path: &'static str,
@@ -32,19 +33,25 @@ struct DroppingProxy {
 }
 
 impl DroppingProxy {
-    /// Starts a proxy that runs until the test program exits, and returns its address.
-    fn start(server: SocketAddr, trigger_path: &'static str) -> SocketAddr {
+    /// Starts a proxy that runs until the test program exits.
+    fn start(server: SocketAddr, trigger_path: &'static str) -> Arc<DroppingProxy> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
         let proxy = Arc::new(DroppingProxy {
+            address: listener.local_addr().unwrap(),
             server,
             trigger_path,
             is_dropping: AtomicBool::new(false),
             has_seen_renewal: AtomicBool::new(false),
         });
 
-        thread::spawn(move || proxy.accept_connections(&listener));
-        address
+        let acceptor = proxy.clone();
+        thread::spawn(move || acceptor.accept_connections(&listener));
+        proxy
+    }
+
+    fn wait_until_dropping(&self) {
+        let what = format!("the proxy has received {}", self.trigger_path);
+        wait::until(&what, || self.is_dropping.load(SeqCst));
     }
 
     fn accept_connections(self: Arc<Self>, listener: &TcpListener) {
@@ -122,15 +129,17 @@ fn lock_fails_over_whichever_response_is_lost() {
         // its second is the server itself.
         let held_lock = HeldLock::acquire(server.client(), path);
         let proxy = DroppingProxy::start(server.address(), path);
-        let cli = Cli::new().endpoint(format!("{proxy},{}", server.address()));
+        let cli = Cli::new().endpoint(format!("{},{}", proxy.address, server.address()));
         let waiter = cli.spawn(["lock", "--ttl", "6s", path]);
-        cases.push((path, held_lock, waiter));
+        cases.push((path, proxy, held_lock, waiter));
     }
 
-    for (path, held_lock, waiter) in &mut cases {
+    for (path, proxy, held_lock, waiter) in &mut cases {
         // The two contenders are the test and the command. The server creates the command's key
         // even if the response to the txn is lost.
         wait_for_contenders(server.client(), path, 2);
+        // If the lock became free any earlier, the command might never need a watch.
+        proxy.wait_until_dropping();
         held_lock.release();
         let released_at = Instant::now();
 
@@ -148,7 +157,7 @@ fn put_with_a_ttl_keeps_the_key_after_a_timeout() {
     let server = Server::new().started();
     let proxy = DroppingProxy::start(server.address(), "/v3/kv/put");
 
-    let output = Cli::new().endpoint(proxy).run("put key value --ttl=1h");
+    let output = Cli::new().endpoint(proxy.address).run("put key value --ttl=1h");
 
     assert!(!output.is_success(), "{output:?}");
     assert_eq!(server.cli().ok("get key --print-value-only"), "value\n");

@@ -10,20 +10,14 @@
 # time, so Solder keeps a scheduled output off and reports `clock-not-set` until it can trust the clock. The lamp's
 # schedule covers the whole day, so the lamp is on exactly when Solder trusts the clock. The alert program is the
 # `on-alert` setting, which Solder runs when such a condition starts or ends.
-#
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
 require_programs gcc
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 porch=auto-porch
@@ -59,7 +53,7 @@ install -m 666 /dev/null /var/log/alerts
 printf '#!/bin/sh\necho "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE as $(id -un)" >>/var/log/alerts\n' >/usr/local/bin/notify
 chmod 755 /usr/local/bin/notify
 SETUP
-install $porch
+install_solder $porch
 on $porch sh -e <<'SETUP'
 sed -i 's|^gpio = .*|gpio = "simulated"\non-alert = "/usr/local/bin/notify"|' /etc/solder/solder.toml
 printf '[devices.lamp]\nline = "GPIO17"\ndirection = "output"\n' >>/etc/solder/solder.toml

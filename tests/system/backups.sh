@@ -9,19 +9,13 @@
 # `solder access new NAME` creates an access token. `solder restore` starts a new cluster on one board from a backup, so
 # the other board must join again. `solder join` takes the URL that `solder invite` prints, and --fresh first moves the
 # board's old data to a backup.
-#
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 boards=(backup-kitchen backup-hall)
@@ -34,7 +28,7 @@ invite() { on "$kitchen" solder invite 2>/dev/null | tail -n 1; }
 for board in "${boards[@]}"; do
     "$host" up "$board" >/dev/null
     "$host" push "$board" "$package" /root/solder.deb
-    install "$board"
+    install_solder "$board"
 done
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join"
 
@@ -92,7 +86,7 @@ on "$kitchen" cat "$file" >"$backup"
 "$host" up "$kitchen" >/dev/null
 "$host" push "$kitchen" "$package" /root/solder.deb
 "$host" push "$kitchen" "$backup" /root/backup
-install "$kitchen"
+install_solder "$kitchen"
 # The service's registration was lost with the old SD card, so the restore prints the command that adds it again.
 expect "solder service add web --port 8080" "$kitchen" solder restore /root/backup
 expect off "$kitchen" solder get lamp

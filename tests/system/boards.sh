@@ -10,8 +10,6 @@
 # kernel, independently of Solder. The lamp has a failsafe: it goes off when its board has been cut off from the cluster
 # for 10 seconds. The key `devices/BOARD/lamp/set` holds the last command, and `devices/BOARD/lamp` the state.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 arm64=$(realpath "$1")

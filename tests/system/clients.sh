@@ -9,8 +9,6 @@
 # Each suite is another project's client with its tests, and has a run.sh that takes the server's host and port. The
 # script also runs tls.sh. It stops at the first suite that fails.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
-# missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")

@@ -13,22 +13,16 @@
 # This must work even if the config file has become invalid. So before each start, `solder copy-config` copies the
 # configuration to /run/solder-config.json, and the device settings also to the disk. Device programs and health checks
 # run through solder-command.socket, and use that copy.
-#
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 old_package=${2:+$(realpath "$2")}
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 cellar=edit-cellar
@@ -79,7 +73,7 @@ expect_refused() {
 "$host" rm $cellar >/dev/null 2>&1 || true
 boot
 "$host" push $cellar "$package" /root/solder.deb
-install $cellar
+install_solder $cellar
 # `relay NAME LEVEL` records the level. If NAME.fail-once exists, it deletes that file and fails instead. The health
 # check of the service `web` uses the same program to show that it ran.
 on $cellar sh -e <<'SETUP'

@@ -9,8 +9,6 @@
 # Solder announces its registered services with DNS-SD over multicast DNS. It publishes them through avahi if avahi runs
 # on the board, and otherwise with its built-in responder. Its ordinary DNS server answers for NAME.solder.internal.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing. `die` exits with an error. `apt_install` installs missing packages on the host.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")

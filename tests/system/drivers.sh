@@ -9,8 +9,6 @@
 # behind the drivers are simulated. guest.sh reads the names of the tests to run from the file `selected-tests`.
 set -euo pipefail
 here=$(dirname "$0")
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$here/../tools/common.sh"
 [ -f "${1:-}" ] || usage
 require_root

@@ -11,20 +11,14 @@
 # reports in solder-status.txt on the card. `solder invite --card` also arranges for the package to be installed, by
 # cloud-init or, on images without cloud-init, by firstrun.sh. The machine fbhub runs the cluster that the others join.
 #
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. A
-# failure prints the logs of the machines in `boards`.
+# A failure prints the logs of the machines in `boards`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing. `cache_home` is the user's cache directory.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. `install_from_debian` installs Debian's packages. Unlike `expect`, `soon`
-# ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 source tests/system/machines.sh
 # The host's directory with each machine's root file system. A machine's /.id has the last byte of its address.
 machines_dir=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
@@ -249,7 +243,7 @@ build_image
 clone_image fbhub
 boot fbhub
 "$host" push fbhub "$package" /root/solder.deb
-install fbhub
+install_solder fbhub
 expect OK fbhub solder put greeting welcome
 test_cloud_init
 test_firstrun

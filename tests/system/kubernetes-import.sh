@@ -10,8 +10,6 @@
 # calls this script's `move_to_solder`, starts the API server again, and compares the objects. The objects and the
 # assertions are in the function `move` of cluster.py, next to run.sh.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 1 ] || usage
 require_root

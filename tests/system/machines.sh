@@ -26,28 +26,27 @@ on() {
 
 # expect TEXT MACHINE COMMAND...: the command must succeed, and its output or error output must contain the text.
 expect() {
-    local text=$1 told
+    local text=$1 output
     shift
-    told=$(on "$@" 2>&1) || fail "$*: $told"
-    [[ $told == *"$text"* ]] || fail "$*: no \"$text\" in: $told"
+    output=$(on "$@" 2>&1) || fail "$*: $output"
+    [[ $output == *"$text"* ]] || fail "$*: no \"$text\" in: $output"
     say "${*:2}"
 }
 
 # soon TEXT MACHINE COMMAND...: repeats a command until it prints the text, for up to 90 seconds. The command's exit
 # status is ignored.
 soon() {
-    local text=$1 begun=$SECONDS
+    local text=$1 started_at=$SECONDS
     shift
     until [[ $(on "$@" 2>&1) == *"$text"* ]]; do
-        [ "$((SECONDS - begun))" -lt 90 ] || fail "$*: no \"$text\" within 90 s"
+        [ "$((SECONDS - started_at))" -lt 90 ] || fail "$*: no \"$text\" within 90 s"
         sleep 0.3
     done
-    say "${*:2}: after $((SECONDS - begun)) s"
+    say "${*:2}: after $((SECONDS - started_at)) s"
 }
 
-# install MACHINE: installs /root/solder.deb, which the script has copied there. This also starts the service. The
-# function hides the program `install`.
-install() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "the package is not installed on $1"; }
+# install_solder MACHINE: installs /root/solder.deb, which the script has copied there. This also starts the service.
+install_solder() { on "$1" apt-get install -qy /root/solder.deb >/dev/null 2>&1 || fail "cannot install Solder on $1"; }
 
 # install_from_debian MACHINE PACKAGE...: installs Debian's packages. Machines have no internet access, so the host downloads them.
 install_from_debian() {

@@ -10,8 +10,6 @@
 # solder_VERSION_amd64.deb. Each ARM binary must keep a value through `kill -9`. The Debian machine is a container run
 # by tests/tools/debian-host.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing. `skip` reports a skipped part, and fails in CI.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 folder=$(realpath "$1")

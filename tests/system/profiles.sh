@@ -10,19 +10,14 @@
 # It adds `board = "auto"`, which selects rpi-zero-2w here. Version 0.2.0 did not, so an upgrade adds the setting to a
 # board that has had an import. If the profile conflicts with the settings or the data, Solder reports `no-profile`.
 #
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. The
-# machine is named `profile`.
+# The machine is named `profile`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 source tests/system/machines.sh
 boards=(profile)
 config=/etc/solder/solder.toml
@@ -48,7 +43,7 @@ has_no_warning() { expect '' profile sh -c 'solder get key && ! solder status -w
 "$host" push profile "$package" /root/solder.deb
 # Fake the memory size, from which `auto` chooses the profile. The scenarios below build on each other.
 on profile sh -c 'mkdir -p /boot/firmware && echo "MemTotal: 437052 kB" >/run/meminfo && mount --bind /run/meminfo /proc/meminfo'
-install profile
+install_solder profile
 expect OK profile solder put key precious
 
 say "a config file that is not from a card stays as it is"

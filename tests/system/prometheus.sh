@@ -11,8 +11,6 @@
 # come from Solder's conditions: the problems that `solder status` lists, each with a code and a subject. The test
 # shortens the shipped scrape intervals to `interval_s`, and the alerts' `for:` delays to `delay_s`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || { [ $# -eq 3 ] && [ "$2" = --boards ] && [ "$3" -ge 5 ] && [ "$3" -le 100 ]; } || usage

@@ -10,8 +10,6 @@
 # manual's configurations must not pass that trust on to the proxy's clients. The credential is an access token named
 # `tester`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing. `skip` reports a skipped part, and fails in CI.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || usage

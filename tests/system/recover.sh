@@ -10,19 +10,13 @@
 # created the cluster. Losing that board loses the quorum, but losing the other board does not. `solder recover` makes a
 # surviving board the only member of a new cluster, with its data. `solder join --fresh` joins without a board's old
 # data. The words in brackets, such as [no-quorum], are the codes of the problems that `solder status` reports.
-#
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 kitchen=rec-kitchen hall=rec-hall attic=rec-attic laptop=rec-laptop
@@ -37,7 +31,7 @@ boot() {
 # new_board NAME: boots a new machine that runs Solder alone, with a simulated lamp and button.
 new_board() {
     boot "$1"
-    install "$1"
+    install_solder "$1"
     on "$1" sed -i 's/^gpio = .*/gpio = "simulated"/' /etc/solder/solder.toml
     on "$1" sh -c 'cat >>/etc/solder/solder.toml && systemctl restart solder' <<'CONFIG'
 [devices.lamp]

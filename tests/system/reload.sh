@@ -16,22 +16,17 @@
 #   3. Root replaces the runtime copy. This is the commit. If root is killed earlier, the old definitions stay.
 #   4. Root replaces the durable copy, and the server applies the new definitions.
 #
-# machines.sh provides `on`, `install`, `expect TEXT MACHINE COMMAND...`, and `soon`, which retries an `expect`. The
-# tests build on each other's files.
+# The tests build on each other's files.
 
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 old_package=${2:+$(realpath "$2")}
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. Unlike `expect`, `soon` ignores the exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 shed=reload-shed
@@ -88,7 +83,7 @@ set_up() {
         '[ ! -e $1.broken ] && echo $2 >>$1'
     run 'chmod 755 /usr/local/bin/relay'
     write_lines /etc/solder/solder.toml 'name = "shed"' '[devices.heater]' 'command = "/usr/local/bin/relay heater"' 'failsafe = "off"'
-    install $shed
+    install_solder $shed
     expect 'root:root 755' $shed stat -c '%U:%G %a' $conf_d
 }
 

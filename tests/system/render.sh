@@ -13,8 +13,6 @@
 # keep running with their last good files. nginx (port 8000) and HAProxy (port 8100) forward to the instances under
 # services/web/, which respond with "hall" or "shed". dnsmasq serves the names under hosts/.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing. `skip` reports a skipped part, and fails in CI.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 1 ] || usage

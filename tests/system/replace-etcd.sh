@@ -7,18 +7,14 @@
 # Requires root. The machine is a container run by tests/tools/debian-host.
 #
 # Started under the name `etcd`, Solder runs as a server and reads etcd's ETCD_ variables. It cannot open etcd's data
-# directory, so the data moves in a snapshot. machines.sh provides `on`, `expect TEXT MACHINE COMMAND...`, and `soon`,
-# which retries until the text appears, and also accepts a command that fails.
+# directory, so the data moves in a snapshot.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 1 ] || usage
 binary=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 # shellcheck source=tests/system/machines.sh
 source tests/system/machines.sh
 

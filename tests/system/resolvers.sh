@@ -11,9 +11,6 @@
 # in turn becomes the system's name server, and forwards that domain. The domain is not signed, so the resolvers run
 # with DNSSEC enabled to show that the manual's settings work anyway.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing. `skip` reports a skipped part, and fails in CI. `apt_install` installs missing packages on the host.
-# `cache_home` is the user's cache directory.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")

@@ -9,18 +9,14 @@
 # kitchen (10.88.0.1) and hall (10.88.0.2) each register an instance of the service `web`, whose page is the board's
 # name. attic (10.88.0.3) has no instance. Solder publishes the healthy instances as web.local over multicast DNS, and
 # as web.solder.internal on its DNS port, 8600. An instance must disappear when its server, its board or its network
-# fails, and return afterwards. machines.sh provides `on MACHINE COMMAND...` and `install`.
+# fails, and return afterwards.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `install MACHINE` installs
-# /root/solder.deb there, which starts Solder. `install_from_debian` installs Debian's packages.
+# Sets `host` to tests/tools/debian-host.
 source tests/system/machines.sh
 boards=(kitchen hall attic)
 kitchen_web=10.88.0.1:8080
@@ -28,13 +24,13 @@ hall_web=10.88.0.2:8080
 
 # wait_for DESCRIPTION COMMAND...: repeats a command until it succeeds, and prints how long it took.
 wait_for() {
-    local what=$1 begun=$SECONDS
+    local what=$1 started_at=$SECONDS
     shift
     until "$@" >/dev/null 2>&1; do
-        [ "$((SECONDS - begun))" -lt 90 ] || fail "$what"
+        [ "$((SECONDS - started_at))" -lt 90 ] || fail "timed out waiting until $what"
         sleep 0.2
     done
-    say "$what: after $((SECONDS - begun)) s"
+    say "$what: after $((SECONDS - started_at)) s"
 }
 
 # service_addresses BOARD: prints the sorted addresses that the board has for the service, each followed by a space.
@@ -48,14 +44,14 @@ gets_page() { on "$1" curl -sS --max-time 3 http://web.local:8080/ | grep -q "$2
 for machine in "${boards[@]}" laptop; do "$host" up "$machine" >/dev/null; done
 for board in "${boards[@]}"; do
     "$host" push "$board" "$package" /root/solder.deb
-    install "$board"
+    install_solder "$board"
 done
 install_from_debian laptop python3-requests
 install_from_debian attic bind9-dnsutils
 install_from_debian kitchen bind9-dnsutils
 url=$(on kitchen solder invite 2>/dev/null | tail -n 1)
 for board in hall attic; do
-    on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board does not join"
+    on "$board" sh -c "echo '$url' | solder join -" >/dev/null || fail "$board could not join the cluster"
 done
 say "three boards have joined by URL"
 
@@ -76,46 +72,46 @@ for board in kitchen hall; do
     "$host" push "$board" "$files/page" /root/page
     on "$board" sh -c 'systemctl daemon-reload && systemctl start web.socket && solder service add web --port 8080 --check /'
 done
-wait_for "attic finds both" resolves_to attic "$kitchen_web $hall_web "
+wait_for "attic lists both instances" resolves_to attic "$kitchen_web $hall_web "
 for machine in attic laptop; do
-    wait_for "$machine opens the page of one by curl" gets_page "$machine" 'kitchen\|hall'
-    wait_for "$machine resolves the name by getent" on "$machine" getent hosts web.local
+    wait_for "curl on $machine gets a page from web.local" gets_page "$machine" 'kitchen\|hall'
+    wait_for "getent on $machine resolves web.local" on "$machine" getent hosts web.local
 done
-wait_for "laptop opens the page by Python" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
-wait_for "attic resolves the name by dig" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
+wait_for "Python on laptop gets a page from web.local" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
+wait_for "dig on attic resolves web.solder.internal" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
 
 # The packaged service must be able to serve DNS on port 53, so that the laptop can use attic as its name server.
 on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solder && systemctl restart solder' ||
     fail "the packaged unit cannot use port 53"
 on laptop sh -c 'rm -f /etc/resolv.conf && echo nameserver 10.88.0.3 >/etc/resolv.conf'
-wait_for "laptop resolves the name on port 53 of a board" on laptop getent hosts web.solder.internal
+wait_for "laptop resolves web.solder.internal through attic's port 53" on laptop getent hosts web.solder.internal
 # nss-mdns asks the DNS server about `.local` first, so it would wait for attic once attic is off.
 on laptop sh -c ': >/etc/resolv.conf'
 
 # Three failures follow: a stopped web server, a power cut and a cut cable. Each time, attic must list only the other
 # instance, and both instances after the repair.
 on kitchen systemctl stop web.socket
-wait_for "a service has ended, and is no longer named" resolves_to attic "$hall_web "
-wait_for "laptop opens the page of the other" gets_page laptop hall
+wait_for "attic lists only hall after kitchen's web server stops" resolves_to attic "$hall_web "
+wait_for "laptop gets hall's page" gets_page laptop hall
 on kitchen systemctl start web.socket
-wait_for "it is back" resolves_to attic "$kitchen_web $hall_web "
+wait_for "attic lists both instances after kitchen's web server restarts" resolves_to attic "$kitchen_web $hall_web "
 
 "$host" kill hall
-wait_for "a board lost its power, and is no longer named" resolves_to attic "$kitchen_web "
-wait_for "laptop opens the page of the other" gets_page laptop kitchen
+wait_for "attic lists only kitchen after hall loses power" resolves_to attic "$kitchen_web "
+wait_for "laptop gets kitchen's page" gets_page laptop kitchen
 "$host" up hall >/dev/null
 on hall systemctl start web.socket
-wait_for "it is back with its service" resolves_to attic "$kitchen_web $hall_web "
+wait_for "attic lists both instances after hall boots" resolves_to attic "$kitchen_web $hall_web "
 
 "$host" link hall down
-wait_for "a board was cut off, and is no longer named" resolves_to attic "$kitchen_web "
+wait_for "attic lists only kitchen after hall is disconnected" resolves_to attic "$kitchen_web "
 "$host" link hall up
-wait_for "it is back" resolves_to attic "$kitchen_web $hall_web "
+wait_for "attic lists both instances after hall is reconnected" resolves_to attic "$kitchen_web $hall_web "
 
 # kitchen is left without a quorum, and must still publish its own instance.
 "$host" kill hall
 "$host" kill attic
-wait_for "without the majority, laptop opens the page of the last" gets_page laptop kitchen
+wait_for "laptop gets kitchen's page while there is no quorum" gets_page laptop kitchen
 # shellcheck disable=SC2016 # the machine's shell expands this
-wait_for "and its DNS names itself alone" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
+wait_for "kitchen's DNS returns only kitchen's address" on kitchen sh -c '[ "$(dig +short @127.0.0.1 -p 8600 web.solder.internal)" = 10.88.0.1 ]'
 say "passed"

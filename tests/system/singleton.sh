@@ -22,18 +22,13 @@
 
 # shellcheck disable=SC2016 # the machines expand the variables in single quotes
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing. `cache_home` is the user's cache directory.
 source "$(dirname "$0")/../tools/common.sh"
 [[ $# -ge 1 && ${2:-5} =~ ^[0-9]+$ ]] || usage
 package=$(realpath "$1")
 failovers=${2:-5}
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `on MACHINE COMMAND...` runs a
-# command as root. `install MACHINE` installs /root/solder.deb there, which starts Solder. `soon TEXT MACHINE
-# COMMAND...` waits until a command prints the text, whatever its exit status.
+# Sets `host` to tests/tools/debian-host. `soon TEXT MACHINE COMMAND...` retries until the command prints TEXT.
 source tests/system/machines.sh
 boards=(sg1 sg2 sg3)
 # The host's directory with the machines' root file systems: $machines_dir/sg1/root/unit.log is /root/unit.log on sg1.
@@ -70,9 +65,8 @@ boot() {
         echo $$ >"$group/cgroup.procs"; exec "$1" up "$2"' "$host" "$1" >/dev/null
 }
 
-# write_file MACHINE PATH: copies standard input to a file on the machine. `command` selects the program `install`, and
-# not the function from machines.sh.
-write_file() { command install -D -m 644 /dev/stdin "$machines_dir/$1$2"; }
+# write_file MACHINE PATH: copies standard input to a file on the machine.
+write_file() { install -D -m 644 /dev/stdin "$machines_dir/$1$2"; }
 
 # own_address MACHINE: prints the machine's permanent address, whose last byte is in its file /.id.
 own_address() { echo "10.88.0.$(cat "$machines_dir/$1/.id")"; }
@@ -98,7 +92,7 @@ install_packages() {
     "$host" push "$1" "$package" /root/solder.deb
     "$host" push "$1" "$work"/iputils-arping_*.deb /root/arping.deb
     on "$1" dpkg -i /root/arping.deb >/dev/null
-    install "$1"
+    install_solder "$1"
 }
 
 # The unit responds on port 8080 with its board's name, and appends to unit.log. It ignores SIGTERM while

@@ -12,8 +12,6 @@
 # 20 degrees, off at 21, and off while the sensor's board is offline. A schedule keeps cellar's lamp (GPIO7) on all day,
 # but only if Solder trusts the clock. `board-vm gpio` drives and reads the lines in a board's kernel.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 binary=$(realpath "$1")

@@ -10,8 +10,6 @@
 # secret, which `solder access new` prints as a URL. `solder login URL` prints NAME:SECRET, and saves the token and the
 # cluster's CA in ~/.config/solder.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` and `require_programs` skip the test if a
-# prerequisite is missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
     [ $# -eq 2 ] || usage

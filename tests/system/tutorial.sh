@@ -10,16 +10,12 @@
 # on the machine that the prompt names. In the page's output, `...` matches any text. If the page shows no output, the
 # command only has to succeed.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing. `die` exits with an error.
 source "$(dirname "$0")/../tools/common.sh"
 [[ $# -eq 1 && $1 != -* ]] || usage
 package=$(realpath -e "$1")
 cd "$(dirname "$0")/../.."
 require_root
-# From machines.sh: `$host` is tests/tools/debian-host, which boots (up), powers off (kill) and deletes (rm) machines.
-# `say` prints progress, and `fail` exits with a message that describes what went wrong. `on MACHINE COMMAND...` runs a
-# command as root. `expect TEXT MACHINE COMMAND...` requires a command to succeed and print the text.
+# Sets `host` to tests/tools/debian-host.
 source tests/system/machines.sh
 boards=(kitchen hall attic)
 page=docs/getting-started.md

@@ -8,8 +8,6 @@
 # An upgrade restarts the service, and a cluster of three loses its quorum if two members are down. So the package makes
 # each board wait for its turn. A board that gives up waiting prints a message with "without waiting".
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_root` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -ge 1 ] || usage
 package=$(realpath "$1")

@@ -12,8 +12,6 @@
 # zero-board boots the board again, runs a script, and succeeds if the console shows "ENDED 0". Only the SD card,
 # mounted at /card, keeps its contents between boots.
 set -euo pipefail
-# From common.sh: `usage` prints the comment above and exits. `require_programs` skips the test if a prerequisite is
-# missing.
 source "$(dirname "$0")/../tools/common.sh"
 [ $# -eq 2 ] || usage
 require_programs dpkg-deb mkfs.ext4 python3

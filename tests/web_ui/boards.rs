@@ -1,7 +1,6 @@
 //! Tests the list of boards in the web UI's Boards section.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing. A
-//! board is a member of the cluster. A *learner* is a member that does not vote, so killing one
+//! A board is a member of the cluster. A *learner* is a member that does not vote, so killing one
 //! does not affect the quorum.
 
 use serde_json::json;

@@ -4,7 +4,6 @@
 //! A condition is a problem with a stable code, such as `no-quorum`. `/page/overview` returns the
 //! data that the web UI shows.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
 //! which is off, and a button on GPIO27. `add_failed_hall_blinds` writes the keys of a fake board
 //! `hall`, whose blinds have failed.

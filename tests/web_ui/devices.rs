@@ -4,7 +4,6 @@
 //! `kitchen` is a real board with simulated GPIO lines. `hall` is a fake board that exists only as
 //! keys, so nothing executes its commands.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
 //! which is off, and a button on GPIO27. `add_hall_outputs` gives `hall` outputs that are on. A
 //! device's state is in the key `devices/BOARD/NAME`, and a command for it is in

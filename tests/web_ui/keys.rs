@@ -1,6 +1,5 @@
 //! Tests the dialog that edits a key, in the web UI's Keys section.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `browser.text` waits until an element has text. `put` and `get` access the store directly, as
 //! another client would.
 

@@ -1,6 +1,5 @@
 //! Tests that the web UI fits on phones and desktops, and that its controls are accessible.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
 //! which is off, and a button on GPIO27. The key `devices/BOARD/NAME/label` holds a device's
 //! display name, or JSON with its room and whether it is a favourite. A device without a room is

@@ -3,7 +3,6 @@
 //! `solder access new NAME` creates an access token, and prints a link with a one-time login code,
 //! `#NAME.SECRET`. The web UI exchanges the code for a session cookie.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_as_kitchen` starts a server as the board `kitchen`, with a simulated lamp that is off.
 //! `enable_auth` adds the user `root`, and enables authentication.
 

@@ -1,7 +1,6 @@
 //! Tests the web UI's device list and search with the devices of 50 boards. These boards are fakes,
 //! which exist only as keys. The list has one room for each board.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_kitchen` starts the real board `kitchen` with two simulated devices: a lamp on GPIO17,
 //! which is off, and a button on GPIO27. `list_devices` writes the key in which a fake board lists
 //! its devices, and `devices/BOARD/NAME/info` holds a device's status.

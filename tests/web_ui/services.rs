@@ -1,7 +1,6 @@
 //! Tests the web UI's Services section.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing. An
-//! *instance* is one copy of a service, stored in the key `services/NAME/BOARD` or
+//! An *instance* is one copy of a service, stored in the key `services/NAME/BOARD` or
 //! `services/NAME/BOARD/ID` as an address or as JSON. *Draining* a board takes its instances out of
 //! use, with a reason such as "new card". A *singleton* is a systemd unit that runs on only one
 //! board at a time.

@@ -1,7 +1,6 @@
 //! Tests that the web UI shows names and values exactly as users wrote them, even if they contain
 //! HTML or are written from right to left.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `MARKUP` is an `<img>` and a `<script>` that would set `window.hacked` if the web UI treated
 //! them as HTML. The devices belong to fake boards, which exist only as keys.
 

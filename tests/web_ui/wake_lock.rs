@@ -1,6 +1,5 @@
 //! Tests that the web UI keeps the screen on when it is installed as an app, as on a wall display.
 //!
-//! `Browser::start` opens a tab in headless Chromium, or skips the test if Chromium is missing.
 //! `start_kitchen` starts a board with a simulated lamp, whose switch shows that the page has
 //! loaded.
 

@@ -1,6 +1,9 @@
 //! Compares what the server sent in one step of a conformance case with what etcd sent when the
 //! case was recorded. Each function returns a description of every difference.
 //!
+//! The recording of a response is JSON such as `{"status": 200, "body": {..}}`. The recording of a
+//! stream is an array of items: `{"watch_id": ID, "event": EVENT}` or `{"msg": MESSAGE}`.
+//!
 //! A recording has placeholders such as `{{rev}}` for the values that differ between runs. A step
 //! can also *capture* a value of the response, such as a new lease ID, as a placeholder.
 
@@ -37,18 +40,18 @@ pub(super) fn response_differences(
     response: &Response,
     placeholders: &mut Placeholders,
 ) -> Vec<String> {
-    let text = truncate(response.text());
+    let excerpt = truncate(response.text());
     let (format, body) = match parse_body(step, response) {
         Ok(parsed) => parsed,
-        Err(error) => return vec![format!("{error}: {text}")],
+        Err(error) => return vec![format!("{error}: {excerpt}")],
     };
     // Capture first, so that this step's own recording can use the captured values.
-    capture(step, &body, placeholders);
+    capture_placeholders(step, &body, placeholders);
 
     let status = response.status;
     let expected_status = &step.expected()["status"];
     if *expected_status != status {
-        return vec![format!("status: expected {expected_status}, got {status}: {text}")];
+        return vec![format!("status: expected {expected_status}, got {status}: {excerpt}")];
     }
 
     let mut differences = header_differences(step, response);
@@ -58,7 +61,8 @@ pub(super) fn response_differences(
         let expected = placeholders.expand(recorded);
 
         if recorded_format != format {
-            differences.push(format!("expected {field} {expected}, got {} {text}", format.field()));
+            differences
+                .push(format!("expected {field} {expected}, got {} {excerpt}", format.field()));
         } else if format == BodyFormat::Json && status >= 400 {
             differences.extend(error_differences(&step.leniency(), &expected, &body));
         } else {
@@ -74,12 +78,12 @@ pub(super) fn stream_differences(
     items: &[Value],
     placeholders: &mut Placeholders,
 ) -> Vec<String> {
-    capture(step, &json!(items), placeholders);
+    capture_placeholders(step, &json!(items), placeholders);
     let expected = placeholders.expand(step.expected());
     differences_by_watch(&step.leniency(), expected.as_array().unwrap(), items)
 }
 
-fn capture(step: &Step, response: &Value, placeholders: &mut Placeholders) {
+fn capture_placeholders(step: &Step, response: &Value, placeholders: &mut Placeholders) {
     for (name, path) in step.captures() {
         placeholders.capture(name, value_at(response, path).clone());
     }

@@ -23,7 +23,7 @@ fn grant_lease(server: &Server, lease: i64, ttl: Duration) {
 fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
     let source = Server::new().started();
     let target = Server::new().started();
-    grant_lease(&source, 7, Duration::from_mins(10));
+    grant_lease(&source, 7, Duration::from_secs(600));
     source.cli().ok("put s/leased 1 --lease=7");
 
     // Revoking the lease at the target deletes the copy. The source still has both, so the second
@@ -94,7 +94,7 @@ fn a_store_moves_in_with_its_leases_while_clients_write() {
 
 /// Joins the queue of the lock `lock` with a new lease, as etcd's clients do.
 fn enqueue(server: &Server, lease: i64) {
-    grant_lease(server, lease, Duration::from_mins(10));
+    grant_lease(server, lease, Duration::from_secs(600));
     server.cli().ok(format!("put lock/{lease} '' --lease={lease:x}"));
 }
 

@@ -6,14 +6,14 @@
 # The server at HOST:PORT must already run, with an empty store. --install only installs the client. expected.txt lists
 # the tests that must pass.
 set -euo pipefail
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../common.sh" # sets `clients` (tests/clients)
 
 install_client() {
     python_venv etcd3gw etcd3gw==2.7.0 requests==2.34.2 urllib3==2.8.0 oslotest==6.1.1 testtools==2.9.1 \
         pytest==9.2.0 pytest-timeout==2.4.0
 }
 
-prepare "$@"
+prepare "$@" # calls install_client, and sets `host`, `port` and the temporary directory `work`
 require_server
 cd "$work"
 

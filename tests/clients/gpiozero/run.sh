@@ -9,10 +9,7 @@
 # Start the server with `solder serve --gpio simulated:GPIO22=GPIO27 --pigpio HOST:PORT`. RECORD=1 rewrites expected.txt
 # from this run.
 set -euo pipefail
-# From common.sh: `clients` is the path of tests/clients, and `python_venv` sets `venv` to the environment that it
-# creates. `prepare` calls `install_client`, and exits after that with --install. Otherwise it sets `host` and `port`
-# from the arguments, and `work` to a temporary directory.
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../common.sh" # sets `clients` (tests/clients)
 gpiozero=gpiozero==2.0.1.post3
 expected=$clients/gpiozero/expected.txt
 
@@ -26,7 +23,7 @@ install_client() {
     fi
 }
 
-prepare "$@"
+prepare "$@" # calls install_client, and sets `host`, `port` and the temporary directory `work`
 cd "$venv/src"
 export PIGPIO_ADDR=$host PIGPIO_PORT=$port GPIOZERO_TEST_LOCK=$work/lock
 timeout 120 "$venv/bin/python" -m pytest -q -rA -p no:cacheprovider -c /dev/null --rootdir tests \

@@ -1,30 +1,35 @@
 #!/usr/bin/env bash
-# Runs a Kubernetes control plane on a new store, and compares its behavior with that on etcd.
+# Checks that Kubernetes behaves the same on Solder as on etcd.
 #
 # Usage: tests/clients/kubernetes/run.sh HOST PORT [OPTION]... | --install | --help
 #
-# The store is a Solder or etcd server that already runs at HOST:PORT. cluster.py runs the test, and --help lists its
-# options. --install only downloads Kubernetes.
+# A Solder or etcd server must already run at HOST:PORT, with no keys from an earlier run.
+#
+# This script downloads Kubernetes, unless it is cached, and then runs cluster.py. That program starts a control plane
+# that keeps its data in the server, and runs a fixed list of kubectl commands and API requests. The test fails if a
+# result differs from expected.txt, which was recorded with etcd, or if a Kubernetes process exits unexpectedly.
+#
+# --install stops after the download. --help lists the options of cluster.py, which add checks such as server restarts.
 set -euo pipefail
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../common.sh" # sets `clients` (tests/clients) and `cache_home` (~/.cache)
 version=1.34.3
-prefix=$cache_home/solder-clients/kubernetes-$version
+kubernetes_dir=$cache_home/solder-clients/kubernetes-$version
 
 # Debian has no Kubernetes server, so the programs come from conda-forge (600 MB).
 install_client() {
     local packages=("kubernetes-server=$version" "kubernetes-client=$version")
-    [ ! -f "$prefix/.ready" ] || return 0
-    rm -rf "$prefix"
+    [ ! -f "$kubernetes_dir/.ready" ] || return 0
+    rm -rf "$kubernetes_dir"
     if command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "${packages[@]}" >/dev/null
+        micromamba create --yes --quiet --prefix "$kubernetes_dir" --channel conda-forge "${packages[@]}" >/dev/null
     else
-        python_venv rattler py-rattler==0.28.0
-        "$venv/bin/python" "$clients/kubernetes/conda_install.py" "$prefix" "${packages[@]}"
+        python_venv rattler py-rattler==0.28.0 # sets `venv`
+        "$venv/bin/python" "$clients/kubernetes/conda_install.py" "$kubernetes_dir" "${packages[@]}"
     fi
-    touch "$prefix/.ready"
+    touch "$kubernetes_dir/.ready"
 }
 
 install_client
 if [ "$*" != --install ]; then
-    exec python3 "$clients/kubernetes/cluster.py" "$prefix/bin" "$@"
+    exec python3 "$clients/kubernetes/cluster.py" "$kubernetes_dir/bin" "$@"
 fi

@@ -7,7 +7,7 @@
 # must already run, with an empty store. --install only installs the client. expected.txt lists the tests that must
 # pass.
 set -euo pipefail
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../common.sh" # sets `clients` (tests/clients)
 
 install_client() {
     # The test module imports tooz's other drivers, which need sysv_ipc, pymemcache and redis.
@@ -15,7 +15,7 @@ install_client() {
         redis==8.1.0 fixtures==4.3.2 testtools==2.9.1 ddt==1.7.2 oslo.utils==10.2.0 pytest==9.2.0 pytest-timeout==2.4.0
 }
 
-prepare "$@"
+prepare "$@" # calls install_client, and sets `host`, `port` and the temporary directory `work`
 require_server
 cd "$work"
 export TOOZ_TEST_URL=etcd3+http://$host:$port

@@ -8,7 +8,7 @@
 //! After each round of changes, every view on every online board must report an instance as healthy
 //! exactly if it accepts connections, is not drained, and is on an online board.
 
-mod checks;
+mod model;
 mod views;
 
 use std::error::Error;
@@ -21,9 +21,9 @@ use test_support::program::skip_on_etcd;
 use test_support::random;
 use test_support::wait::{TIMEOUT, until_ok};
 
+use self::model::{BOARDS, CatalogModel, TestInstance, View};
 use self::views::{CatalogClient, items};
 
-const BOARDS: usize = 3;
 const SERVICES: [&str; 2] = ["web", "node_exporter"];
 const INITIAL_INSTANCES_PER_BOARD: usize = 3;
 const CHANGES_PER_ROUND: usize = 6;
@@ -51,14 +51,14 @@ fn every_view_agrees_with_the_instances_that_respond() {
         scenario.rng.shuffle(&mut faults);
         for fault in faults {
             scenario.change_at_random();
-            scenario.wait_for_agreement();
+            scenario.wait_until_views_match_model();
 
             scenario.take_board_offline(fault);
             scenario.change_at_random();
-            scenario.wait_for_agreement();
+            scenario.wait_until_views_match_model();
 
             scenario.bring_board_back();
-            scenario.wait_for_agreement();
+            scenario.wait_until_views_match_model();
         }
     }
 }
@@ -83,24 +83,11 @@ impl Change {
     }
 }
 
-/// An instance of a service.
-struct TestInstance {
-    service: &'static str,
-    /// Tells the instances on one board apart.
-    id: String,
-    board: usize,
-    port: u16,
-    /// `None` while the instance is broken.
-    listener: Option<TcpListener>,
-    is_drained: bool,
-}
-
 /// The cluster, and a model of what its catalog should contain.
 struct Scenario {
     cluster: Cluster,
     rng: fastrand::Rng,
-    instances: Vec<TestInstance>,
-    is_board_drained: [bool; BOARDS],
+    model: CatalogModel,
     /// The board that is crashed, stopped or partitioned. At most one is at a time.
     offline: Option<usize>,
     /// The newest instance's port. Ports are never reused, so a port identifies an instance.
@@ -115,8 +102,7 @@ impl Scenario {
         let mut scenario = Scenario {
             cluster: cluster.bootstrap(),
             rng: fastrand::Rng::with_seed(seed),
-            instances: Vec::new(),
-            is_board_drained: [false; BOARDS],
+            model: CatalogModel::default(),
             offline: None,
             last_port: 9000,
         };
@@ -132,17 +118,36 @@ impl Scenario {
         (0..BOARDS).filter(|board| Some(*board) != self.offline).collect()
     }
 
+    fn wait_until_views_match_model(&self) {
+        let online = self.online_boards();
+        let expected = self.model.expected_view(&online);
+        for board in online {
+            until_ok(TIMEOUT, || self.check_board(board, &expected));
+        }
+    }
+
+    fn check_board(&self, board: usize, expected: &View) -> TestResult<()> {
+        // The health checks would otherwise fill the listeners' backlogs.
+        for listener in self.model.instances.iter().flat_map(|instance| &instance.listener) {
+            while listener.accept().is_ok() {}
+        }
+
+        let local = self.model.expected_local_view(board);
+        let result = self.catalog(board).check_views(expected, &local);
+        result.map_err(|error| format!("{}: {error}", name(board)).into())
+    }
+
     /// Makes a round of changes, each via a random online board.
     fn change_at_random(&mut self) {
         for _ in 0..CHANGES_PER_ROUND {
             let online = self.online_boards();
             let via = self.rng.choice(online).unwrap();
-            let Some(index) = self.rng.choice(0..self.instances.len()) else {
+            let Some(index) = self.rng.choice(0..self.model.instances.len()) else {
                 self.add_instance(via);
                 continue;
             };
 
-            let owner = self.instances[index].board;
+            let owner = self.model.instances[index].board;
             match Change::random(&mut self.rng) {
                 Change::BreakOrRepair => self.break_or_repair(index),
                 // A drain is a replicated key, so any board can set it, even for an offline board.
@@ -163,7 +168,7 @@ impl Scenario {
         let port = self.last_port;
         let service = self.rng.choice(SERVICES).unwrap();
         let is_default_id_taken =
-            self.instances.iter().any(|other| other.board == board && other.id == service);
+            self.model.instances.iter().any(|other| other.board == board && other.id == service);
         let id = if is_default_id_taken { format!("Copy:{port}") } else { service.to_owned() };
 
         let listener = Some(self.listen(board, port));
@@ -176,7 +181,14 @@ impl Scenario {
             &format!("/services/{service}?id={id}"),
             &body.to_string(),
         );
-        self.instances.push(TestInstance { service, id, board, port, listener, is_drained: false });
+        self.model.instances.push(TestInstance {
+            service,
+            id,
+            board,
+            port,
+            listener,
+            is_drained: false,
+        });
 
         // Until the instance is listed, a drain could apply to an earlier instance with this ID.
         until_ok(TIMEOUT, || -> TestResult<()> {
@@ -186,7 +198,7 @@ impl Scenario {
     }
 
     fn remove_instance(&mut self, index: usize) {
-        let TestInstance { service, id, board, .. } = self.instances.remove(index);
+        let TestInstance { service, id, board, .. } = self.model.instances.remove(index);
         self.retry_request(board, "DELETE", &format!("/services/{service}?id={id}"), "");
 
         // The board deletes the instance's drain in the background. Until then, a crash would keep
@@ -209,17 +221,17 @@ impl Scenario {
     }
 
     fn break_or_repair(&mut self, index: usize) {
-        let TestInstance { board, port, .. } = self.instances[index];
-        let was_listening = self.instances[index].listener.take().is_some();
+        let TestInstance { board, port, .. } = self.model.instances[index];
+        let was_listening = self.model.instances[index].listener.take().is_some();
         eprintln!("port {port}: {}", if was_listening { "closed" } else { "opened" });
 
         if !was_listening {
-            self.instances[index].listener = Some(self.listen(board, port));
+            self.model.instances[index].listener = Some(self.listen(board, port));
         }
     }
 
     fn toggle_drain(&mut self, via: usize, index: usize) {
-        let TestInstance { service, id, board, is_drained, .. } = &mut self.instances[index];
+        let TestInstance { service, id, board, is_drained, .. } = &mut self.model.instances[index];
         *is_drained = !*is_drained;
 
         let action = if *is_drained { "drain" } else { "undrain" };
@@ -228,9 +240,9 @@ impl Scenario {
     }
 
     fn toggle_board_drain(&mut self, via: usize, board: usize) {
-        self.is_board_drained[board] = !self.is_board_drained[board];
+        self.model.is_board_drained[board] = !self.model.is_board_drained[board];
 
-        let method = if self.is_board_drained[board] { "PUT" } else { "DELETE" };
+        let method = if self.model.is_board_drained[board] { "PUT" } else { "DELETE" };
         self.retry_request(via, method, &format!("/drains/{}", name(board)), "");
     }
 
@@ -240,7 +252,7 @@ impl Scenario {
 
         // A board that is partitioned keeps its last view, so no change may still be in flight.
         self.wait_until_caught_up(board);
-        self.wait_for_agreement();
+        self.wait_until_views_match_model();
         self.offline = Some(board);
 
         match fault {
@@ -254,7 +266,7 @@ impl Scenario {
                 // A board that is cut off receives no more health results from the others. So
                 // before it answers a lookup, it probes their instances by connecting to them. The
                 // probes fail here, which leaves only its own instances healthy.
-                let expected = self.expected_view(|owner| owner == board);
+                let expected = self.model.expected_view(&[board]);
                 until_ok(TIMEOUT, || self.check_board(board, &expected));
             }
         }

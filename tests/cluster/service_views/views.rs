@@ -1,11 +1,11 @@
 //! Reads the service catalog of a board through each of its interfaces, and converts the responses
-//! to one format.
+//! to a [`View`]: a map from each instance's port to whether it is healthy.
 //!
 //! The catalog lists the instances of named services, and their health. The random test in the
 //! parent module gives each instance a unique port and the tag `v1.2`, and compares every view with
 //! its model. `SERVICES` has the service names that it uses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
@@ -15,10 +15,8 @@ use serde_json::Value;
 use test_support::http::{Connection, Request};
 use test_support::wait::TIMEOUT;
 
+use super::model::View;
 use super::{SERVICES, TestResult};
-
-/// Maps the port of each listed instance to whether it is healthy.
-pub(super) type View = BTreeMap<u16, bool>;
 
 /// The addresses of one board.
 pub(super) struct CatalogClient {
@@ -40,6 +38,27 @@ impl CatalogClient {
         Ok(serde_json::from_slice(&self.send(&Request::get(path))?)?)
     }
 
+    /// Fails if any interface differs from `all`, or from the part of it that the interface lists.
+    /// `local` is the part with the board's own instances.
+    pub(super) fn check_views(&self, all: &View, local: &View) -> TestResult<()> {
+        let mut healthy = all.clone();
+        healthy.retain(|_, is_healthy| *is_healthy);
+
+        for (interface, actual, expected) in [
+            ("/services", self.services_view()?, all),
+            ("Prometheus", self.prometheus_view()?, all),
+            ("Consul", self.consul_view()?, all),
+            ("status", self.status_view()?, all),
+            ("DNS", self.dns_view()?, &healthy),
+            ("/self", self.self_view()?, local),
+        ] {
+            if actual != *expected {
+                return Err(format!("{interface} lists {actual:?}, not {expected:?}").into());
+            }
+        }
+        Ok(())
+    }
+
     /// `/services` groups the instances by service.
     pub(super) fn services_view(&self) -> TestResult<View> {
         let services = self.get("/services")?;
@@ -47,11 +66,11 @@ impl CatalogClient {
     }
 
     /// Lists only the board's own instances.
-    pub(super) fn self_view(&self) -> TestResult<View> {
+    fn self_view(&self) -> TestResult<View> {
         Ok(items(&self.get("/self/services")?).map(port_and_health).collect())
     }
 
-    pub(super) fn prometheus_view(&self) -> TestResult<View> {
+    fn prometheus_view(&self) -> TestResult<View> {
         let mut view = View::new();
         for group in items(&self.get("/prometheus/services?tag=v1.2")?) {
             let is_healthy = group["labels"]["__meta_solder_health"] == "healthy";
@@ -60,7 +79,7 @@ impl CatalogClient {
         Ok(view)
     }
 
-    pub(super) fn consul_view(&self) -> TestResult<View> {
+    fn consul_view(&self) -> TestResult<View> {
         let mut view = View::new();
         for service in SERVICES {
             for entry in items(&self.get(&format!("/v1/health/service/{service}?stale"))?) {
@@ -72,7 +91,7 @@ impl CatalogClient {
     }
 
     /// Lists what `solder status` displays. The field `place` is the instance's address.
-    pub(super) fn status_view(&self) -> TestResult<View> {
+    fn status_view(&self) -> TestResult<View> {
         let overview = self.get("/page/overview")?;
         let instances = items(&overview["services"]).map(|item| &item["instance"]);
         Ok(instances
@@ -81,7 +100,7 @@ impl CatalogClient {
     }
 
     /// DNS lists only healthy instances.
-    pub(super) fn dns_view(&self) -> TestResult<View> {
+    fn dns_view(&self) -> TestResult<View> {
         let mut view = View::new();
         for service in SERVICES {
             let name = format!("_{}._tcp.solder.internal", service.replace('_', "-"));

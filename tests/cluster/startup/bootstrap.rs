@@ -1,7 +1,4 @@
 //! Creating a cluster from `--initial-cluster`, and restarting a member with other flags.
-//!
-//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
-//! `members` as its `--initial-cluster`.
 
 use std::time::{Duration, Instant};
 

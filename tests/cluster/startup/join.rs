@@ -1,8 +1,5 @@
 //! Joining a running cluster as in etcd: `member add`, and then a start with
 //! `--initial-cluster-state=existing`.
-//!
-//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
-//! `members` as its `--initial-cluster`.
 
 use serde_json::json;
 use test_support::client::b64;

@@ -1,7 +1,4 @@
 //! Disaster recovery with `--force-new-cluster`, and from a snapshot.
-//!
-//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
-//! `members` as its `--initial-cluster`.
 
 use serde_json::json;
 use test_support::{Cli, Cluster, golden};

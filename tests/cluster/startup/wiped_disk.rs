@@ -2,8 +2,6 @@
 //! it could vote twice in one term.
 //!
 //! The *founder* is a member that created the cluster alone and then added the others.
-//! `spawn_with_members(name, members, flags)` kills a server if it runs, and starts it with
-//! `members` as its `--initial-cluster`.
 
 use test_support::{Cluster, assert_contains, wait};
 

@@ -206,23 +206,22 @@ fn state_in_keys(keys: &BTreeMap<String, String>, device: &str) -> io::Result<St
     Ok(if state == "unknown" { FAILED } else { state }.to_owned())
 }
 
-/// A wire is a rule by which a button switches a lamp. A removed device keeps its wires. Any other
-/// key that it leaves behind is an error.
+/// Adds the wires (rules by which buttons switch lamps) of the devices in `states`. A removed
+/// device keeps its wires, but any other key that it leaves behind is an error.
 fn add_wires_and_leftover_keys(states: &mut States, keys: &BTreeMap<String, String>) {
     for (key, value) in keys {
         let parts: Vec<&str> = key.splitn(4, '/').collect();
         let [board, name, suffix @ ..] = &parts[..] else { continue };
         let device = format!("{board}/{name}");
-        let exists = states.contains_key(&device);
+        let is_listed = states.contains_key(&device);
 
-        // `states` has the devices that the boards list. The keys of those devices are expected. A
-        // leftover key becomes an entry that the model lacks, so the comparison fails.
-        let entry = match suffix {
-            ["wire", input] if exists => wire_name(&device, input),
-            ["wire", _] => continue,
-            _ if exists => continue,
-            _ => format!("the key {key}"),
-        };
-        states.insert(entry, value.clone());
+        if let ["wire", input] = suffix {
+            if is_listed {
+                states.insert(wire_name(&device, input), value.clone());
+            }
+        } else if !is_listed {
+            // The model has no such entry, so the comparison fails and names the key.
+            states.insert(format!("the key {key}"), value.clone());
+        }
     }
 }

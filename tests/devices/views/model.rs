@@ -5,7 +5,11 @@
 //! Every few steps, all *views* (what each interface shows) must agree on states that the model
 //! allows. A *wire* is a rule by which a button switches a lamp.
 //!
-//! Random steps depend only on the seed and on the names in the model, never on states or times.
+//! A device has a set of possible states, because a command that got no response may still be
+//! applied late, and a crash may roll back a change that the cluster has not confirmed.
+//!
+//! Those sets depend on timing. So that a seed repeats its steps, the test never chooses a step by
+//! the state of a device.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -152,8 +156,7 @@ pub(super) struct Model {
     pub(super) wires: BTreeMap<WireId, Wire>,
     /// True if all boards are running, and there was no fault since all views last agreed.
     pub(super) commands_must_succeed: bool,
-    /// How many lamp names were used so far.
-    lamp_count: usize,
+    lamp_names_used: usize,
 }
 
 pub(super) fn opposite(state: &str) -> &'static str {
@@ -234,8 +237,8 @@ impl Model {
     }
 
     fn next_lamp_name(&mut self) -> String {
-        self.lamp_count += 1;
-        format!("lamp{}", self.lamp_count)
+        self.lamp_names_used += 1;
+        format!("lamp{}", self.lamp_names_used)
     }
 }
 
@@ -260,7 +263,7 @@ impl Model {
             if is_certain {
                 wire.action.apply_press(&mut lamp.states);
             } else {
-                lamp.states.allow_on_and_off();
+                lamp.states.allow_late_on_or_off();
             }
         }
     }
@@ -293,7 +296,7 @@ impl Model {
         self.boards[id.board].devices[&id.name].kind
     }
 
-    pub(super) fn states_of(&mut self, id: &DeviceId) -> &mut PossibleStates {
+    pub(super) fn possible_states(&mut self, id: &DeviceId) -> &mut PossibleStates {
         &mut self.find_device(id).unwrap().states
     }
 

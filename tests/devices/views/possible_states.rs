@@ -51,7 +51,7 @@ impl PossibleStates {
         self.late.insert(state.to_owned(), Instant::now() + LATE_COMMAND_WINDOW);
     }
 
-    pub(super) fn allow_on_and_off(&mut self) {
+    pub(super) fn allow_late_on_or_off(&mut self) {
         self.allow_late("on");
         self.allow_late("off");
     }

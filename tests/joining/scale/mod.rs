@@ -65,10 +65,10 @@ fn what_a_cluster_costs() {
     let mut rows = Vec::new();
     for spec in specs.split(',') {
         let row = measure(spec).to_string();
-        println!("{}\n{row}", table::HEADER);
+        println!("{}\n{row}", table::header());
         rows.push(row);
     }
-    println!("{}\n{}", table::HEADER, rows.join("\n"));
+    println!("{}\n{}", table::header(), rows.join("\n"));
 }
 
 /// One entry of `CLUSTERS`, such as `3+20+house`.

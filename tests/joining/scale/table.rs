@@ -9,15 +9,29 @@ use std::time::Duration;
 
 use super::counters::Cost;
 
-/// The columns are in the order of `cells` below. "To the last board" is the propagation time.
-/// "After the puts" is the memory after the load phase. "Idle learner" is the median learner, and
-/// both learner columns have the format of "idle leader". `benches/figures` selects columns by
-/// position, and recognizes a row by the digit with which it starts.
-pub(super) const HEADER: &str = "\
-    | members | puts/s | leader per put: CPU, bytes, packets | all members per put: CPU \
-    | to the last board | anonymous memory, idle: voter, learner | after the puts \
-    | idle leader: packets/min, wake-ups/min, CPU, bytes written | idle learner | busiest learner |\n\
-    |---|---|---|---|---|---|---|---|---|---|";
+/// A heading, and the function that formats the cells below it.
+type Column = (&'static str, fn(&Row) -> String);
+
+/// `benches/figures` selects columns by position, and recognizes a row by its leading digit.
+const COLUMNS: [Column; 10] = [
+    ("members", |row| row.spec.clone()),
+    ("puts/s", |row| format!("{:.0}", row.load.puts as f64 / row.load.duration.as_secs_f64())),
+    ("leader per put: CPU, bytes, packets", |row| leader_cost_per_put(&row.load)),
+    ("all members per put: CPU", |row| cpu_per_put(row.load.total_cpu, row.load.puts)),
+    ("to the last board", |row| format!("{:.1} ms", row.propagation_time.as_secs_f64() * 1e3)),
+    ("anonymous memory, idle: voter, learner", |row| row.idle_memory.to_string()),
+    ("after the puts", |row| row.loaded_memory.to_string()),
+    ("idle leader: packets/min, wake-ups/min, CPU, bytes written", |row| {
+        idle_cell(Some(row.idle.leader), row.idle.duration)
+    }),
+    ("idle learner", |row| idle_cell(row.idle.median_learner, row.idle.duration)),
+    ("busiest learner", |row| idle_cell(row.idle.busiest_learner, row.idle.duration)),
+];
+
+pub(super) fn header() -> String {
+    let headings = COLUMNS.map(|(heading, _)| heading);
+    format!("| {} |\n|{}", headings.join(" | "), "---|".repeat(COLUMNS.len()))
+}
 
 pub(super) struct Row {
     /// The cluster's entry in the environment variable `CLUSTERS`: `3` is three voters, `3+20` adds
@@ -58,28 +72,20 @@ pub(super) struct Memory {
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Row { idle, load, .. } = self;
-        let puts = load.puts as f64;
-
-        let cells = [
-            self.spec.clone(),
-            format!("{:.0}", puts / load.duration.as_secs_f64()),
-            format!(
-                "{:.0} µs, {:.0}, {:.2}",
-                load.leader.cpu.as_micros() as f64 / puts,
-                load.leader.sent_bytes as f64 / puts,
-                load.leader.packets as f64 / puts,
-            ),
-            format!("{:.0} µs", load.total_cpu.as_micros() as f64 / puts),
-            format!("{:.1} ms", self.propagation_time.as_secs_f64() * 1e3),
-            self.idle_memory.to_string(),
-            self.loaded_memory.to_string(),
-            idle_cell(Some(idle.leader), idle.duration),
-            idle_cell(idle.median_learner, idle.duration),
-            idle_cell(idle.busiest_learner, idle.duration),
-        ];
+        let cells = COLUMNS.map(|(_, format_cell)| format_cell(self));
         write!(f, "| {} |", cells.join(" | "))
     }
+}
+
+fn leader_cost_per_put(load: &LoadCost) -> String {
+    let cpu = cpu_per_put(load.leader.cpu, load.puts);
+    let bytes = load.leader.sent_bytes as f64 / load.puts as f64;
+    let packets = load.leader.packets as f64 / load.puts as f64;
+    format!("{cpu}, {bytes:.0}, {packets:.2}")
+}
+
+fn cpu_per_put(cpu: Duration, puts: u64) -> String {
+    format!("{:.0} µs", cpu.as_micros() as f64 / puts as f64)
 }
 
 /// Formats packets per minute, wake-ups per minute, CPU usage as a percentage of one core, and the

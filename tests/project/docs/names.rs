@@ -175,7 +175,10 @@ fn error_messages_in_the_troubleshooting_guide_exist() {
 
     let guide = read(TROUBLESHOOTING);
     let (_, tables) = guide.split_once("## Error messages").unwrap();
-    for row in tables.lines().filter(|line| line.starts_with("| `")) {
+    let rows: Vec<&str> = tables.lines().filter(|line| line.starts_with("| `")).collect();
+    assert!(!rows.is_empty(), "found no messages in {TROUBLESHOOTING}");
+
+    for row in rows {
         let message = code_spans(row)[0];
         for part in message.split("..").map(str::trim) {
             assert!(code.contains(part), "no message in src/ contains {part:?}");

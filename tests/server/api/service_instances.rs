@@ -10,7 +10,7 @@
 
 use serde_json::{Value, json};
 use test_support::client::b64;
-use test_support::{golden, wait};
+use test_support::{assert_contains, golden, wait};
 
 use super::client::items;
 use super::fixture::ApiFixture;
@@ -151,6 +151,11 @@ fn a_singleton_is_down_until_its_holder_runs_it() {
     server.send_ok("PUT", &format!("/kv/singleton/.boards/web.service/{board}"), "it failed");
     golden::assert_message("no holder", &conditions(&server, "singleton-"));
 
+    let holder = json!({"board": board, "is_running": false});
+    server.send_ok("PUT", "/kv/singleton/.holders/web.service", holder.to_string());
+    assert_contains(&conditions(&server, "singleton-"), "singleton-down web.service");
+    assert_eq!(server.get_json("/singletons")[0]["holder"], board);
+
     let holder = json!({"board": board, "is_running": true});
     server.send_ok("PUT", "/kv/singleton/.holders/web.service", holder.to_string());
     assert_eq!(conditions(&server, "singleton-"), "");
@@ -202,5 +207,7 @@ fn only_consul_routes_accept_a_token_where_consul_clients_send_it() {
     assert_eq!(status(consul, &[]), 403);
     assert_eq!(status(consul, &["X-Consul-Token: wrong"]), 403);
 
+    assert_eq!(status("/services", &[&format!("Authorization: Bearer {token}")]), 200);
+    assert_eq!(status("/services", &[&format!("X-Consul-Token: {token}")]), 401);
     assert_eq!(status(&format!("/services?token={token}"), &[]), 401);
 }

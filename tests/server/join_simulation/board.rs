@@ -145,13 +145,17 @@ impl SimBoard {
     }
 
     /// Returns whether the board has the data of a cluster that it founded itself.
-    pub(super) fn is_founder(&self) -> bool {
+    pub(super) fn has_founded_cluster(&self) -> bool {
         self.disk.cluster.is_some() && self.disk.cluster == self.disk.key
     }
 
     /// Returns the cluster to which this board can admit others. That needs the CA key, which at
     /// first only the founder has.
-    pub(super) fn admits_to(&self) -> Option<Key> {
-        if self.state == State::Member && self.is_founder() { self.disk.cluster } else { None }
+    pub(super) fn cluster_accepting_joins(&self) -> Option<Key> {
+        if self.state == State::Member && self.has_founded_cluster() {
+            self.disk.cluster
+        } else {
+            None
+        }
     }
 }

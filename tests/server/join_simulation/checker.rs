@@ -72,14 +72,15 @@ pub(super) fn check_liveness(
         return Ok(Ending::NoFounder);
     };
 
-    if !first.is_founder() {
+    if !first.has_founded_cluster() {
         // A foreign registration could be a real board that was given another secret. So that two
         // such groups do not both found a cluster, the first board then waits for a majority of the
         // size, and at least two boards, with its own secret. With size 1 it waits forever, because
         // the other boards see no free slot and do not register.
-        let is_ambiguous = registrations.size == 1 && !registrations.foreign.is_empty();
+        let is_blocked_by_foreign = registrations.size == 1 && !registrations.foreign.is_empty();
         // A founder that has lost its data exits with an error, rather than found a second cluster.
-        if first.state == State::Failed || is_ambiguous {
+        let has_exited = first.state == State::Failed;
+        if has_exited || is_blocked_by_foreign {
             return Ok(Ending::NoFounder);
         }
         return Err(format!("the first registered board has not founded the cluster: {first:?}"));

@@ -36,6 +36,33 @@ pub(super) enum Bug {
     TrustForeignRegistrations,
 }
 
+enum Fault {
+    Crash,
+    /// The board loses its key, from which its ID is derived. It returns as a new board, and its
+    /// old registration remains.
+    WipeDisk,
+    /// The board loses the cluster's data, but keeps its ID and its certificate.
+    LoseData,
+    /// The discovery service keeps its store, but forgets the requests in progress.
+    RestartService,
+    ExpireToken,
+    /// A client that knows the token but not the secret registers.
+    ForeignRegistration,
+}
+
+impl Fault {
+    fn random(rng: &mut Rng) -> Fault {
+        match rng.u32(..24) {
+            0..11 => Fault::Crash,
+            11 => Fault::WipeDisk,
+            12 => Fault::LoseData,
+            13..19 => Fault::RestartService,
+            19 => Fault::ExpireToken,
+            _ => Fault::ForeignRegistration,
+        }
+    }
+}
+
 /// Identifies the process that sent a request: one start of one board.
 #[derive(Clone, Copy, Debug)]
 struct Requester {
@@ -69,8 +96,7 @@ struct PendingRegistration {
 pub(super) struct Simulation {
     rng: Rng,
     bug: Option<Bug>,
-    /// How many of 200 steps inject a fault, on average.
-    fault_rate: u32,
+    faults_per_200_steps: u32,
     /// Set in one of eight runs. An expiry disables the liveness check, so it must be rare.
     token_can_expire: bool,
     /// Messages can be lost and duplicated. They are always reordered.
@@ -92,12 +118,12 @@ impl Simulation {
         let cluster_size = rng.u32(1..=9);
         // Boards beyond the planned size cannot register, but must still be able to join.
         let extra_boards = if rng.bool() { rng.u32(0..3) } else { 0 };
-        let fault_rate = rng.u32(..8);
+        let faults_per_200_steps = rng.u32(..8);
         let token_can_expire = rng.u32(..8) == 0;
         Simulation {
             rng,
             bug,
-            fault_rate,
+            faults_per_200_steps,
             token_can_expire,
             is_network_faulty: true,
             service: DiscoveryService::new(cluster_size),
@@ -112,15 +138,25 @@ impl Simulation {
 
     /// Runs both phases. Returns an error if a check fails.
     pub(super) fn run(mut self) -> Result<Stats, String> {
+        self.run_with_faults()?;
+        self.run_without_faults()?;
+        self.check_final_state()
+    }
+
+    fn run_with_faults(&mut self) -> Result<(), String> {
         for _ in 0..FAULTY_STEPS {
             match self.rng.u32(..200) {
                 // About a quarter of the steps inject a fault or switch a board on.
-                roll if roll < self.fault_rate => self.inject_fault(),
+                roll if roll < self.faults_per_200_steps => self.inject_fault(),
                 roll if roll < 50 => self.power_on_random_board(),
                 _ => self.run_random_event()?,
             }
         }
+        Ok(())
+    }
 
+    /// Switches all boards on, and runs until each has joined or exited, up to a limit.
+    fn run_without_faults(&mut self) -> Result<(), String> {
         self.is_network_faulty = false;
         for board in &mut self.boards {
             if board.state == State::Off {
@@ -134,11 +170,10 @@ impl Simulation {
             }
             self.run_random_event()?;
         }
-
-        self.finish()
+        Ok(())
     }
 
-    fn finish(mut self) -> Result<Stats, String> {
+    fn check_final_state(mut self) -> Result<Stats, String> {
         self.safety.check_data_on_boards(&self.boards)?;
         self.stats.clusters_founded = self.safety.cluster_count();
 
@@ -174,34 +209,28 @@ impl Simulation {
 impl Simulation {
     fn inject_fault(&mut self) {
         let index = self.rng.usize(..self.boards.len());
-        // A board's ID is derived from its key. So a board with a wiped disk returns as a new
-        // board, and its old registration remains. A board that loses only its data keeps its ID.
-        // The ranges are weights. In order, the faults are: a crash, a wiped disk, a loss of the
-        // data but not the keys, a restart of the service, the token's expiry, and a foreign
-        // registration.
-        match self.rng.u32(..24) {
-            0..11 => self.crash(index),
-            11 => {
+        match Fault::random(&mut self.rng) {
+            Fault::Crash => self.crash(index),
+            Fault::WipeDisk => {
                 self.crash(index);
                 self.boards[index].disk = BoardDisk::default();
                 self.stats.disks_wiped += 1;
             }
-            12 => {
+            Fault::LoseData => {
                 self.crash(index);
                 self.boards[index].disk.cluster = None;
                 self.stats.data_losses += 1;
             }
-            13..19 => {
-                // The service keeps its store, but forgets the requests in progress.
+            Fault::RestartService => {
                 self.pending_registrations.clear();
                 self.stats.service_restarts += 1;
             }
-            19 if self.token_can_expire => {
+            Fault::ExpireToken if self.token_can_expire => {
                 self.service.expire_token();
                 self.stats.token_expiries += 1;
             }
-            19 => {}
-            _ => self.register_foreign_client(),
+            Fault::ExpireToken => {}
+            Fault::ForeignRegistration => self.register_foreign_client(),
         }
     }
 
@@ -260,17 +289,17 @@ impl Simulation {
             }
             Message::ListResponse { to, registrations } => self.handle_list(to, registrations),
             Message::RegisterRequest { from, id } => self.start_registration(from, id),
-            Message::RegisterResponse { to } => self.resume(to, State::Polling),
+            Message::RegisterResponse { to } => self.resume_if_waiting(to, State::Polling),
             Message::JoinRequest { from, to_id } => {
                 // Only a running founder responds. Without a response, the sender times out and
                 // polls again.
                 let receiver = self.boards.iter().find(|board| board.has_id(&to_id));
-                if let Some(cluster) = receiver.and_then(SimBoard::admits_to) {
+                if let Some(cluster) = receiver.and_then(SimBoard::cluster_accepting_joins) {
                     self.in_flight.push(Message::JoinResponse { to: from, cluster });
                 }
             }
             Message::JoinResponse { to, cluster } => {
-                self.resume(to, State::Joining(cluster, JoiningStep::SaveCertificate));
+                self.resume_if_waiting(to, State::Joining(cluster, JoiningStep::SaveCertificate));
             }
         }
     }
@@ -341,7 +370,7 @@ impl Simulation {
     }
 
     /// Moves a board to its next state, unless it no longer waits for the response.
-    fn resume(&mut self, requester: Requester, next: State) {
+    fn resume_if_waiting(&mut self, requester: Requester, next: State) {
         if self.is_waiting(requester) {
             self.boards[requester.board].state = next;
         }

@@ -19,6 +19,9 @@ use super::writers::{KEY_PREFIX, PutResults, RunningWriters, Writer};
 
 const WRITERS: usize = 64;
 
+/// This key does not exist. Reading it only fetches the store's current revision.
+const REVISION_PROBE_KEY: &[u8] = b"x";
+
 /// More puts than the writers can have in flight, so most of them must have been acknowledged.
 const PROGRESS_PUTS: i64 = 200;
 
@@ -38,8 +41,7 @@ impl CrashFixture {
     /// Starts the server. Most values that the writers put have `value_bytes` bytes.
     pub(super) fn start(mut server: Server, value_bytes: usize) -> CrashFixture {
         server.start();
-        // The key does not exist. The read only fetches the store's current revision.
-        let revision = server.client().get(b"x").unwrap().revision;
+        let revision = server.client().get(REVISION_PROBE_KEY).unwrap().revision;
         CrashFixture {
             writers: (0..WRITERS).map(|id| Arc::new(Writer::new(id, value_bytes))).collect(),
             rng: Rng::with_seed(random::seed()),
@@ -57,7 +59,10 @@ impl CrashFixture {
     pub(super) fn wait_for_progress(&self) {
         let target_revision = self.checker.revision() + PROGRESS_PUTS;
         wait::until("the writers have made progress", || {
-            self.server.client().get(b"x").is_ok_and(|range| range.revision >= target_revision)
+            self.server
+                .client()
+                .get(REVISION_PROBE_KEY)
+                .is_ok_and(|range| range.revision >= target_revision)
         });
     }
 
@@ -80,20 +85,20 @@ impl CrashFixture {
             store.revision
         );
 
-        // An earlier process may have sent these events. The current one must have the same
-        // history.
-        let events = self.watch.wait_for_revision(store.revision);
+        // The long-running watch may have received events before a crash. The restarted server must
+        // replay exactly the same events to a new watch.
+        let live_events = self.watch.wait_for_revision(store.revision);
         let mut new_watch =
             ResumingWatch::new(self.server.address(), KEY_PREFIX, checked_revision + 1);
-        let history = new_watch.wait_for_revision(store.revision);
+        let replayed_events = new_watch.wait_for_revision(store.revision);
         assert!(
-            history == events,
+            replayed_events == live_events,
             "the watch's {} events differ from the {} in the history",
-            events.len(),
-            history.len()
+            live_events.len(),
+            replayed_events.len()
         );
 
-        self.checker.check(&results.puts, &events, &store).unwrap();
+        self.checker.check(&results.puts, &live_events, &store).unwrap();
     }
 
     /// Frees the disk space of all overwritten values.

@@ -2,12 +2,8 @@
 //! linearizability checker.
 //!
 //! A request that times out or loses its connection is *indeterminate*: it may still take effect.
-//! The history then has its invocation, but no response.
-//!
-//! Several clients share one `Recorder`. `Response::Rejected` tells the checker that a call
-//! certainly had no effect. `Op::Cas` is a compare-and-swap: a put that succeeds only if the key
-//! has the expected mod revision, where 0 means that the key must not exist. `watched_revision` is
-//! the last revision that the test's watches have received.
+//! The history then has its invocation, but no response. A request that certainly had no effect is
+//! recorded as `Response::Rejected`.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -27,6 +23,9 @@ pub(crate) const KEYS: [&[u8]; 5] = [b"h/a", b"h/b", b"h/c", b"h/d", b"h/e"];
 
 /// Compactions keep this many revisions. Reads go back up to twice as far, so some of them fail.
 const RETAINED_REVISIONS: i64 = 200;
+
+/// The mod revision of a key that does not exist.
+const KEY_ABSENT: i64 = 0;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(5);
@@ -89,7 +88,7 @@ impl<'a> HistoryClient<'a> {
             rng: fastrand::Rng::with_seed(seed ^ ((id + 1) << 32)),
             values_written: 0,
             last_revision: 1,
-            last_mod_revision: 0,
+            last_mod_revision: KEY_ABSENT,
         }
     }
 
@@ -102,7 +101,8 @@ impl<'a> HistoryClient<'a> {
         HistoryClient { servers: FailoverClient::new(&self.servers.addresses(), timeout), ..self }
     }
 
-    /// Makes one call. It never compacts beyond `watched_revision`, which would cancel the watches.
+    /// Makes at most one call. `watched_revision` is the last revision that the test's watches have
+    /// received. A compaction never goes beyond it, because that would cancel the watches.
     pub(crate) fn make_random_call(&mut self, watched_revision: i64) {
         if let Some(op) = self.random_op(watched_revision) {
             self.call(op);
@@ -123,10 +123,11 @@ impl<'a> HistoryClient<'a> {
             0..35 => Op::Put { key, value: self.unique_value() },
             35..45 => Op::Delete { key },
             45..60 => {
-                let expected = if self.rng.u8(..4) == 0 { 0 } else { self.last_mod_revision };
+                // Compare-and-swap: a put that succeeds only if the key has this mod revision.
+                let expected = if self.one_in(4) { KEY_ABSENT } else { self.last_mod_revision };
                 Op::Cas { key, expected: Revision(expected), value: self.unique_value() }
             }
-            60..90 => Op::Get { key, at: ReadAt::Latest, serializable: self.rng.u8(..4) == 0 },
+            60..90 => Op::Get { key, at: ReadAt::Latest, serializable: self.one_in(4) },
             90..99 => {
                 let age = self.rng.i64(0..RETAINED_REVISIONS * 2);
                 let at = ReadAt::Revision(Revision((self.last_revision - age).max(1)));
@@ -142,6 +143,10 @@ impl<'a> HistoryClient<'a> {
             }
         };
         Some(op)
+    }
+
+    fn one_in(&mut self, chances: u8) -> bool {
+        self.rng.u8(..chances) == 0
     }
 
     fn unique_value(&mut self) -> Bytes {
@@ -190,7 +195,7 @@ impl<'a> HistoryClient<'a> {
         match response {
             Response::CasSucceeded { revision } => self.last_mod_revision = revision.0,
             Response::Get { kv, .. } | Response::CasFailed { kv, .. } => {
-                self.last_mod_revision = kv.as_ref().map_or(0, |kv| kv.mod_revision.0);
+                self.last_mod_revision = kv.as_ref().map_or(KEY_ABSENT, |kv| kv.mod_revision.0);
             }
             _ => {}
         }

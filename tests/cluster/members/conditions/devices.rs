@@ -21,7 +21,7 @@ fn reports_an_unreachable_mqtt_broker() {
     let broker_address = free_address();
 
     fixture.restart_with_config("m2", &format!("mqtt = 'mqtt://{broker_address}'"));
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     let dir = fixture.cluster.dir("m2");
     let listener = format!("listener {} {}", broker_address.port(), broker_address.ip());
@@ -40,7 +40,7 @@ fn reports_device_keys_that_are_too_large_to_load() {
         fixture.cluster.put("m0", &format!("devices/x/d{number}/set"), &"v".repeat(1_300_000));
     }
     fixture.restart_with_config("m2", "gpio = 'simulated'");
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.cli("m0").retry("del --prefix devices/x/");
     fixture.wait_until_cleared();
@@ -55,7 +55,7 @@ fn reports_a_missing_sensor() {
 
     let device = format!("[devices.temp]\nsensor = '{}'\ninterval = '1s'", sensor_file.display());
     fixture.restart_with_config("m2", &format!("gpio = 'simulated'\n{device}"));
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fs::write(sensor_file, "21").unwrap();
     fixture.wait_until_cleared();

@@ -51,7 +51,7 @@ fn reports_a_full_disk() {
     stop_and_move_data(&mut fixture.cluster, FAULTY, &disk);
     restart_with_full_disk(&mut fixture.cluster, FAULTY, &disk);
 
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
     wait::until("the full board cannot replace a failed voter", || {
         fixture.cluster.cli("m0").run("status").stdout.contains(NO_FAILOVER_SUMMARY)
     });
@@ -81,7 +81,7 @@ fn reports_a_slow_disk() {
     for _ in 0..8 {
         fixture.cluster.put("m0", "key", "v");
     }
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     // The member needs new syncs to notice that its disk is fast again.
     drop(slow_syncs);
@@ -107,7 +107,7 @@ fn reports_a_hanging_disk() {
     for _ in 0..14 {
         fixture.cluster.put("m0", "key", &"v".repeat(500_000));
     }
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     drop(hanging_syncs);
     fixture.cluster.put("m0", "key", "v");
@@ -121,7 +121,7 @@ fn reports_a_nospace_alarm() {
     let Some(fixture) = ConditionFixture::start(expected) else { return };
 
     fixture.raise_nospace_alarm("m2");
-    let condition = fixture.wait_until_reported();
+    let condition = fixture.wait_until_in_status_and_metrics();
 
     fixture.run_suggested_command(&condition, "solder alarm disarm");
     fixture.wait_until_cleared();

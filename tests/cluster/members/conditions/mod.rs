@@ -49,8 +49,8 @@ impl ConditionFixture {
 
     /// Waits until the condition is in the JSON status, the text status and the metrics.
     #[track_caller]
-    fn wait_until_reported(&self) -> Value {
-        let condition = self.wait_for_condition();
+    fn wait_until_in_status_and_metrics(&self) -> Value {
+        let condition = self.wait_until_in_json_status();
 
         // Each status collects the conditions again, and omits those of a member that responds
         // late.
@@ -78,9 +78,9 @@ impl ConditionFixture {
         }
     }
 
-    /// Waits until the condition is in the JSON status.
+    /// Waits until `solder status -w json` lists the condition, and returns the condition.
     #[track_caller]
-    fn wait_for_condition(&self) -> Value {
+    fn wait_until_in_json_status(&self) -> Value {
         let condition = wait::until_ok(wait::TIMEOUT, || {
             self.find_condition().ok_or_else(|| self.cluster.cli(0).run("status"))
         });

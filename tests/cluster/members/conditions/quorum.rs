@@ -40,7 +40,7 @@ fn reports_an_offline_board() {
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
     fixture.cluster.kill("m2");
-    let condition = fixture.wait_until_reported();
+    let condition = fixture.wait_until_in_status_and_metrics();
 
     fixture.run_suggested_command(&condition, "solder member remove");
     fixture.wait_until_cleared();
@@ -53,7 +53,7 @@ fn reports_a_lost_quorum() {
 
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.spawn("m1");
     fixture.wait_until_cleared();
@@ -66,7 +66,7 @@ fn reports_a_stopped_server() {
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
     fixture.cluster.kill("m0");
-    fixture.wait_for_condition();
+    fixture.wait_until_in_json_status();
     assert_eq!(fixture.cluster.cli("m0").run("status").code, Some(1));
 
     fixture.cluster.start_all();
@@ -79,7 +79,7 @@ fn old_cluster_reports_a_split() {
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
     fixture.restart_with_flags("m2", &[FORCE_FLAG]);
-    let condition = fixture.wait_until_reported();
+    let condition = fixture.wait_until_in_status_and_metrics();
 
     fixture.run_suggested_command(&condition, "solder member remove");
     fixture.wait_until_cleared();
@@ -92,7 +92,7 @@ fn forced_cluster_reports_a_split() {
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
     fixture.restart_with_flags("m0", &[FORCE_FLAG]);
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
@@ -106,7 +106,7 @@ fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
 
     fixture.cluster.kill("m1");
     fixture.restart_with_flags("m2", &[FORCE_FLAG]);
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     wipe_and_join(&mut fixture.cluster, "m0", "m2");
     fixture.wait_until_cleared();
@@ -120,7 +120,7 @@ fn forced_cluster_reports_an_old_member_that_is_still_online() {
 
     fixture.cluster.kill("m1");
     fixture.restart_with_flags("m0", &[FORCE_FLAG]);
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.kill("m2");
     fixture.wait_until_cleared();
@@ -132,7 +132,7 @@ fn reports_a_leftover_force_variable() {
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
     restart_with_force_variable(&mut fixture, "true");
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     restart_with_force_variable(&mut fixture, "false");
     fixture.wait_until_cleared();
@@ -159,7 +159,8 @@ fn leftover_force_variable_takes_effect_only_once() {
     assert_eq!(Vec::from_iter(fixture.cluster.member_ids("m0").into_keys()), ["m0"]);
 }
 
-/// The leader keeps its quorum, so the follower must not report that an election is under way.
+/// Only the link between the leader and one follower is cut. The follower first expects an
+/// election (`no-leader`). Once that election is overdue, it must report the real cause instead.
 #[test]
 fn follower_reports_that_it_cannot_reach_the_leader() {
     if skip_on_etcd() {
@@ -172,6 +173,12 @@ fn follower_reports_that_it_cannot_reach_the_leader() {
 
     cluster.net().cut_both(leader, follower);
     cluster.server(follower).wait_for_condition("leader-unreachable");
+    for wrong_code in ["no-leader", "no-quorum"] {
+        let conditions = cluster.server(follower).conditions(wrong_code);
+        assert!(conditions.is_empty(), "{conditions:?}");
+    }
+    // The other two members still have a quorum.
+    cluster.put(leader, "key", "value");
 
     cluster.net().heal_all();
     wait::until("the condition clears", || {

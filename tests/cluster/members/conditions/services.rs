@@ -33,7 +33,7 @@ fn reports_services_that_cannot_be_published() {
     fixture.raise_nospace_alarm("m2");
     let form = format!("port={}&check=off", closed_address().port());
     send(fixture.cluster.address("m2"), &Request::post("/services/web", form.as_bytes())).ok();
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.cli("m0").retry("alarm disarm");
     fixture.wait_until_cleared();
@@ -46,7 +46,7 @@ fn reports_a_damaged_services_file() {
 
     fs::write(fixture.cluster.data_dir("m2").join("services.toml"), "[[[").unwrap();
     fixture.restart_with_flags("m2", &[]);
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     // Adding a service saves a valid file again.
     add_service(&fixture);
@@ -69,7 +69,7 @@ fn reports_the_service_of_an_offline_board() {
     assert_contains(&list, &format!(":{port}"));
     assert_contains(&list, OFFLINE_STATE);
     assert_eq!(cli.run("service resolve web").code, Some(1));
-    fixture.wait_until_reported();
+    fixture.wait_until_in_status_and_metrics();
 
     fixture.cluster.spawn("m2");
     fixture.wait_until_cleared();
@@ -90,7 +90,7 @@ fn resolves_only_responding_instances_without_a_quorum() {
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
     wait::until("the status suggests a recovery", || {
-        fixture.wait_for_condition()["fix"].to_string().contains("sudo solder recover")
+        fixture.wait_until_in_json_status()["fix"].to_string().contains("sudo solder recover")
     });
 
     let cli = fixture.cluster.cli("m0");

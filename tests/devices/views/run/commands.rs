@@ -3,6 +3,9 @@
 //!
 //! Each step sends one command, and records in the test's model which states the output may have
 //! now. `via` is the board that receives the command. It need not be the board that has the output.
+//!
+//! A failed command fails the test, unless the boards may still be recovering from a fault. The
+//! states are checked later, when the run compares all interfaces with the model.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +20,17 @@ use crate::devices::views::model::{DeviceId, DeviceKind, opposite};
 const WRONG_RESPONSE: &str = "the last response does not match its command";
 
 enum Interface {
+    /// `solder gpio set OUTPUT toggle`.
     CliToggle,
+    /// `PUT /devices/OUTPUT`.
     RestApi,
+    /// A write to the key `devices/OUTPUT/set`.
     Key,
     Mqtt,
     Pigpio,
+    /// `solder gpio set OUTPUT LEVEL --when-back`.
     CliWhenBack,
+    /// `solder gpio set OUTPUT LEVEL`.
     Cli,
 }
 
@@ -81,10 +89,10 @@ impl Run {
         outcome: &Outcome,
     ) -> StepResult {
         match outcome {
-            Outcome::Applied(_) => self.model.states_of(output).set_confirmed(level),
+            Outcome::Applied(_) => self.model.possible_states(output).set_confirmed(level),
             _ if self.model.commands_must_succeed => return Err(FAILED_WITHOUT_FAULT.to_owned()),
             Outcome::Rejected(_) => {}
-            Outcome::Unknown(_) => self.model.states_of(output).allow_late(level),
+            Outcome::Unknown(_) => self.model.possible_states(output).allow_late(level),
         }
         Ok(())
     }
@@ -123,7 +131,7 @@ impl Run {
 
     fn toggle(&mut self, via: usize, lamp: &DeviceId) -> StepResult {
         let outcome = self.run_command(via, &format!("gpio set {lamp} toggle"));
-        let states = self.model.states_of(lamp);
+        let states = self.model.possible_states(lamp);
         let Outcome::Applied(stdout) = &outcome else {
             // The failure does not say which level the toggle has chosen, so allow both: "off"
             // here, and "on" in `record_outcome` if the outcome is unknown.
@@ -165,9 +173,9 @@ impl Run {
         self.log(&format!("publish {level} to {topic}: {result:?}"));
 
         if self.model.commands_must_succeed {
-            self.model.states_of(output).set_unconfirmed(BTreeSet::from([level.to_owned()]));
+            self.model.possible_states(output).set_unconfirmed(BTreeSet::from([level.to_owned()]));
         } else {
-            self.model.states_of(output).allow_late(level);
+            self.model.possible_states(output).allow_late(level);
         }
     }
 
@@ -186,8 +194,8 @@ impl Run {
         // A pigpio client may blink a line, so the board switches immediately, but reports the
         // level to the cluster only two seconds after the last write. A fault in that time can
         // bring the previous level back, although the write has succeeded.
-        let previous_states = self.model.states_of(lamp).expected.clone();
-        self.model.states_of(lamp).allow_rollback_to(previous_states);
+        let previous_states = self.model.possible_states(lamp).expected.clone();
+        self.model.possible_states(lamp).allow_rollback_to(previous_states);
         self.record_outcome(lamp, level, &outcome)
     }
 }

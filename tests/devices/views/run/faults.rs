@@ -93,7 +93,7 @@ impl Run {
         let board = self.pick_running_board();
         let fault = self.pick_fault();
         let may_lose_quorum = !self.rng.bool();
-        self.wait_until_config_is_reported(board)?;
+        self.wait_if_just_reconfigured(board)?;
 
         let failed_boards = BOARDS - self.model.running_boards().len();
         if failed_boards == 0 || (failed_boards == 1 && may_lose_quorum) {
@@ -115,7 +115,7 @@ impl Run {
         let delay = Duration::from_millis(self.rng.u64(0..150));
         let Some(output) = self.pick_device(board, DeviceKind::is_output) else { return Ok(()) };
         self.recover_all_boards();
-        self.wait_until_config_is_reported(board)?;
+        self.wait_if_just_reconfigured(board)?;
 
         let command = format!("gpio set {output} {level}");
         let client = self.boards.cluster.cli(via).spawn(&command);
@@ -200,7 +200,7 @@ impl Run {
     ///
     /// `wait_until_views_agree` clears `reconfigured_board`. The field holds only the latest
     /// change, so after changes on two boards in a row, only a fault on the second board waits.
-    fn wait_until_config_is_reported(&mut self, board: usize) -> StepResult {
+    fn wait_if_just_reconfigured(&mut self, board: usize) -> StepResult {
         if self.reconfigured_board == Some(board) { self.wait_until_views_agree() } else { Ok(()) }
     }
 }

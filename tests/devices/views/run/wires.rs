@@ -15,7 +15,7 @@ use crate::devices::views::model::{
 };
 use crate::devices::views::view::FAILED;
 
-/// Presses are this far apart, so that each gets its own report.
+/// Presses are this far apart, so that the board reports each press to the cluster separately.
 const PRESS_INTERVAL: Duration = Duration::from_millis(1200);
 
 /// After its start, a board moves the wires of a renamed lamp within this time.
@@ -36,7 +36,7 @@ impl Run {
 
         self.log(&format!("the sensor of m{board} reads {reading:?}"));
         self.boards.set_sensor(board, &reading);
-        self.model.states_of(&DeviceId::new(board, SENSOR)).set_confirmed(&reading);
+        self.model.possible_states(&DeviceId::new(board, SENSOR)).set_confirmed(&reading);
     }
 
     pub(super) fn press_button(&mut self) -> StepResult {
@@ -84,12 +84,12 @@ impl Run {
 
         // The release of a recent press may be reported after the wire was added.
         if self.last_press.is_some_and(|press| press.elapsed() < WIRE_LOAD_TIME) {
-            self.model.states_of(&output).allow_on_and_off();
+            self.model.possible_states(&output).allow_late_on_or_off();
         }
         // A new "follow" wire immediately applies the level of its button. That level is "off",
         // because `gpio press` releases the button before it returns.
         if action == WireAction::Follow {
-            self.model.states_of(&output).allow_late("off");
+            self.model.possible_states(&output).allow_late("off");
         }
         self.model.add_wire(WireId { output, input }, action);
         Ok(())
@@ -108,6 +108,7 @@ impl Run {
     }
 
     /// Repeats a command until it has certainly taken effect, so the model's wires are exact.
+    /// Failures are tolerated only while the boards may still be recovering from a fault.
     fn retry_wire_command(&mut self, via: usize, command: &str) -> StepResult {
         let deadline = Instant::now() + AGREEMENT_TIMEOUT;
         let mut missing_since = None;
@@ -117,17 +118,19 @@ impl Run {
                 Outcome::Rejected(error) | Outcome::Unknown(error) => error,
             };
 
-            if error.contains(NO_SUCH_WIRE_MARKER) {
+            let is_wire_missing = error.contains(NO_SUCH_WIRE_MARKER);
+            if self.model.commands_must_succeed {
+                return if is_wire_missing { Ok(()) } else { Err(FAILED_WITHOUT_FAULT.to_owned()) };
+            }
+
+            if is_wire_missing {
                 // Either an earlier attempt has removed the wire, or it is still stored under the
                 // old name of a renamed lamp. The board moves it to the new name after its restart,
-                // and the wire would then reappear. So retry until the move must be over. While
-                // commands must succeed, it is over: the views have agreed since the restart.
+                // and the wire would then reappear. So retry until the move must be over.
                 let since = *missing_since.get_or_insert_with(Instant::now);
-                if self.model.commands_must_succeed || since.elapsed() > WIRE_MOVE_TIME {
+                if since.elapsed() > WIRE_MOVE_TIME {
                     return Ok(());
                 }
-            } else if self.model.commands_must_succeed {
-                return Err(FAILED_WITHOUT_FAULT.to_owned());
             } else if Instant::now() > deadline {
                 return Err(format!("the last step kept failing for {AGREEMENT_TIMEOUT:?}"));
             }

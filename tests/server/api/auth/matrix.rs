@@ -61,17 +61,15 @@ impl Credential {
 /// Checks over HTTPS that exactly the allowed credentials may send the request.
 pub(super) fn check_rule(server: &ApiFixture, credentials: &[Credential], rule: &Rule) {
     let send = |token| server.send_https_as(token, rule.method, &rule.path, &rule.body);
+    let (allowed, denied): (Vec<_>, Vec<_>) =
+        credentials.iter().partition(|credential| rule.allows(credential));
 
     // The denied credentials go first, because an allowed request may change what is permitted.
-    for Credential { name, token } in
-        credentials.iter().filter(|credential| !rule.allows(credential))
-    {
+    for Credential { name, token } in denied {
         let response = send(token);
         assert!(is_denied(&response), "{name} was allowed: {rule:?}: {response:?}");
     }
-    for Credential { name, token } in
-        credentials.iter().filter(|credential| rule.allows(credential))
-    {
+    for Credential { name, token } in allowed {
         let response = send(token);
         assert!(
             !is_denied(&response) && response.status != 401,
