@@ -55,6 +55,7 @@ PROBES_IN_FLIGHT_MAX = 64
 # A load starts this long before the probes.
 WARM_UP_S = 0.5
 TIMEOUT_S = 30
+LOWEST_PRIORITY = 19
 
 CLIENT_PORT = 2379
 HTTPS_PORT = 2443
@@ -172,6 +173,9 @@ LOADS = {
 
 def run_load(name: str, host: str, seconds: float) -> tuple[float, list[str]]:
     """Returns the requests per second, and the errors."""
+    # Real clients run on other machines. Here, their threads must not take the board's processor.
+    os.nice(LOWEST_PRIORITY)
+
     load = LOADS[name]
     started = time.monotonic()
     errors = []

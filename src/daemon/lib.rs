@@ -41,6 +41,7 @@ mod profile;
 mod readiness;
 pub mod reload;
 mod resources;
+mod scheduler;
 mod service_status;
 mod services;
 mod shutdown;
@@ -195,7 +196,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     tasks.push(executor.spawn(Box::pin(serving)));
 
     // The engine runs until it fails, or until the serving task stops the member.
-    let exit = member.block_on(executor.run(engine));
+    let exit = member.block_on(scheduler::run(engine, &executor));
     if let Err(error) = &exit {
         async_io::block_on(executor.run(shutdown.fail(error, &current.get())));
     }

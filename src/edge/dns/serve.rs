@@ -2,8 +2,8 @@
 //!
 //! DNS shares the main thread with Raft and the devices, and a busy client always has another query
 //! waiting. So every loop here awaits `readable`, which sleeps until the next poll of all sockets
-//! even if data is waiting. `yield_now` would not be enough, because the executor resumes a task
-//! hundreds of times before the engine and the other sockets get a turn.
+//! even if data is waiting. With `yield_now`, the task would use up each time slice before the
+//! engine and the other sockets get a turn.
 
 use std::io;
 use std::net::{TcpListener, TcpStream};

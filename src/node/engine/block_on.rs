@@ -32,6 +32,9 @@ const LOAD_WINDOW: Duration = Duration::from_millis(250);
 /// How often the main thread is polled in a row before it checks the sockets again.
 const POLLS_PER_IO_CHECK: usize = 4;
 
+/// If the polls take longer than this, the sockets are checked earlier.
+const IO_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
 /// Tells the event loop how to get polled at its next deadline.
 #[derive(Clone, Copy)]
 pub(super) enum SleepMode {
@@ -162,6 +165,7 @@ fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
         let waker = Waker::from(state.clone());
 
         poll_fn(|context| {
+            let started = Instant::now();
             for _ in 0..POLLS_PER_IO_CHECK {
                 // No wake-up is lost: during the poll it sets `is_woken`, which is checked below,
                 // and after the poll it reaches async-io.
@@ -172,6 +176,9 @@ fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
 
                 if polled.is_ready() || !state.is_woken.load(SeqCst) {
                     return polled;
+                }
+                if started.elapsed() >= IO_CHECK_INTERVAL {
+                    break;
                 }
             }
 

@@ -67,6 +67,7 @@ pub(crate) use self::messages::{Departure, EngineEvent};
 use self::messages::{EngineRequest, Proposer};
 pub use self::metrics::{DiskLatency, MemberMetrics};
 use self::peer_rpc::PeerRpcs;
+use self::requests::bulk_writes::BulkWrites;
 pub(crate) use self::requests::internal_keys;
 pub use self::requests::range::RangeReader;
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
@@ -142,6 +143,7 @@ struct Budgets {
     responses: Rc<Budget>,
     /// The memory for large events. An event counts until it has been sent to all its watchers.
     events: Rc<Budget>,
+    bulk_writes: BulkWrites,
 }
 
 impl Budgets {
@@ -152,6 +154,7 @@ impl Budgets {
             measurements: Budget::new(MEASUREMENTS_MAX),
             responses: Budget::new(RESPONSE_BYTES_MAX),
             events: Budget::new(EVENTS_BYTES_MAX),
+            bulk_writes: BulkWrites::new(),
         }
     }
 }

@@ -158,7 +158,7 @@ impl SnapshotReader {
 
     async fn read_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let PinnedCursor { mut cursor, pin } = self.position.take().ok_or(Error::Timeout)?;
-        let read = self.engine.query(move |store_thread| {
+        let read = self.engine.scan(move |store_thread| {
             store_thread.touch(&pin)?;
             let chunk = snapshot::next_chunk(store_thread.store(), &mut cursor, CHUNK_BYTES)?;
             Ok((chunk, PinnedCursor { cursor, pin }))

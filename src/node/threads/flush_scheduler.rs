@@ -10,6 +10,9 @@
 //! | 1/2       | the store asks for a flush, and there is no pause between flushes   |
 //! | 3/4       | new writes are slowed down (`throttle_delay`)                       |
 //! | 7/8       | the flush is *urgent*, and no longer pauses                         |
+//!
+//! A few *bulk writes* would take the pending changes from 1/2 to the limit. So they make the flush
+//! urgent at 1/2 already, and the engine holds them back before they reach 3/4.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,6 +35,9 @@ const UNSYNCED_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The longest delay that write throttling adds to a change.
 const THROTTLE_MAX: Duration = Duration::from_millis(100);
+
+/// A command of this size or more is a bulk write.
+pub(crate) const BULK_WRITE_BYTES: usize = 32 << 10;
 
 /// How a flush has ended, unless the store has failed.
 pub(super) enum FlushOutcome {
@@ -58,6 +64,8 @@ pub(super) struct FlushScheduler {
     back_off: Duration,
     /// Whether to keep flushing until no changes are pending.
     flush_all: bool,
+    /// Whether a bulk write was applied since the last flush ended.
+    has_bulk_write: bool,
     /// How long the last flush has taken.
     last_duration: Duration,
     /// Shared with the running flush.
@@ -80,6 +88,7 @@ impl FlushScheduler {
             paused_until: None,
             back_off: BACK_OFF_MIN,
             flush_all: false,
+            has_bulk_write: false,
             last_duration: Duration::ZERO,
             is_urgent: Arc::default(),
         }
@@ -128,7 +137,9 @@ impl FlushScheduler {
 
     /// Returns whether requests are blocked on the flush, or soon will be.
     fn is_blocking_requests(&self, store: &Store) -> bool {
-        let is_nearly_full = store.pending_bytes() >= self.pending_bytes_max / 8 * 7;
+        let max_bytes = self.pending_bytes_max;
+        let urgent_bytes = if self.has_bulk_write { max_bytes / 2 } else { max_bytes / 8 * 7 };
+        let is_nearly_full = store.pending_bytes() >= urgent_bytes;
         self.flush_all || store.partly_applied().is_some() || is_nearly_full
     }
 
@@ -176,6 +187,7 @@ impl FlushScheduler {
     /// Schedules the flush that follows a successful flush.
     fn schedule_next(&mut self, store: &Store, took: Duration, now: Instant) {
         self.last_duration = took;
+        self.has_bulk_write = false;
         self.back_off = BACK_OFF_MIN;
 
         if has_pending(store) {
@@ -202,6 +214,10 @@ impl FlushScheduler {
     /// Returns whether the last flush failed because the disk was full.
     pub(super) fn is_disk_full(&self) -> bool {
         self.back_off > BACK_OFF_MIN
+    }
+
+    pub(super) fn on_command_applied(&mut self, bytes: usize) {
+        self.has_bulk_write |= bytes >= BULK_WRITE_BYTES;
     }
 
     /// Makes all pending changes due immediately.
@@ -264,6 +280,16 @@ impl FlushScheduler {
     }
 }
 
+/// Returns false if bulk writes of `added_bytes` should wait for a flush, because they would cause
+/// throttling. Below half of the limit, there is no flush to wait for.
+pub(crate) fn has_space_for_bulk_write(
+    max_bytes: u64,
+    pending_bytes: u64,
+    added_bytes: u64,
+) -> bool {
+    pending_bytes < max_bytes / 2 || pending_bytes + added_bytes < max_bytes / 4 * 3
+}
+
 /// Throttles writes once pending changes reach three quarters of their limit. The delay grows as
 /// the limit gets closer. The last quarter then lasts about as long as a flush takes, so no change
 /// has to wait for a whole flush.
@@ -323,6 +349,16 @@ mod tests {
 
         let later = started + Duration::from_secs(1);
         assert!(scheduler.throttle_delay(&store, 0, later) > Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_bulk_write_waits_only_for_a_flush_that_is_due() {
+        const MIB: u64 = 1 << 20;
+        let has_space = |pending, added| has_space_for_bulk_write(8 * MIB, pending, added);
+
+        assert!(has_space(4 * MIB, MIB));
+        assert!(!has_space(5 * MIB, MIB));
+        assert!(has_space(3 * MIB, 20 * MIB));
     }
 
     #[test]

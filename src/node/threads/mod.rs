@@ -11,7 +11,7 @@
 //! Each thread takes jobs from its own `Mailbox`. Results reach the engine in the `ReportInbox`.
 
 pub(crate) mod defragment;
-mod flush_scheduler;
+pub(crate) mod flush_scheduler;
 pub(crate) mod flush_thread;
 pub(crate) mod group_commit;
 pub(crate) mod liveness;

@@ -19,6 +19,7 @@
 //!   board_calls: requests to the other boards over the peer connections
 //!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
+//!   pacer: keeps expensive requests from delaying the others
 //!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
 //!
@@ -56,6 +57,7 @@ mod no_devices;
 #[allow(dead_code)]
 mod no_web_ui;
 mod overview;
+mod pacer;
 mod peers;
 mod rest;
 mod routes;
@@ -95,6 +97,7 @@ use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
 use self::no_web_ui as web_ui;
 pub use self::overview::{poll_after_scrapes, send_alerts, summarize};
+use self::pacer::Pacer;
 use self::routes::Route;
 pub use self::routes::paths;
 use crate::http::{Closed, Exchange, Handler, Limits};
@@ -184,6 +187,8 @@ pub struct ApiState {
     counters: CallCounters,
     /// For the timeouts that clients send with their requests.
     timer: SharedTimer,
+    /// For the requests that summarize the whole cluster.
+    pacer: Pacer,
     hash_cache: HashCache,
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
@@ -238,6 +243,7 @@ impl Api {
             options,
             counters: CallCounters::default(),
             timer: SharedTimer::default(),
+            pacer: Pacer::new(),
             hash_cache: HashCache::default(),
             token_limiter: TokenRateLimiter::default(),
             waiters: WaiterLimit::default(),
@@ -322,7 +328,7 @@ impl Api {
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
         let cluster_metrics = overview::cluster_metrics(self, caller);
-        monitoring::metrics::handle(self, caller, cluster_metrics, exchange).await
+        self.pacer.run(monitoring::metrics::handle(self, caller, cluster_metrics, exchange)).await
     }
 
     /// Like [`Api::serve`], but ends the response early if the client loses its permission.

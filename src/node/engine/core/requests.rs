@@ -164,13 +164,13 @@ impl Core {
         match waiter {
             RequestWaiter::Proposal(proposer) => self.complete_proposal(proposer, result),
             RequestWaiter::Read(query, submitted_at) => {
-                match self.to_read_result(submitted_at, result) {
+                match self.finish_read_wait(submitted_at, result) {
                     Ok(()) => self.outbox.to_store.push(StoreJob::Query(query)),
                     Err(error) => query.fail(error),
                 }
             }
             RequestWaiter::Barrier(slot, submitted_at) => {
-                slot.put(self.to_read_result(submitted_at, result));
+                slot.put(self.finish_read_wait(submitted_at, result));
             }
             RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, result),
             RequestWaiter::LeaseBarrier => {
@@ -197,7 +197,7 @@ impl Core {
     }
 
     /// Succeeds if Raft has confirmed the read. Also records the wait, to explain a slow read.
-    fn to_read_result(
+    fn finish_read_wait(
         &mut self,
         submitted_at: Instant,
         result: RequestResult,

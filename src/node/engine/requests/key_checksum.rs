@@ -45,7 +45,7 @@ impl Engine {
 
         // The cursor and the pin move to the store thread and back for each slice.
         loop {
-            let read_next = self.query(move |store_thread| {
+            let read_next = self.scan(move |store_thread| {
                 store_thread.touch(&pin)?;
                 let hash = store_thread.store().hash(&mut cursor, SLICE_LIMITS)?;
                 Ok((cursor, pin, hash))

@@ -17,6 +17,7 @@ use solder_core::store;
 
 use crate::engine::core::command_name;
 use crate::engine::{Applied, Engine, EngineRequest, Proposer};
+use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
 
 /// How long a write waits for missing founding boards. It is short, so that the client receives an
 /// error with the number of missing boards before its own timeout.
@@ -123,7 +124,12 @@ impl Engine {
         }
 
         let name = command_name(command);
-        self.request(|slot| EngineRequest::Propose(data, Proposer::new(name, slot))).await
+        let bytes = data.len();
+        let write = self.request(|slot| EngineRequest::Propose(data, Proposer::new(name, slot)));
+        if bytes < BULK_WRITE_BYTES {
+            return write.await;
+        }
+        Box::pin(self.schedule_bulk_write(bytes, write)).await
     }
 
     /// Proposes a membership change once. `info` is stored with the change.

@@ -30,6 +30,18 @@ impl Engine {
         reply.get().await
     }
 
+    /// Like `query`, but for a further slice of a long read. Other queries may overtake it.
+    pub(crate) async fn scan<T: Send + 'static>(
+        self: &Rc<Self>,
+        work: impl FnOnce(&mut StoreThread) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, Error> {
+        let _permit = self.query_permit().await?;
+
+        let (query, reply) = oneshot::query(work);
+        self.submit(EngineRequest::Store(StoreJob::Scan(query)));
+        reply.get().await
+    }
+
     /// Like `query`, but only once the store has everything that was acknowledged before this call.
     pub(super) async fn query_linearizable<T: Send + 'static>(
         self: &Rc<Self>,

@@ -208,7 +208,7 @@ impl RangeReader {
         // Return an error, so that the caller cannot mistake a partial result for a complete one.
         let remaining = self.remaining.take().ok_or(Error::Timeout)?;
         let read = |remaining, bytes_max| {
-            self.engine.query(move |store_thread| read_next(store_thread, remaining, bytes_max))
+            self.engine.scan(move |store_thread| read_next(store_thread, remaining, bytes_max))
         };
 
         let (mut result, mut remaining) = read(remaining, unreserved_limit(&self.engine)).await?;

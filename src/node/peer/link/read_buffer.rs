@@ -64,7 +64,11 @@ impl ReadBuffer {
                 "a buffer of {} bytes already fits a frame of {needed} bytes",
                 self.filled
             );
-            self.bytes.resize(bytes, 0);
+
+            // Optimized for size, `resize` would write the zeros one at a time.
+            let mut grown = vec![0; bytes];
+            grown[..self.filled].copy_from_slice(&self.bytes);
+            self.bytes = grown;
         }
         Ok(())
     }

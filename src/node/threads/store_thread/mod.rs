@@ -16,6 +16,7 @@
 
 mod apply;
 mod maintenance;
+mod query_queue;
 mod transfer;
 
 use std::collections::VecDeque;
@@ -28,6 +29,7 @@ use solder_core::replica::TransferJob;
 use solder_core::store::{DefragmentReport, FlushReport, PinId, ReadError, Store, StoreError};
 
 pub(crate) use self::apply::revision_to_pin;
+use self::query_queue::QueryQueue;
 use super::defragment::{DefragmentReply, DefragmentRequests};
 use super::flush_scheduler::FlushScheduler;
 use super::flush_thread::FlushTask;
@@ -57,6 +59,8 @@ pub(crate) enum StoreJob {
     Durable(Index),
     Transfer(TransferJob),
     Query(Box<dyn Query>),
+    /// A query that continues a long read. Other queries may overtake it.
+    Scan(Box<dyn Query>),
     Unpin(PinId),
     FlushDone {
         result: Result<FlushReport, StoreError>,
@@ -94,7 +98,7 @@ pub(crate) struct StoreThread {
     progress: ProgressClock,
     pins: Pins,
     work: WorkQueue,
-    queries: QueryQueue,
+    queries: Queries,
     flush: FlushScheduler,
     defragment: DefragmentRequests,
     /// The last index that the WAL has synced.
@@ -139,8 +143,8 @@ enum OrderedJob {
 
 /// The queries that have not run yet, and the results that have not been reported yet.
 #[derive(Default)]
-struct QueryQueue {
-    waiting: VecDeque<Box<dyn Query>>,
+struct Queries {
+    waiting: QueryQueue<Box<dyn Query>>,
     /// A query that waits until a transfer has completed the store.
     deferred: Option<Box<dyn Query>>,
     results: Vec<Arc<dyn Deliver>>,
@@ -167,7 +171,7 @@ impl StoreThread {
             progress,
             pins: Pins::default(),
             work: WorkQueue::default(),
-            queries: QueryQueue::default(),
+            queries: Queries::default(),
             flush,
             defragment: DefragmentRequests::default(),
             durable: Index(0),
@@ -259,7 +263,8 @@ impl StoreThread {
             }
             StoreJob::Durable(durable) => self.durable = durable,
             StoreJob::Transfer(job) => self.work.jobs.push_back(OrderedJob::Transfer(job)),
-            StoreJob::Query(query) => self.queries.waiting.push_back(query),
+            StoreJob::Query(query) => self.queries.waiting.push(query),
+            StoreJob::Scan(query) => self.queries.waiting.push_scan(query),
             StoreJob::Unpin(id) => self.pins.unpin(&mut self.store, id),
             StoreJob::FlushDone { result, took } => self.flush_done(result, took),
             StoreJob::Defragment(reply) => self.request_defragment(reply),
@@ -280,7 +285,7 @@ impl StoreThread {
             self.run_ordered_jobs();
             self.start_flush();
 
-            let Some(query) = self.queries.waiting.pop_front() else { break };
+            let Some(query) = self.queries.waiting.pop() else { break };
             if let Some(result) = query.run(self) {
                 self.queries.results.push(result);
             }

@@ -67,7 +67,7 @@ impl StoreThread {
 
         let is_readable = self.store.receive_mark().is_none();
         if is_readable && let Some(query) = self.queries.deferred.take() {
-            self.queries.waiting.push_back(query);
+            self.queries.waiting.push(query);
         }
         Ok(())
     }

@@ -75,7 +75,7 @@ pub(super) async fn handle_get(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     match path {
-        "/overview" => Box::pin(send_overview(api, caller, exchange)).await,
+        "/overview" => Box::pin(api.pacer.run(send_overview(api, caller, exchange))).await,
         "/board" => send_json(exchange, boards::own_status(api)).await,
         "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
