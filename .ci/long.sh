@@ -4,7 +4,7 @@
 
 long_parts=(
     tutorial backups recover upgrades automations services singleton first-boot
-    replace-etcd kubernetes-import resolvers discovery go-examples
+    replace-etcd kubernetes-import resolvers discovery busy-clients go-examples
     drivers boards thermostat zero
 )
 
@@ -20,7 +20,7 @@ long_dependencies_of() {
         singleton) echo amd64-package debian-image previous-package ;;
         replace-etcd) echo release debian-image ;;
         kubernetes-import | go-examples) echo release client-install ;;
-        resolvers | discovery) echo release ;;
+        resolvers | discovery | busy-clients) echo release ;;
         arm-packages) echo release arm-toolchain ;;
         boards | thermostat | zero) echo arm-packages ;;
         *) echo setup ;;
@@ -59,6 +59,9 @@ part_discovery() {
     step tests/system/dns-sd.sh "$release_binary"
     step benches/discovery.py "$release_binary" --consul none --parts gaps
 }
+
+# Fails if a request fails or an election starts. The latencies are only printed.
+part_busy_clients() { step benches/fairness.py "$release_binary"; }
 
 part_go_examples() { step tests/clients/examples/run.sh "$release_binary" go; }
 
