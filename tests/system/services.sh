@@ -80,6 +80,10 @@ done
 wait_for "Python on laptop gets a page from web.local" on laptop python3 -c 'import requests; requests.get("http://web.local:8080/", timeout=3).raise_for_status()'
 wait_for "dig on attic resolves web.solder.internal" on attic sh -c 'dig +short @127.0.0.1 -p 8600 web.solder.internal | grep -q 10.88'
 
+on attic solder service add typo --check unit:ngnix.service | grep 'does not exist' >/dev/null ||
+    fail "the check does not report a misspelled unit"
+on attic solder service remove typo >/dev/null
+
 # The packaged service must be able to serve DNS on port 53, so that the laptop can use attic as its name server.
 on attic sh -c 'echo SOLDER_DNS=127.0.0.1:8600,10.88.0.3:53 >>/etc/default/solder && systemctl restart solder' ||
     fail "the packaged unit cannot use port 53"

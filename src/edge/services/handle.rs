@@ -11,10 +11,10 @@ use std::time::Duration;
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
 
-use super::probe::resolve;
+use super::probe::{ForbiddenHost, resolve};
 use super::{
-    CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe, ServiceSettings,
-    ServicesFileError, Status,
+    CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe, Service,
+    ServiceSettings, ServicesFileError, Status,
 };
 
 /// How long a registration waits for the host names in its checks.
@@ -59,11 +59,8 @@ pub enum ServiceError {
     CheckNotFound { check: String },
     #[error("another instance has a check with the ID {check:?}. Use another ID")]
     CheckInUse { check: String },
-    #[error(
-        "cannot check {host}, because it is not on this board. Add its network to \
-         `check-networks` in the config file, or define the service there"
-    )]
-    ForbiddenCheck { host: String },
+    #[error(transparent)]
+    ForbiddenCheck(#[from] ForbiddenHost),
     #[error(transparent)]
     Definition(#[from] DefinitionError),
     #[error("{name} is defined in this board's config file or in conf.d. Change it there")]
@@ -106,6 +103,7 @@ pub(super) enum Operation {
     Reconfigure(Box<ServiceSettings>, Sender<()>),
     List(Sender<Vec<(InstanceId, Instance)>>),
     Find(String, Sender<Option<InstanceId>>),
+    FindService(String, Sender<Option<Arc<Service>>>),
     FindCheck(String, Sender<Option<InstanceId>>),
 }
 
@@ -160,6 +158,12 @@ impl ServicesHandle {
     /// Returns the instance that a request about `id` would affect.
     pub async fn find(&self, id: &str) -> Option<InstanceId> {
         self.call(|reply| Operation::Find(id.to_owned(), reply)).await.ok()?
+    }
+
+    /// Returns the current definition of the instance `id`.
+    pub async fn definition(&self, id: &str) -> Option<Definition> {
+        let service = self.call(|reply| Operation::FindService(id.to_owned(), reply)).await.ok()?;
+        service.map(|service| service.definition())
     }
 
     /// Returns the instance that has this check.

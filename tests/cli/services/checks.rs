@@ -109,14 +109,22 @@ fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
         wait_until_healthy(&server, "own/hall");
 
         // The default check of another host is accepted, but fails without connecting.
-        http_put(&server, "/services/web", "address=10.77.0.2&port=80&interval=1&failures=1");
+        http_put(&server, "/services/web", "address=10.77.0.2&port=80&interval=1h&failures=1");
         wait_for_check_error(&server, "web/hall", "check-networks");
         assert!(other_host.accept().is_err());
 
-        // A reload applies to existing and to new checks.
+        let add_nas = "service add nas --address=10.77.0.2 --port=81 --interval=1h --failures=1";
+        assert_contains(&server.cli().ok(add_nas), r#"`check-networks = ["10.77.0.2"]`"#);
+
+        // A reload applies to new checks, and immediately to existing checks.
         reload_config(&server, "check-networks = ['10.77.0.0/24']");
         wait_until_healthy(&server, "web/hall");
         http_put(&server, "/services/explicit", "check=10.77.0.2:80");
+
+        // A check that still fails reports its new reason. Adding the service again repeats it.
+        wait_for_check_error(&server, "nas/hall", "refused");
+        network.run_inside(OTHER_HOST, || serve_http("10.77.0.2:81"));
+        server.cli().wait_for(add_nas, |added| added.contains("is served by"));
 
         // This network excludes 10.77.0.2.
         reload_config(&server, "check-networks = ['10.77.0.128/25']");

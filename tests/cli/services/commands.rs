@@ -60,6 +60,11 @@ fn a_service_stays_registered_across_a_restart_until_it_is_removed() {
     assert!(status.starts_with("Healthy: 1 board"), "{status}");
     assert_message("status", service_summary(&status));
 
+    // Adding the service again warns only about the settings that are omitted.
+    let add = format!("service add web --port {port}");
+    assert_eq!(cli.run(format!("{add} --tag v3 --check off")).stderr, "");
+    assert_message("replaced", &cli.run(add).stderr);
+
     assert_message("removed", &cli.ok("service rm web"));
     wait::until("the service is removed", || !cli.run("service resolve web").is_success());
     assert_eq!(cli.error_code("service rm web"), "not-found");
@@ -94,6 +99,7 @@ fn status_reports_a_failed_check() {
     assert_eq!(text.code, Some(1), "{text:?}");
     assert_message("summary", service_summary(&text.stdout));
     assert_contains(&text.stdout, "\n\nerror [service-down] web on hall");
+    assert_contains(&text.stdout, "its health check on hall");
 
     let json = cli.run("status -w json");
     assert_eq!(json.code, Some(1), "{json:?}");
@@ -126,6 +132,10 @@ fn instances_on_one_board_are_selected_by_tag_and_id() {
     wait_for_ports(&cli, "web --tag=BLUE", &["81", "82"]);
     wait_for_ports(&cli, "web --tag=blue --tag=v2", &["82"]);
     assert_message("unknown tag", &cli.fails("service resolve web --tag=v3"));
+
+    let listed = cli.json("service list --tag=BLUE --tag=v2");
+    assert_eq!(Vec::from_iter(listed["web"].as_object().unwrap().keys()), ["hall/a/b & ü"]);
+    assert_eq!(cli.json("service list --tag=v3"), json!({}));
 
     cli.ok("service remove web --id='a/b & ü'");
     wait_for_ports(&cli, "web", &["81"]);

@@ -42,6 +42,8 @@ pub(super) struct CheckHealth {
     /// When the instance was last registered. A restarted service gets the full time to recover.
     pub(super) registered_at: Duration,
     consecutive_failures: u32,
+    /// `check-networks` has caused the last confirmed failure.
+    is_forbidden: bool,
     /// The start of the current run of passed checks.
     passing_since: Option<Duration>,
     recovered_at: Option<Duration>,
@@ -67,6 +69,7 @@ impl CheckHealth {
         now: Duration,
         result: Result<(), CheckError>,
     ) -> bool {
+        let is_forbidden = matches!(result, Err(CheckError::OtherMachine(_)));
         let (status, output) = match result {
             Ok(()) => (Status::Passing, String::new()),
             Err(error @ CheckError::Busy { .. }) => (Status::Warning, error.to_string()),
@@ -78,6 +81,12 @@ impl CheckHealth {
             self.passing_since = None;
             if self.consecutive_failures < check.failures {
                 return false;
+            }
+
+            // The published reason must not ask for a setting that has been changed since.
+            if self.is_forbidden != is_forbidden {
+                self.is_forbidden = is_forbidden;
+                self.first_output.clear();
             }
         }
         self.apply(check, now, status, &output)

@@ -113,7 +113,7 @@ impl ServiceAgent {
 
     /// Applies the config files, at the start or for a reload.
     async fn configure(&mut self, settings: ServiceSettings) {
-        self.monitor.request_reach = Reach::ThisBoardAnd(settings.check_networks.into());
+        self.monitor.set_request_reach(Reach::ThisBoardAnd(settings.check_networks.into()));
 
         let mut removed = Vec::new();
         for service in self.monitor.services() {

@@ -118,6 +118,35 @@ impl Monitor {
         Some(local)
     }
 
+    /// Changes where checks from requests may connect, and runs those checks again.
+    pub(super) fn set_request_reach(&mut self, reach: Reach) {
+        if self.request_reach == reach {
+            return;
+        }
+        self.request_reach = reach;
+
+        let now = self.now();
+        for (id, local) in &self.instances {
+            if local.service.origin == Origin::Request {
+                for index in 0..local.health.len() {
+                    self.schedule.expedite(&(id.clone(), index), now);
+                }
+            }
+        }
+    }
+
+    /// Runs an instance's critical checks without waiting for their interval.
+    pub(super) fn retry_failed_checks(&mut self, id: &str) {
+        let now = self.now();
+        let Some((id, local)) = self.instances.get_key_value(id) else { return };
+
+        for (index, health) in local.health.iter().enumerate() {
+            if health.is_critical() {
+                self.schedule.expedite(&(id.clone(), index), now);
+            }
+        }
+    }
+
     /// Restarts the time after which a critical instance is removed.
     pub(super) fn postpone_deregistration(&mut self, id: &str) {
         let now = self.now();

@@ -6,6 +6,7 @@ use super::local::Detail;
 use super::{INSTANCES_MAX, ServiceAgent};
 use crate::services::definition::Origin;
 use crate::services::handle::{Operation, ResolvedHost, Response};
+use crate::services::probe::ForbiddenHost;
 use crate::services::{
     CheckDefinition, Definition, Instance, InstanceId, Service, ServiceError, ServiceRequest,
     Status,
@@ -41,6 +42,9 @@ impl ServiceAgent {
             }
             Operation::Find(id, reply) => {
                 let _ = reply.try_send(self.owner(&id));
+            }
+            Operation::FindService(id, reply) => {
+                let _ = reply.try_send(self.find(&id).ok());
             }
             Operation::FindCheck(check, reply) => {
                 let _ = reply.try_send(self.find_check(&check).cloned());
@@ -125,6 +129,7 @@ impl ServiceAgent {
         match self.monitor.instances().get(&*name).map(|local| &*local.service) {
             Some(existing) if *existing == service => {
                 self.monitor.postpone_deregistration(&name);
+                self.monitor.retry_failed_checks(&name);
                 return Ok(());
             }
             Some(existing) if existing.origin == Origin::ConfigFile => {
@@ -157,7 +162,7 @@ impl ServiceAgent {
     ) -> Result<(), ServiceError> {
         for host in hosts {
             if !host.addresses.iter().any(|address| self.monitor.request_reach.allows(address)) {
-                return Err(ServiceError::ForbiddenCheck { host: host.name.clone() });
+                return Err(ForbiddenHost::new(&host.name, &host.addresses).into());
             }
         }
 

@@ -68,6 +68,15 @@ impl Schedule {
         }
     }
 
+    /// Makes a waiting check due by `now`, in the same lane. A running check is not affected.
+    pub(super) fn expedite(&mut self, key: &CheckKey, now: Duration) {
+        for state in self.lanes.values_mut() {
+            if state.waiting.by_key.get(key).is_some_and(|due| *due > now) {
+                state.waiting.set(key.clone(), Some(now));
+            }
+        }
+    }
+
     /// Returns when `start_round` has checks to start.
     pub(super) fn next_round(&self) -> Option<Duration> {
         let open = self.lanes.iter().filter(|(lane, state)| state.running.len() < lane.capacity());

@@ -105,6 +105,28 @@ impl Definition {
 
         Ok(InstanceId { service, id })
     }
+
+    /// Names the settings that this definition has and `replacement` omits.
+    pub fn settings_dropped_by(&self, replacement: &Definition) -> Vec<&'static str> {
+        let kept = replacement.given_settings();
+        self.given_settings().into_iter().filter(|name| !kept.contains(name)).collect()
+    }
+
+    fn given_settings(&self) -> Vec<&'static str> {
+        let settings = [
+            ("port", self.port != 0),
+            ("udp", self.udp),
+            ("address", self.address.is_some()),
+            ("tags", !self.tags.is_empty()),
+            ("weight", self.weight.is_some()),
+            ("meta", !self.meta.is_empty()),
+            ("check", self.checks.iter().any(|check| !is_default(&check.check))),
+            ("interval", self.checks.iter().any(|check| check.interval.is_some())),
+            ("timeout", self.checks.iter().any(|check| check.timeout.is_some())),
+            ("failures", self.checks.iter().any(|check| check.failures.is_some())),
+        ];
+        settings.into_iter().filter_map(|(name, is_given)| is_given.then_some(name)).collect()
+    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::ForbiddenHost;
 use crate::programs::ProgramError;
 
 /// Why a service has failed its check. The text is published with the service.
@@ -11,11 +12,8 @@ use crate::programs::ProgramError;
 pub enum CheckError {
     #[error("no heartbeat for {interval:?}")]
     NoHeartbeat { interval: Duration },
-    #[error(
-        "{target} is not on this board. Add its network to `check-networks` in the config file, \
-         define the service there, or use the check 'off'"
-    )]
-    OtherMachine { target: String },
+    #[error(transparent)]
+    OtherMachine(#[from] ForbiddenHost),
     #[error("{target}: {source}")]
     Resolve { target: String, source: io::Error },
     #[error("{target}: {source}")]
@@ -38,6 +36,9 @@ pub enum CheckError {
     Busy { url: String },
     #[error("{unit} is {state}. See `systemctl status {unit}`")]
     UnitInactive { unit: String, state: String },
+    /// systemd unloads most stopped units, so they look like units that do not exist.
+    #[error("{unit} does not exist, or is not started. See `systemctl status {unit}`")]
+    UnitNotLoaded { unit: String },
     #[error("cannot query systemd about {unit}: {source}")]
     SystemdUnreachable { unit: String, source: io::Error },
     #[error("systemd returned an error for {unit}: {text}")]

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub use self::error::CheckError;
 pub(super) use self::network::resolve;
 use self::network::{NetworkCheck, Protocol};
-pub(super) use self::reach::Reach;
+pub(super) use self::reach::{ForbiddenHost, Reach};
 pub use self::reach::{IpNetwork, ParseNetworkError};
 pub(super) use self::syntax::is_host_name;
 use super::{CheckDefinition, DefinitionError, ServiceValueError};

@@ -14,7 +14,7 @@ use solder_base::signal::within;
 use super::error::ConnectError;
 use super::http::HttpCheck;
 use super::reach::is_this_board;
-use super::{CheckError, ProbeContext, dns};
+use super::{CheckError, ForbiddenHost, ProbeContext, dns};
 
 const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
@@ -45,12 +45,13 @@ impl NetworkCheck {
         let host = self.host.as_ref().unwrap_or(&context.host);
         let target = authority(host, self.port);
 
-        let mut addresses = resolve(host, self.port)
+        let resolved = resolve(host, self.port)
             .await
             .map_err(|source| CheckError::Resolve { target: target.clone(), source })?;
+        let mut addresses = resolved.clone();
         addresses.retain(|address| context.reach.allows(address));
         let Some(&address) = addresses.first() else {
-            return Err(CheckError::OtherMachine { target });
+            return Err(ForbiddenHost::new(host, &resolved).into());
         };
 
         let result = if let Protocol::Http(http) = &self.protocol {

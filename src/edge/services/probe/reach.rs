@@ -58,8 +58,30 @@ impl IpNetwork {
     }
 }
 
+/// A check may not connect to this host.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot check {host}, because it is not on this board. Add `check-networks = [\"{network}\"]` \
+     at the top of the config file and run `sudo solder reload`, or use the check 'off'"
+)]
+pub struct ForbiddenHost {
+    host: String,
+    /// The smallest network that would allow the check.
+    network: String,
+}
+
+impl ForbiddenHost {
+    pub(in crate::services) fn new(host: &str, addresses: &[SocketAddr]) -> ForbiddenHost {
+        let network = match addresses.first() {
+            Some(address) => address.ip().to_canonical().to_string(),
+            None => "NETWORK".to_owned(),
+        };
+        ForbiddenHost { host: host.to_owned(), network }
+    }
+}
+
 /// Where a check may connect.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::services) enum Reach {
     Anywhere,
     ThisBoardAnd(Rc<[IpNetwork]>),

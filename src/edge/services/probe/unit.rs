@@ -21,6 +21,9 @@ pub(super) async fn check(unit: &str, timeout: Duration) -> Result<(), CheckErro
         Err(dbus::Error::Connection(source)) => {
             Err(CheckError::SystemdUnreachable { unit: unit.into(), source })
         }
+        Err(dbus::Error::Remote { name, .. }) if name == NO_SUCH_UNIT => {
+            Err(CheckError::UnitNotLoaded { unit: unit.into() })
+        }
         Err(dbus::Error::Remote { text, .. }) => {
             Err(CheckError::SystemdFailed { unit: unit.into(), text })
         }
@@ -37,13 +40,7 @@ async fn unit_state(unit: &str) -> Result<String, dbus::Error> {
         interface: "org.freedesktop.systemd1.Manager",
         name: "GetUnit",
     };
-    let unit_path = match bus.call(get_unit, Body::default().text(unit)).await {
-        Ok(reply) => reply.body().text()?,
-        Err(dbus::Error::Remote { name, .. }) if name == NO_SUCH_UNIT => {
-            return Ok("not started".to_owned());
-        }
-        Err(error) => return Err(error),
-    };
+    let unit_path = bus.call(get_unit, Body::default().text(unit)).await?.body().text()?;
 
     let get_property = Method::get_property(SYSTEMD, &unit_path);
     let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");

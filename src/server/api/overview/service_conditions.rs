@@ -84,7 +84,9 @@ fn instance_condition(item: &Value, boards: &[Value]) -> Option<Condition> {
             SERVICE_DOWN.with(format!("down, because {board} is offline"), format!("start {board}"))
         }
         InstanceState::Unhealthy => {
-            SERVICE_DOWN.with(text(&instance["error"]), format!("check the program on {board}"))
+            // The service may run on another machine, and the check itself may be wrong.
+            let fix = format!("repair the service, or correct its health check on {board}");
+            SERVICE_DOWN.with(text(&instance["error"]), fix)
         }
         InstanceState::Healthy => return None,
     };

@@ -107,7 +107,8 @@ async fn is_known(api: &Api, service: &str) -> ApiResult<bool> {
     Ok(!api.catalog.list(&query).await?.entries.is_empty())
 }
 
-/// Applies `operation` to an instance on this board, and responds with one line of text.
+/// Applies `operation` to an instance on this board, and responds with one line of text. Any
+/// further line is a warning.
 pub(super) async fn change(
     api: &Api,
     caller: &Caller,
@@ -137,11 +138,25 @@ pub(super) async fn change(
         authorize_write(api, caller, &existing.service, &board).await?;
     }
 
+    let mut response = format!("{id} {} on {board}", operation.confirmation());
+    if let ServiceRequest::Add(replacement) = &request
+        && let Some(previous) = agent.definition(&id).await
+    {
+        // The values are left out, because the client may lack the permission to read them.
+        let dropped = previous.settings_dropped_by(replacement).join(", ");
+        if !dropped.is_empty() {
+            response += &format!(
+                "\nWarning: replacing {id} has dropped these settings: {dropped}. To keep them, \
+                 add it again with all its settings"
+            );
+        }
+    }
+
     agent.send(&id, request).await.map_err(|error| match error {
         ServiceError::NotFound { .. } => missing(error),
         _ => bad_request(error),
     })?;
-    send_line(exchange, format!("{id} {} on {board}", operation.confirmation())).await
+    send_line(exchange, response).await
 }
 
 /// Checks that the client may read the service `name`, or all services. Returns the name in the

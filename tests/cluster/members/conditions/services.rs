@@ -60,6 +60,7 @@ fn reports_the_service_of_an_offline_board() {
     let key = "services/web/m2";
     let port = add_service(&fixture);
     wait::until("the service is published", || fixture.cluster.value("m0", key).is_some());
+    assert_contains(&fixture.cluster.cli("m0").fails("service remove web"), "registered on m2");
 
     fixture.cluster.kill("m2");
     wait::until("the key has expired", || fixture.cluster.value("m0", key).is_none());
@@ -94,7 +95,12 @@ fn resolves_only_responding_instances_without_a_quorum() {
     });
 
     let cli = fixture.cluster.cli("m0");
-    assert_eq!(cli.ok("service resolve web"), format!("{alive}\n"));
+    let resolved = cli.run("service resolve web");
+    assert!(resolved.is_success(), "{resolved:?}");
+    assert_eq!(resolved.stdout, format!("{alive}\n"));
+    assert_contains(&resolved.stderr, "may be out of date");
+    assert!(resolved.stderr.len() < 100, "{resolved:?}");
+
     let instances = get(alive, "/services/web").json;
     assert_eq!(instances["alive"]["healthy"], true);
     assert_eq!(instances["dead"]["healthy"], false);

@@ -1,7 +1,9 @@
-//! How the `service` commands show one instance.
+//! How the `service` commands select and show one instance.
 
 use serde::Serialize;
 use solder_edge::services::{Instance, InstanceId};
+
+use super::description::split_tag;
 
 /// An instance in JSON output: its fields in `service list`, and the fields that identify it.
 #[derive(Serialize)]
@@ -21,6 +23,13 @@ impl<'a> InstanceEntry<'a> {
         let address = instance.and_then(preferred_address);
         InstanceEntry { service: &id.service, id: &id.id, board, address, instance }
     }
+}
+
+/// Returns whether the instance matches all `--tag` flags.
+pub(super) fn has_tags(instance: &Instance, tags: &[String]) -> bool {
+    tags.iter().all(|tag| {
+        instance.has_tag(tag) || split_tag(tag).iter().all(|part| instance.has_tag(part))
+    })
 }
 
 fn preferred_address(instance: &Instance) -> Option<String> {

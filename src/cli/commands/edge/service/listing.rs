@@ -57,9 +57,12 @@ impl ServiceListing {
         Ok(ServiceListing { services, is_local_view: stored.is_none() })
     }
 
-    pub(super) async fn warn_if_local(&self, session: &Session) {
+    /// Leaves the diagnosis to `solder status`, because scripts repeat their lookups.
+    pub(super) fn warn_if_local(&self) {
         if self.is_local_view {
-            session.warn_local_view("services").await;
+            errln!(
+                "Warning: this board's list of services may be out of date. See `solder status`"
+            );
         }
     }
 }

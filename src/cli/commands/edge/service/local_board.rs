@@ -18,6 +18,9 @@ use crate::{CliError, CliResult, ErrorCode, Session};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a command waits for an earlier result to change. A check that fails again publishes
+/// nothing.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The board on which this command runs.
@@ -79,6 +82,7 @@ impl LocalBoard<'_> {
         Ok(())
     }
 
+    /// Adds or replaces an instance, and prints the board's warnings.
     pub(super) async fn add(&self, description: &Description) -> CliResult {
         let body = match description.definition.released_pairs() {
             Some(pairs) => json!(pairs).to_string(),
@@ -88,7 +92,11 @@ impl LocalBoard<'_> {
             }
         };
 
-        self.send("PUT", &format!("/services/{}", description.definition.name), &body).await?;
+        let path = format!("/services/{}", description.definition.name);
+        let response = self.send("PUT", &path, &body).await?;
+        for warning in response.lines().skip(1) {
+            errln!("{warning}");
+        }
         Ok(())
     }
 
@@ -114,17 +122,28 @@ impl LocalBoard<'_> {
 
     /// Returns the instance after its first health check, or `None` after a timeout.
     pub(super) async fn wait_for_first_check(&self, id: &InstanceId) -> Option<Instance> {
-        let path = format!("/self/services/{}", percent_encode(&id.id, &[]));
-
         let started = Instant::now();
         while started.elapsed() < FIRST_CHECK_TIMEOUT {
-            let own = self.send("GET", &path, "").await;
-            if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
+            if let Some(instance) = self.published(id).await {
                 return Some(instance);
             }
             Timer::after(POLL_INTERVAL).await;
         }
         None
+    }
+
+    /// Waits briefly until the published instance differs from `previous`.
+    pub(super) async fn wait_for_change(&self, id: &InstanceId, previous: &Instance) {
+        let deadline = Instant::now() + RECHECK_TIMEOUT;
+        while Instant::now() < deadline && self.published(id).await.as_ref() == Some(previous) {
+            Timer::after(POLL_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn published(&self, id: &InstanceId) -> Option<Instance> {
+        let path = format!("/self/services/{}", percent_encode(&id.id, &[]));
+        let text = self.send("GET", &path, "").await.ok()?;
+        Instance::parse(text.as_bytes())
     }
 
     /// Sends a request about an instance. Returns the body of a successful response.

@@ -30,12 +30,16 @@ use crate::{CliError, CliResult, Session};
 pub(crate) enum ServiceCommand {
     /// Register a service on this board
     ///
-    /// All boards can then find the service by name.
+    /// All boards can then find the service by name. Adding a service again replaces all its
+    /// settings.
     Add(ServiceArgs),
     /// List services with their boards, addresses and health.
     List {
         /// List only this service.
         service: Option<String>,
+        /// List only instances with this tag. If repeated, an instance needs all the tags.
+        #[arg(long = "tag", value_name = "TAG")]
+        tags: Vec<String>,
     },
     /// Watch services for changes.
     Watch {
@@ -125,7 +129,9 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
             drain::run(&target, DrainAction::Start { reason }, session).await
         }
         ServiceCommand::Undrain(target) => drain::run(&target, DrainAction::End, session).await,
-        ServiceCommand::List { service } => query::list(service.as_deref(), session).await,
+        ServiceCommand::List { service, tags } => {
+            query::list(service.as_deref(), &tags, session).await
+        }
         ServiceCommand::Resolve(args) => resolve::run(&args, session).await,
         ServiceCommand::Watch { service } => query::watch(service.as_deref(), session).await,
         ServiceCommand::Run { description, command } => {

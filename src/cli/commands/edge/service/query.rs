@@ -8,7 +8,7 @@ use solder_edge::services::{
     Instance, InstanceId, SingletonState, Status, dns_label, parse_instance_key,
 };
 
-use super::instance::{InstanceEntry, address_text};
+use super::instance::{InstanceEntry, address_text, has_tags};
 use super::listing::{
     ServiceListing, Services, from_keys, instances, key_range, label, parse_json,
 };
@@ -40,10 +40,10 @@ impl Report for ServiceList {
     }
 }
 
-pub(super) async fn list(service: Option<&str>, session: &Session) -> CliResult {
+pub(super) async fn list(service: Option<&str>, tags: &[String], session: &Session) -> CliResult {
     let listing = ServiceListing::fetch(service, session).await?;
-    listing.warn_if_local(session).await;
-    let services = listing.services;
+    listing.warn_if_local();
+    let mut services = listing.services;
 
     let mut singleton_rows = Vec::new();
     for singleton in fetch_singletons(session).await {
@@ -51,7 +51,17 @@ pub(super) async fn list(service: Option<&str>, session: &Session) -> CliResult 
     }
     singleton_rows.retain(|[name, ..]| service.is_none_or(|only| dns_label(only) == *name));
 
+    if !tags.is_empty() {
+        for instances in services.values_mut() {
+            instances.retain(|_, instance| has_tags(instance, tags));
+        }
+        services.retain(|_, instances| !instances.is_empty());
+        // Only instances have tags.
+        singleton_rows.clear();
+    }
+
     let hint = match service {
+        _ if !tags.is_empty() => "No instance matches --tag. See `solder service list`",
         Some(service) => &format!("No board serves {service}. See `solder service list`"),
         None => {
             "There are no services. To add one, run `solder service add web --port 8080` on a board"

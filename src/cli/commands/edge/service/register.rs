@@ -1,11 +1,14 @@
 //! `service add`, `remove`, `pass` and `fail`: change an instance on this board.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use solder_edge::services::{InstanceId, validate_name};
 
 use super::InstanceArgs;
 use super::description::ServiceArgs;
 use super::instance::{InstanceEntry, address_text};
+use super::listing::{ServiceListing, instances};
 use super::local_board::LocalBoard;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
@@ -73,7 +76,16 @@ pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
         .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
 
     let board = LocalBoard::find(session).await?;
+    let previous = board.published(&description.id).await;
     board.add(&description).await?;
+
+    // The board checks an unhealthy instance again, so its published error may be out of date.
+    if let Some(previous) = previous
+        && !previous.healthy
+        && previous.drained.is_none()
+    {
+        board.wait_for_change(&description.id, &previous).await;
+    }
 
     let board_name = board.name().await?;
     let instance = board.wait_for_first_check(&description.id).await;
@@ -86,10 +98,36 @@ pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
 pub(super) async fn remove(args: &InstanceArgs, session: &Session) -> CliResult {
     let board = LocalBoard::find(session).await?;
     let instance = args.parse()?;
-    let confirmation = board.remove(&instance).await?;
+    let confirmation = match board.remove(&instance).await {
+        Err(error) if error.code() == ErrorCode::NotFound => {
+            let hint = other_boards_hint(&instance, &board, session).await.unwrap_or_default();
+            return Err(error.map_message(|message| format!("{message}{hint}")));
+        }
+        result => result?,
+    };
 
     let InstanceId { service, id } = instance;
     session.printer().print(&RemoveReport { service, id, removed: true, confirmation })
+}
+
+/// Names the other boards that have the instance. Without an ID, any instance of the service counts.
+async fn other_boards_hint(
+    wanted: &InstanceId,
+    local: &LocalBoard<'_>,
+    session: &Session,
+) -> Option<String> {
+    let local_name = local.name().await.ok()?;
+    let listing = ServiceListing::fetch(Some(&wanted.service), session).await.ok()?;
+
+    let mut boards = BTreeSet::new();
+    for (id, board, instance) in instances(&listing.services) {
+        if board != local_name && !instance.singleton && (wanted.is_default() || id == *wanted) {
+            boards.insert(board);
+        }
+    }
+
+    let names = Vec::from_iter(boards).join(", ");
+    (!names.is_empty()).then(|| format!(". It is registered on {names}. Remove it there"))
 }
 
 pub(super) async fn pass(args: &InstanceArgs, session: &Session) -> CliResult {

@@ -14,8 +14,7 @@ use solder_base::signal::within;
 use solder_client::client::ErrorKind;
 use solder_edge::services::{Instance, InstanceId};
 
-use super::description::split_tag;
-use super::instance::{InstanceEntry, address_text};
+use super::instance::{InstanceEntry, address_text, has_tags};
 use super::listing::{self, ServiceListing};
 use crate::support::values;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
@@ -52,7 +51,7 @@ pub(super) async fn run(args: &ResolveArgs, session: &Session) -> CliResult {
         Some(timeout) => wait_until_healthy(args, timeout, session).await?,
         None => ServiceListing::fetch(Some(&args.service), session).await?,
     };
-    listing.warn_if_local(session).await;
+    listing.warn_if_local();
 
     let healthy = healthy_instances(args, &listing)?;
     let entries =
@@ -113,11 +112,7 @@ fn healthy_instances<'a>(
         .with_code(ErrorCode::NotFound));
     }
 
-    for tag in &args.tags {
-        instances.retain(|(_, _, instance)| {
-            instance.has_tag(tag) || split_tag(tag).iter().all(|part| instance.has_tag(part))
-        });
-    }
+    instances.retain(|(_, _, instance)| has_tags(instance, &args.tags));
 
     // Several boards can register the same address, for example that of a printer.
     let mut addresses = BTreeSet::new();
