@@ -302,6 +302,7 @@ const READING_COMMANDS: &[&str] = &[
     "get",
     "hashkv",
     "health",
+    "history",
     "list",
     "login",
     "ls",

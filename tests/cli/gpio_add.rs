@@ -62,11 +62,49 @@ fn adds_and_removes_devices_without_a_restart() {
     cli.ok("gpio wire kitchen/button kitchen/lamp --toggle");
     let output = cli.run("gpio rm button");
     assert!(output.is_success(), "{output:?}");
-    assert_contains(&(output.stdout + &output.stderr), "\n  kitchen/button kitchen/lamp");
+    assert_contains(&(output.stdout + &output.stderr), "remove kitchen/button kitchen/lamp");
     wait::until("the button is removed", || !cli.run("gpio get kitchen/button").is_success());
 
     assert_eq!(drop_ins(&service), ["lamp.toml"]);
     assert_eq!(service.start_count(), 1);
+}
+
+#[test]
+fn the_advice_after_a_removal_keeps_other_conditions() {
+    let service = start_with_devices(LAMP_CONFIG);
+    let cli = service.cli();
+    cli.ok("gpio add wet --virtual");
+    cli.ok("gpio add warm --virtual");
+    let conditions = "--while 'kitchen/wet on' --while 'kitchen/warm on'";
+    cli.ok(format!("gpio limit kitchen/lamp {conditions}"));
+    cli.ok(format!("gpio schedule kitchen/lamp --from 01:00 --to 02:00 {conditions}"));
+
+    let advice = cli.run("gpio rm warm").stderr;
+    golden::assert_message("advice", &advice);
+    wait::until("the status gives the same advice", || {
+        cli.run("status -w json").stdout.contains("--remove --while 'kitchen/warm on'")
+    });
+    for command in advice.lines().filter_map(|line| line.strip_prefix("  solder ")) {
+        cli.ok(command);
+    }
+
+    let lamp = cli.json("gpio get kitchen/lamp");
+    assert_eq!(lamp["limit"], "while kitchen/wet on");
+    assert_eq!(lamp["schedule"], "01:00 to 02:00 while kitchen/wet on");
+}
+
+/// The board has no `trust-clock`, so its verdict depends on the machine.
+#[test]
+fn a_schedule_warns_if_the_board_does_not_trust_its_clock() {
+    let service = start();
+    let cli = service.cli();
+    cli.ok(ADD_LAMP);
+
+    let stderr = cli.run("gpio schedule kitchen/lamp --from 01:00 --to 02:00").stderr;
+
+    cli.wait_for("gpio automations -w json", |list| list.contains("wants"));
+    let needs_clock = cli.json("gpio get kitchen/lamp")["control"]["needs_clock"] == true;
+    assert_eq!(stderr.contains("trust-clock"), needs_clock, "{stderr}");
 }
 
 #[test]
@@ -131,6 +169,11 @@ fn only_different_settings_need_replace() {
 
     golden::assert_message("replaced", &cli.ok("gpio add lamp --line GPIO18 --output --replace"));
     assert_eq!(service.read("conf.d/lamp.toml"), LAMP_CONFIG.replace("GPIO17", "GPIO18"));
+
+    cli.ok("gpio add pump --line GPIO22 --failsafe off --active-low --longest-on 20m");
+    assert_fails(&service, "incomplete", "gpio add pump --longest-on 30m --replace");
+    let replaced = cli.run("gpio add pump --line GPIO22 --longest-on 30m --replace");
+    golden::assert_message("dropped settings", &replaced.stderr);
 }
 
 #[test]
@@ -143,6 +186,9 @@ fn a_rejected_command_writes_nothing() {
         ("line in use, by pin", "gpio add fan --line pin11"),
         ("line in use, by offset", "gpio add fan --line simulated:17"),
         ("unknown line", "gpio add fan --line GPIO99"),
+        ("number of a GPIO", "gpio add fan --line 17"),
+        ("number of a GPIO or a pin", "gpio add fan --line 13"),
+        ("no hardware", "gpio add fan --output"),
         // A failsafe is the level of an output while its board has no quorum.
         ("input with a failsafe", "gpio add fan --line GPIO5 --input --failsafe off"),
         ("other board", "gpio add hall/fan --virtual"),

@@ -9,6 +9,8 @@
 use std::fs;
 
 use serde_json::json;
+use solder_base::logging::now_s;
+use solder_edge::devices::{DeviceHistory, Sample, import_history};
 use test_support::program::{skip_on_etcd, write_script};
 use test_support::wait::{self, TIMEOUT};
 use test_support::{Server, assert_contains, assert_fields};
@@ -75,6 +77,11 @@ fn commands_report_the_state_and_the_end_of_an_override() {
     assert_fields(&set, &json!({"command": "toggle", "pending": false, "until_time": null}));
     wait::until("the state is reported", || cli.json("gpio get hall/lamp")["state"] == "on");
     assert_fields(&cli.json("gpio why hall/lamp"), &on);
+
+    wait::until("the history has the change", || {
+        let history = cli.json("gpio history hall/lamp");
+        history["changes"].as_array().unwrap().iter().any(|change| change["state"] == "on")
+    });
 
     // The first timed command makes the board check its clock. Until then, `until_time` is null.
     wait::until_ok(TIMEOUT, || {
@@ -264,4 +271,18 @@ fn commands_for_systemd_work_in_any_format() {
         let response = cli.clone().stdin("pump on\n").ok(["run-device", "-", &config_flag, format]);
         assert_eq!(response, "ok switched on\n");
     }
+}
+
+#[test]
+fn history_lists_the_measurements_of_a_sensor() {
+    let Some(mut server) = start_server() else { return };
+    server.terminate();
+    let samples = vec![(now_s().unwrap() as i64, Sample { last: 21.5, low: 20.0, high: 22.0 })];
+    let history = DeviceHistory { samples, changes: Vec::new() };
+    import_history(&server.data_dir(), "temp", history).unwrap();
+    server.start();
+
+    assert_contains(&server.cli().retry("gpio history hall/temp"), "21.5");
+    let history = server.cli().json("gpio history hall/temp");
+    assert_fields(&history["measurements"][0], &json!({"value": 21.5, "min": 20.0, "max": 22.0}));
 }

@@ -102,10 +102,20 @@ fn timed_commands_and_pulses_work_from_any_board() {
         let lamp = cli.json("gpio set m0/lamp off --for 1s");
         assert_fields(&lamp, &json!({"state": "off", "duration_ms": 1000}));
 
+        // The valve's `longest-on` is one hour.
+        assert_contains(&cli.ok("gpio set m0/valve on --for 2h"), "on for at most 1h");
+        assert_eq!(cli.json("gpio set m0/valve on --for 2h")["duration_ms"], 3_600_000);
+        assert_contains(&cli.ok("gpio set m0/valve on --for 10m"), "on for 10m");
+        cli.wait_for("gpio history m0/valve", |history| history.contains("solder gpio"));
+
         // The lamp has no configured pulse length, so the error suggests a flag.
         assert_contains(&cli.run("gpio pulse m0/lamp").stderr, "--for");
         golden::assert_message("timed toggle", &cli.run("gpio set m0/pump toggle --for 1s").stderr);
     }
+
+    // Only the device's own board accepts a short name.
+    assert_eq!(cluster.cli(0).json("gpio set valve off")["device"], "m0/valve");
+    assert_contains(&cluster.cli(1).run("gpio set valve on").stderr, "write m0/valve");
 
     // "off" does not pulse the door.
     assert_ne!(cluster.cli(0).json("gpio set m0/door off --for 1s")["pulsed"], true);

@@ -42,6 +42,9 @@ pub struct Control {
     /// A window is waiting for the board's clock to be set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_clock: bool,
+    /// The setting `longest-on`, if it will switch the output off before its override's timer ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_on_ms: Option<u64>,
 }
 
 impl Control {

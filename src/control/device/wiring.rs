@@ -29,7 +29,11 @@ pub enum WiringError {
     #[error("{0} is a free line. Make it an output with `solder gpio set {0} off`")]
     OutputIsFreeLine(DeviceName),
     /// Each device switches the next. The first device is also the last.
-    #[error("the wire would form a cycle (loop): {}", format_path(.0))]
+    #[error(
+        "the wire would form a cycle (loop): {}. To switch outputs together, let each follow a \
+         virtual switch: `sudo solder gpio add NAME --virtual`",
+        format_path(.0)
+    )]
     Cycle(Vec<DeviceName>),
     /// Like `Cycle`, but through a condition of a rule or a limit.
     #[error(

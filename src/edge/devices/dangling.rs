@@ -42,8 +42,8 @@ pub fn wires<'a>(
         let key = output.key(&KeyPart::Wire(input.clone()));
         let key = String::from_utf8_lossy(&key);
         messages.push(format!(
-            "the wire from {input} to {output} does nothing: {missing}. Remove it with \
-             `solder del '{key}'`"
+            "the wire from {input} to {output} does nothing: {missing}. Add the device again with \
+             `sudo solder gpio add` on its board, or remove the wire with `solder del '{key}'`"
         ));
     }
     messages

@@ -252,6 +252,7 @@ const DEVICE_STEPS: &[Step] = &[
     RetriedClient("gpio get kitchen/lamp"),
     Client("gpio set kitchen/lamp on"),
     Client("gpio why kitchen/lamp"),
+    Client("gpio history kitchen/lamp"),
     Local("gpio add door --line GPIO23 --output --pulse 100ms"),
     Client("gpio pulse kitchen/door"),
     Client("gpio press kitchen/button"),

@@ -53,6 +53,7 @@ fn failsafe_begins_and_ends_after_the_same_delay() {
     hall.connect();
     hall.wait(secs(4));
     assert_eq!(hall.take_calls(), "");
+    assert!(hall.get("hall/lamp/info").contains("has not had it back for `failsafe-after`"));
 
     hall.connect();
     hall.wait(secs(1));

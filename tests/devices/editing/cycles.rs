@@ -14,6 +14,7 @@ fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
 
     // The heater would switch the fan on, and the fan would switch the heater off.
     board.cli.ok("gpio wire house/heater house/fan");
+    assert_rejected(&board, "gpio wire house/fan house/heater");
     assert_rejected(&board, "gpio limit house/heater --while 'house/fan off'");
     assert_rejected(&board, &format!("{THERMOSTAT} --while 'house/fan off'"));
 

@@ -34,6 +34,22 @@ fn editing_a_schedule_keeps_its_conditions() {
     assert_prints(&board, "gpio schedule house/lamp --from 03:00 --to 04:00 --replace");
 
     assert_rejected(&board, "gpio schedule house/lamp --remove --while 'house/window off'");
+
+    assert_prints(&board, "gpio schedule house/lamp --from 23:55 --for 10m");
+    assert_rejected(&board, "gpio schedule house/lamp --from 18:00 --for 25h");
+    assert_rejected(&board, "gpio schedule house/lamp --from sunset --for 7h");
+}
+
+#[test]
+fn a_short_name_must_be_unique() {
+    let Some(board) = start_board() else { return };
+    assert_prints(&board, "gpio wire window lamp --toggle");
+    board.cli.ok(WINDOW_LIMIT);
+    assert_prints(&board, "gpio automations remove limit heater");
+
+    // Fake a second board with the same devices.
+    board.cli.ok(["put", "devices/shed", &board.board_record("house").to_string()]);
+    assert_rejected(&board, "gpio set lamp on");
 }
 
 /// `gpio combine` sets the mode that merges several rules for one output.
@@ -57,7 +73,7 @@ fn only_related_commands_mention_a_wire_from_a_missing_device() {
     board.cli.ok("put devices/house/lamp/wire/house/ghost toggle");
 
     // The list of automations shows the wire's input in any case, so look for the note itself.
-    let note = "house has no device ghost";
+    let note = "house has no device ghost. Add the device again";
     for related in ["gpio list", "gpio automations", "gpio set house/lamp on"] {
         assert_contains(&run(&board, related), note);
     }

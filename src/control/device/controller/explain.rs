@@ -3,6 +3,7 @@
 //! is a write to the cluster. `bugs` enables deliberate faults for tests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use solder_base::input::write_duration;
 use solder_base::types::Bug;
@@ -57,7 +58,15 @@ impl Output {
             limits: self.limit.gates.statuses(),
             blocked: self.blocked(&sources),
             needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
+            longest_on_ms: self.longest_on_before_deadline().map(|time| time.as_millis() as u64),
         })
+    }
+
+    /// Returns `longest-on` if it expires before the override does.
+    fn longest_on_before_deadline(&self) -> Option<Duration> {
+        let longest = self.rules.longest_on.filter(|_| self.manual.is_timed_on())?;
+        let allowed = longest.saturating_sub(self.safety.interrupted_on_time);
+        (self.driver.on_since? + allowed < self.override_deadline()?).then_some(longest)
     }
 
     /// Why the output will stay off until a person acts.

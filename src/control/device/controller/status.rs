@@ -80,7 +80,7 @@ pub(super) struct Pending {
 pub(super) enum Delay {
     #[display("failsafe: the board has not reached the cluster since it started")]
     StartupFailsafe,
-    #[display("failsafe: the board is cut off from the cluster")]
+    #[display("failsafe: the board lost its quorum, and has not had it back for `failsafe-after`")]
     Failsafe,
     #[display("its program is running")]
     Program,

@@ -8,7 +8,8 @@
 use serde_json::{Value, json};
 use solder_client::rpc::{Condition, conditions};
 use solder_control::device::{
-    Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Priority,
+    Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Limit,
+    Priority,
 };
 
 use crate::api::codec::text::shell_word;
@@ -16,10 +17,11 @@ use crate::api::codec::text::shell_word;
 /// Encodes a device. The field `device` is its state, or null if the device was removed.
 pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
     let state = registry.state(name);
+    let limit = state.as_ref().and_then(|state| state.limit.as_deref());
 
     let mut found = Vec::new();
     for problem in registry.control_problems_of(name) {
-        found.push(problem_condition(name, &problem));
+        found.push(problem_condition(name, &problem, limit));
     }
     if let Some(control) = state.as_ref().and_then(|state| state.control.as_ref()) {
         found.extend(override_condition(name, control));
@@ -39,7 +41,11 @@ pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value
     })
 }
 
-fn problem_condition(name: &DeviceName, problem: &ControlProblem) -> Condition {
+fn problem_condition(
+    name: &DeviceName,
+    problem: &ControlProblem,
+    limit: Option<&str>,
+) -> Condition {
     let output = shell_word(&name.to_string());
     let details = problem.to_string();
 
@@ -50,10 +56,8 @@ fn problem_condition(name: &DeviceName, problem: &ControlProblem) -> Condition {
             conditions::LIMIT_IGNORED.with(details, fix)
         }
         ControlProblem::LimitBroken(_) | ControlProblem::Blocked(Blocked::UnreadableLimit) => {
-            let fix = format!(
-                "restore what the limit needs, or replace it with `solder gpio limit {output} \
-                 --replace --while CONDITION`. Until then, the output stays off"
-            );
+            let repair = limit_repair(&output, problem, limit);
+            let fix = format!("{repair}. Until then, the output stays off");
             conditions::LIMIT_BROKEN.with(details, fix)
         }
         ControlProblem::LimitUnknown(_) => {
@@ -77,6 +81,35 @@ fn problem_condition(name: &DeviceName, problem: &ControlProblem) -> Condition {
             conditions::RULES_NOT_COMBINED.with(details, fix)
         }
     }
+}
+
+/// The advice must keep the limit's working conditions, because they protect the output.
+fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> String {
+    use BrokenAutomation::{MissingBoard, MissingInput, Miswired};
+
+    let condition = match problem {
+        ControlProblem::LimitBroken(MissingInput(input) | MissingBoard(input)) => {
+            limit.and_then(|limit| quoted_condition_on(input, limit))
+        }
+        ControlProblem::LimitBroken(Miswired(_)) => None,
+        _ => {
+            return format!(
+                "write the limit again with `solder gpio limit {output} --replace`, and a --while \
+                 for each of its conditions"
+            );
+        }
+    };
+    format!(
+        "restore what the limit needs, or remove only that condition with `solder gpio limit \
+         {output} --remove --while {}`",
+        condition.as_deref().unwrap_or("CONDITION")
+    )
+}
+
+fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
+    let limit = Limit::parse(limit).ok()?;
+    let gate = limit.gates.iter().find(|gate| gate.device() == Some(device))?;
+    Some(shell_word(&gate.to_string()))
 }
 
 fn broken_fix(output: &str, broken: &BrokenAutomation) -> String {

@@ -158,6 +158,7 @@ pub(super) fn output_control_schema() -> Value {
             .doc("The conditions of the limit."),
         "blocked": string().doc("Why the output needs a person before it can come on."),
         "needs_clock": boolean().doc("A time window is waiting for the board's clock to be set."),
+        "longest_on_ms": integer().doc("The setting `longest-on`, if it ends a timed command early."),
     });
     object(properties).required(&["decided_by"])
 }

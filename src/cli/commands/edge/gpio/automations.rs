@@ -18,7 +18,7 @@ use crate::{CliResult, Format, Output, Report, Session};
 
 pub(super) const SCHEDULE_SOURCE: &str = "schedule";
 pub(super) const LIMIT_SOURCE: &str = "limit";
-const COMBINE_SOURCE: &str = "combine";
+pub(super) const COMBINE_SOURCE: &str = "combine";
 
 pub(super) const ORPHAN_STATUS: &str =
     "the output does not exist. This applies to the next output with its name";
@@ -41,7 +41,7 @@ pub(crate) enum RulesCommand {
     /// Add a wire, a threshold or a schedule.
     #[command(subcommand)]
     Add(NewRule),
-    /// Remove a wire, a threshold, a schedule or a limit.
+    /// Remove a wire, a threshold, a schedule or a whole limit.
     Remove(RemoveArgs),
 }
 
@@ -63,9 +63,9 @@ pub(crate) struct ListArgs {
 pub(crate) struct RemoveArgs {
     /// The input or sensor, as BOARD/NAME. The words 'schedule', 'limit' and 'combine' select
     /// those settings of the output.
-    input: String,
+    pub(super) input: String,
     /// The output, as BOARD/NAME.
-    output: String,
+    pub(super) output: String,
 }
 
 pub(super) async fn run_wires(command: WiresCommand, session: &Session) -> CliResult {

@@ -15,7 +15,7 @@ use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 #[derive(Args)]
 pub(crate) struct CombineArgs {
     /// The output, as BOARD/NAME.
-    output: String,
+    pub(super) output: String,
     /// any: on while any rule wants it on. all: on while all rules want it on. latest: the rule
     /// that changed last decides.
     #[arg(value_parser = Combine::parse)]

@@ -32,7 +32,7 @@ const ADD_ATTEMPTS_MAX: usize = 16;
 #[derive(Args)]
 pub(crate) struct LimitArgs {
     /// The output, as BOARD/NAME.
-    output: Option<String>,
+    pub(super) output: Option<String>,
     /// Keep the output off unless this condition is true, for example 'hall/window off',
     /// 'bath/floor below 28 until 30' or '06:00 to 22:00'. Repeat the flag for more conditions.
     #[arg(long = "while", value_name = "CONDITION", requires = "output", value_parser = Gate::parse)]
@@ -247,6 +247,7 @@ fn extends_edit(reported: &str, previous: &[Gate], written: &[Gate]) -> bool {
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     let output = &key.output;
     key.delete(session).await?;
+    conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &[]);
 
     let has_no_limit =
         |control: &Control| control.limits.is_empty() && trip_reason(control).is_none();

@@ -17,6 +17,7 @@ mod conditions;
 mod define;
 pub(crate) mod fail_safe;
 mod get;
+mod history;
 mod limit;
 mod list;
 mod output_key;
@@ -26,6 +27,7 @@ mod rule;
 pub(crate) mod run_device;
 mod schedule;
 mod set;
+mod short_names;
 mod why;
 mod wire;
 
@@ -80,6 +82,14 @@ pub(crate) enum GpioCommand {
     /// The command fails if the current state is unknown.
     Get {
         /// The device, as BOARD/NAME, for example kitchen/lamp.
+        device: String,
+    },
+    /// Print a device's recent changes or measurements
+    ///
+    /// A sensor has a value with its minimum and maximum for every 15 minutes of the last week. Any
+    /// other device has its latest 20 changes. Times are in UTC. The device's board must be online.
+    History {
+        /// The device, as BOARD/NAME.
         device: String,
     },
     /// Switch one or more outputs on any board
@@ -224,12 +234,15 @@ pub(crate) enum GpioCommand {
     },
 }
 
-pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
+pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResult {
+    short_names::expand(&mut command, session).await?;
+
     match command {
         GpioCommand::List { board, all } => {
             list::print(&requests::overview(session).await?, board.as_deref(), all, session)
         }
         GpioCommand::Get { device } => get::run(&device, session).await,
+        GpioCommand::History { device } => history::run(&device, session).await,
         GpioCommand::Add(args) => define::add::run(&args, session).await,
         GpioCommand::Remove { name } => define::remove::run(&name, session).await,
         GpioCommand::Set(args) => set::run(args, session).await,

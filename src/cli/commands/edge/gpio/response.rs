@@ -2,8 +2,11 @@
 //!
 //! The JSON fields have the names of the fields in the response to `PUT /devices/BOARD/NAME`.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde_json::Value;
+use solder_base::input::write_duration;
 use solder_control::device::{Action, Command, Control, Opinion, Priority};
 
 use super::numeric_value;
@@ -60,6 +63,11 @@ impl CommandResponse {
         }
     }
 
+    /// The setting `longest-on`, if it ends a timed command early.
+    fn longest_on(&self) -> Option<Duration> {
+        self.control.as_ref()?.longest_on_ms.map(Duration::from_millis)
+    }
+
     fn opinion(&self, priority: Priority) -> Option<&Opinion> {
         self.control.as_ref()?.row(priority)
     }
@@ -80,7 +88,7 @@ pub(super) struct CommandReport<'a> {
     /// When the override ends at the latest, in RFC 3339 format. `None` until the board has checked
     /// its clock.
     until_time: Option<&'a str>,
-    /// How long a timed command holds its level.
+    /// How long a timed command holds its level at most.
     duration_ms: Option<u128>,
     #[serde(skip)]
     parsed: Option<&'a Command>,
@@ -91,7 +99,9 @@ impl<'a> CommandReport<'a> {
         let state = (!response.pending).then_some(response.state.as_str());
         let held = response.opinion(Priority::Override);
         let duration_ms = match command.parsed {
-            Some(Command::Action(Action::Timed(_, duration))) => Some(duration.as_millis()),
+            Some(Command::Action(Action::Timed(_, duration))) => {
+                Some(duration.min(response.longest_on().unwrap_or(duration)).as_millis())
+            }
             _ => None,
         };
 
@@ -110,6 +120,11 @@ impl<'a> CommandReport<'a> {
     /// Describes the output's level, and how long the command holds it.
     fn describe_level(&self) -> String {
         let state = &self.response.state;
+        if let Some(longest) = self.response.longest_on() {
+            let longest = write_duration(longest);
+            return format!("{state} for at most {longest} in total, because of its longest-on");
+        }
+
         let end = self.response.opinion(Priority::Override).map(Opinion::end).unwrap_or_default();
         let has_rules = self.response.opinion(Priority::Rules).is_some();
 

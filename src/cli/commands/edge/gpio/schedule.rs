@@ -2,26 +2,40 @@
 //!
 //! An output has one schedule. Its conditions (`--while`) apply to all of its windows.
 
-use clap::Args;
-use solder_control::device::{Automation, Days, KeyPart, Rule, TimeOfDay, Window};
+use std::time::Duration;
 
+use async_io::Timer;
+use clap::Args;
+use solder_base::signal::within;
+use solder_control::device::{
+    Automation, Days, DeviceName, Health, KeyPart, Rule, TimeOfDay, Window,
+};
+
+use super::automations::SCHEDULE_SOURCE;
 use super::conditions::ConditionArgs;
 use super::output_key::OutputKey;
 use super::requests;
 use super::rule::{self, ChangeArgs};
-use crate::{CliError, CliResult, ErrorCode, Session};
+use crate::{CliError, CliResult, ErrorCode, Session, values};
+
+/// How long to wait for a board to check its clock. `solder status` reports a later result.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct ScheduleArgs {
     /// The output, as BOARD/NAME.
-    output: String,
+    pub(super) output: String,
     /// Start of the window, for example 18:00, sunrise or sunset-30m.
-    #[arg(long, value_name = "TIME", requires = "to", conflicts_with_all = ["pause", "resume"], value_parser = TimeOfDay::parse)]
+    #[arg(long, value_name = "TIME", requires = "end", conflicts_with_all = ["pause", "resume"], value_parser = TimeOfDay::parse)]
     #[arg(required_unless_present_any = ["change", "conditions"])]
     from: Option<TimeOfDay>,
     /// End of the window. It may be on the next day.
-    #[arg(long, value_name = "TIME", requires = "from", value_parser = TimeOfDay::parse)]
+    #[arg(long, value_name = "TIME", group = "end", requires = "from", value_parser = TimeOfDay::parse)]
     to: Option<TimeOfDay>,
+    /// Length of the window, for example 10min, instead of --to.
+    #[arg(long = "for", value_name = "DURATION", group = "end", requires = "from", value_parser = values::nonzero_duration)]
+    duration: Option<Duration>,
     /// Days on which the window starts, for example mon-fri, sat,sun or weekends [default: daily].
     #[arg(long, requires = "from", value_parser = Days::parse)]
     days: Option<Days>,
@@ -36,7 +50,13 @@ pub(crate) struct ScheduleArgs {
 
 impl ScheduleArgs {
     fn window(&self) -> CliResult<Option<Window>> {
-        let Some((from, to)) = self.from.zip(self.to) else { return Ok(None) };
+        let Some(from) = self.from else { return Ok(None) };
+        let Some(to) = self.to.or_else(|| from.checked_add(self.duration?)) else {
+            return Err(CliError::usage(
+                "--for must be less than 24 hours, and end at most 6 hours after sunrise or \
+                 sunset. Shorten it, or use --to",
+            ));
+        };
         Window::new(from, to, self.days.unwrap_or(Days::ALL)).map(Some).map_err(CliError::usage)
     }
 
@@ -81,7 +101,11 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
         return rule::remove(&key, overview, session).await;
     }
     if pause || resume {
-        return rule::set_paused(&key, pause, overview, session).await;
+        rule::set_paused(&key, pause, overview, session).await?;
+        if resume {
+            warn_about_clock(&key.output, session).await;
+        }
+        return Ok(());
     }
 
     let adds_first_window = key.value.is_none() && window.is_some() && !remove;
@@ -101,5 +125,32 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
             return rule::remove(&key, overview, session).await;
         }
     }
-    rule::write(&key, &automation, overview, session).await
+    rule::write(&key, &automation, overview, session).await?;
+    if !automation.is_paused {
+        warn_about_clock(&key.output, session).await;
+    }
+    Ok(())
+}
+
+async fn warn_about_clock(output: &DeviceName, session: &Session) {
+    if within(CLOCK_TIMEOUT, needs_clock(output, session)).await == Some(true) {
+        errln!(
+            "Warning: the schedule will not run until the clock of {} is synchronized. Set up NTP \
+             or an RTC there, or add `trust-clock = true` to its config file.",
+            output.board
+        );
+    }
+}
+
+/// A board checks its clock only once it has a use for it, so wait until it reports the schedule.
+async fn needs_clock(output: &DeviceName, session: &Session) -> bool {
+    while let Ok(state) = requests::device_state(session, output).await
+        && state.health != Health::Away
+    {
+        if state.progress.contains_key(SCHEDULE_SOURCE) {
+            return state.control.is_some_and(|control| control.needs_clock);
+        }
+        Timer::after(POLL_INTERVAL).await;
+    }
+    false
 }

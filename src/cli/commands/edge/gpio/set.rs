@@ -32,6 +32,15 @@ pub(crate) struct SetArgs {
     keep: bool,
 }
 
+impl SetArgs {
+    pub(super) fn devices_mut(&mut self) -> Vec<&mut String> {
+        let mut names = vec![&mut self.device];
+        names.extend(&mut self.more_devices_and_value);
+        names.pop(); // The value.
+        names
+    }
+}
+
 pub(super) async fn run(args: SetArgs, session: &Session) -> CliResult {
     let mut names = vec![args.device];
     names.extend(args.more_devices_and_value);

@@ -44,9 +44,9 @@ impl Quantity {
 #[derive(Args)]
 pub(crate) struct WireArgs {
     /// The input, sensor or other output, as BOARD/NAME.
-    input: String,
+    pub(super) input: String,
     /// The output, as BOARD/NAME.
-    output: String,
+    pub(super) output: String,
     /// Toggle the output with each press. By default, the output is on while the input is on.
     #[arg(long, group = "press_action", conflicts_with = "hold")]
     toggle: bool,

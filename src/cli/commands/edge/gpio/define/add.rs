@@ -8,10 +8,11 @@ use serde::Serialize;
 use solder_control::device::DeviceState;
 use solder_edge::devices::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
+    parse_line_name,
 };
 use solder_server::config::{ConfigError, Settings};
 
-use super::device_flags::DeviceFlags;
+use super::device_flags::{DeviceFlags, format_flags};
 use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
@@ -90,6 +91,9 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
         None => files.new_file(name).map_err(DefineError::coded)?,
     };
 
+    let old_table = files.table(&file).unwrap_or_default();
+    require_hardware(args, &file, &old_table).map_err(DefineError::coded)?;
+
     // The old definition may be invalid, which is a reason to replace it.
     let old = files.settings().ok();
     files.stage(&file, Some(&args.settings.to_toml(&file.name)));
@@ -107,6 +111,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     } else {
         check_line(&file.name, devices)?;
         files.commit(&file)?;
+        print_dropped_settings(&old_table, &args.settings);
         print_new_warnings(old.as_ref(), &new);
     }
 
@@ -132,6 +137,26 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
             Err(DefineError::DeviceFailed { name: file.name, reason: reason.to_owned() }.coded())
         }
         None => Ok(()),
+    }
+}
+
+fn require_hardware(
+    args: &AddArgs,
+    file: &DeviceFile,
+    old: &toml::Table,
+) -> Result<(), DefineError> {
+    if args.settings.has_hardware() {
+        Ok(())
+    } else if old.is_empty() || !args.replace {
+        Err(DefineError::NoHardware)
+    } else {
+        Err(DefineError::PartialReplacement { name: file.name.clone(), flags: format_flags(old) })
+    }
+}
+
+fn print_dropped_settings(old: &toml::Table, new: &DeviceFlags) {
+    for (key, value) in old.iter().filter(|(key, _)| !new.contains(key)) {
+        errln!("Warning: --replace has dropped the setting `{key} = {value}`.");
     }
 }
 
@@ -171,12 +196,18 @@ fn check_line(name: &str, settings: &DeviceSettings) -> CliResult {
             HardwareProblem::Device { name: failed, error }
                 if failed == name && is_unknown_line(&error) =>
             {
-                error.into()
+                explain_unknown_line(&device.line, error)
             }
             _ => continue,
         });
     }
     Ok(())
+}
+
+fn explain_unknown_line(line: &str, error: HardwareError) -> CliError {
+    let Ok(number) = line.parse() else { return error.into() };
+    let pin_line = parse_line_name(&format!("pin{number}")).ok();
+    DefineError::BareLineNumber { number, pin_line }.coded()
 }
 
 fn is_unknown_line(error: &HardwareError) -> bool {

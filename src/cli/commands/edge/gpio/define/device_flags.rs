@@ -6,13 +6,15 @@ use std::fmt::Write as _;
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
-use toml::Value;
+use toml::{Table, Value};
+
+use super::quote;
 
 /// A flag with this placeholder needs no value: `--counter` means `--counter=true`.
 const BOOL: &str = "BOOL";
 
 /// The keys that select a device's hardware.
-const HARDWARE_KEYS: [&str; 7] =
+pub(super) const HARDWARE_KEYS: [&str; 7] =
     ["line", "sensor", "sensor-command", "command", "led", "pwm", "virtual"];
 
 /// Each key, with the placeholder of its value and its help text.
@@ -61,6 +63,15 @@ const KEYS: &[(&str, &str, &str)] = &[
 pub(super) struct DeviceFlags(Vec<(&'static str, Value)>);
 
 impl DeviceFlags {
+    pub(super) fn has_hardware(&self) -> bool {
+        HARDWARE_KEYS.iter().any(|key| self.contains(key))
+    }
+
+    /// `key` may be spelled as in a config file.
+    pub(super) fn contains(&self, key: &str) -> bool {
+        self.0.iter().any(|(given, _)| *given == flag_name(key))
+    }
+
     /// Returns the text of a config file that defines the device.
     pub(super) fn to_toml(&self, name: &str) -> String {
         let is_bare_key = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
@@ -95,9 +106,7 @@ impl Args for DeviceFlags {
             command = command.arg(flag);
         }
 
-        command
-            .group(ArgGroup::new("hardware").args(HARDWARE_KEYS).required(true).multiple(true))
-            .group(ArgGroup::new("directions").args(["output", "input", "direction"]))
+        command.group(ArgGroup::new("directions").args(["output", "input", "direction"]))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -123,6 +132,20 @@ impl FromArgMatches for DeviceFlags {
         *self = DeviceFlags::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+/// Writes the settings of a config file as flags.
+pub(super) fn format_flags(settings: &Table) -> String {
+    let mut flags = Vec::new();
+    for (key, value) in settings {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        flags.push(format!("--{}={}", flag_name(key), quote(&text)));
+    }
+    flags.join(" ")
+}
+
+fn flag_name(key: &str) -> String {
+    key.to_ascii_lowercase().replace('_', "-")
 }
 
 fn given_text<'a>(matches: &'a ArgMatches, key: &str) -> Option<&'a str> {

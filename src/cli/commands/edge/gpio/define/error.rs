@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::device_flags::HARDWARE_KEYS;
 use crate::{CliError, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +50,19 @@ pub(super) enum DefineError {
     LinkedFile { name: String, path: PathBuf },
     #[error("{name} already has other settings in {path}. To replace them, add --replace")]
     AlreadyDefined { name: String, path: PathBuf },
+    #[error("a device needs one of --{}", HARDWARE_KEYS.join(", --"))]
+    NoHardware,
+    #[error(
+        "--replace needs all settings of {name}, including those that stay the same. It now \
+         has:\n  {flags}"
+    )]
+    PartialReplacement { name: String, flags: String },
+    #[error(
+        "{number} could be a GPIO number or a pin of the header. For the GPIO number, write --line \
+         GPIO{number}{}",
+        pin_line.as_ref().map(|line| format!(". Pin {number} is --line {line}")).unwrap_or_default()
+    )]
+    BareLineNumber { number: u8, pin_line: Option<String> },
     #[error("{other} already uses {line}. Choose another line, or remove {other} first")]
     LineTaken { line: String, other: String },
     #[error(
@@ -76,9 +90,12 @@ impl DefineError {
             Self::NoService | Self::NoDropIns | Self::GpioOff | Self::NoChips => {
                 ErrorCode::Unsupported
             }
-            Self::OtherServer { .. } | Self::OtherBoard { .. } | Self::HiddenName { .. } => {
-                ErrorCode::Usage
-            }
+            Self::OtherServer { .. }
+            | Self::OtherBoard { .. }
+            | Self::HiddenName { .. }
+            | Self::NoHardware
+            | Self::PartialReplacement { .. }
+            | Self::BareLineNumber { .. } => ErrorCode::Usage,
             Self::SharedFile { .. } | Self::LinkedFile { .. } => ErrorCode::Rejected,
             Self::FileExists { .. } | Self::AlreadyDefined { .. } | Self::LineTaken { .. } => {
                 ErrorCode::AlreadyExists

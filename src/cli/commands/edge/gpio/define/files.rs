@@ -96,6 +96,16 @@ impl ServiceFiles {
         self.sources.settings()
     }
 
+    /// Returns a device's settings as its file spells them, or `None` if it has no valid file.
+    pub(super) fn table(&self, file: &DeviceFile) -> Option<toml::Table> {
+        let text = str::from_utf8(self.sources.content(&file.path)?).ok()?;
+        let root: toml::Table = text.parse().ok()?;
+
+        // The file defines nothing else.
+        let devices = root.values().next()?.as_table()?;
+        devices.values().next()?.as_table().cloned()
+    }
+
     /// Changes or deletes a file in memory.
     pub(super) fn stage(&mut self, file: &DeviceFile, text: Option<&str>) {
         self.sources.set_content(&file.path, text.map(str::as_bytes));

@@ -21,6 +21,11 @@ use solder_edge::devices::validate_name;
 
 use crate::{CliError, CliResult};
 
+/// Quotes an argument of a suggested command.
+fn quote(word: &str) -> String {
+    shlex::try_quote(word).unwrap_or_default().into_owned()
+}
+
 /// Splits `NAME` or `BOARD/NAME`.
 fn parse_name(text: &str) -> CliResult<(Option<&str>, String)> {
     let (board, name) = match input::unquote(text).split_once('/') {

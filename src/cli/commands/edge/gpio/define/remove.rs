@@ -6,8 +6,8 @@ use solder_control::device::{Automation, DeviceName, DeviceState, KeyPart, Limit
 use super::error::DefineError;
 use super::files::ServiceFiles;
 use super::local_server::LocalServer;
-use super::parse_name;
-use crate::commands::edge::gpio::automations::{LIMIT_SOURCE, SCHEDULE_SOURCE};
+use super::{parse_name, quote};
+use crate::commands::edge::gpio::automations::SCHEDULE_SOURCE;
 use crate::{CliResult, Format, Output, Report, Session};
 
 #[derive(Serialize)]
@@ -71,39 +71,55 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
 }
 
 fn print_remaining_rules(device: &DeviceName, overview: &Overview) {
-    let mut lines = String::new();
+    let mut commands = Vec::new();
     for (output, state) in &overview.devices {
-        for (source, inputs) in rules(state) {
-            if *output == device.to_string() || inputs.contains(device) {
-                lines += &format!("\n  {source} {output}");
-            }
-        }
+        let Some(output) = DeviceName::parse(output) else { continue };
+        commands.extend(rule_cleanup(device, &output, state));
+        commands.extend(limit_cleanup(device, &output, state));
     }
 
-    if !lines.is_empty() {
+    if !commands.is_empty() {
         errln!(
-            "These rules and limits still refer to {device}, and apply to the next device with \
-             that name. Remove each with `solder gpio automations remove`:{lines}"
+            "Rules or limits still refer to {device}, and apply to the next device with that \
+             name. If it is safe to do without them, remove only those references:\n  {}",
+            commands.join("\n  ")
         );
     }
 }
 
-/// Lists the rules and the limit of an output, named as `gpio automations remove` expects, each
-/// with the devices that it reads.
-fn rules(state: &DeviceState) -> Vec<(&str, Vec<DeviceName>)> {
+/// Returns the commands that take `removed` out of the rules of `output`.
+fn rule_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState) -> Vec<String> {
     let wires = state.wires.iter().map(|(input, text)| (input.as_str(), text));
     let schedule = state.schedule.iter().map(|text| (SCHEDULE_SOURCE, text));
 
-    let mut rules = Vec::new();
+    let mut commands = Vec::new();
     for (source, text) in wires.chain(schedule) {
         let part = KeyPart::from_automation_id(source);
-        let inputs =
-            Automation::parse(&part, text).map(|rule| rule.inputs(&part).cloned().collect());
-        rules.push((source, inputs.unwrap_or_default()));
+        if output == removed || part.input() == Some(removed) {
+            let output = quote(&output.to_string());
+            commands.push(format!("solder gpio automations remove {} {output}", quote(source)));
+        } else if let Ok(mut rule) = Automation::parse(&part, text)
+            && rule.gates.iter().any(|gate| gate.device() == Some(removed))
+        {
+            // `gpio wire` would reset the rule's other options, and resume a paused rule.
+            rule.gates.retain(|gate| gate.device() != Some(removed));
+            let key = quote(&String::from_utf8_lossy(&output.key(&part)));
+            commands.push(format!("solder put {key} {}", quote(&rule.to_string())));
+        }
     }
-    if let Some(text) = &state.limit {
-        let inputs = Limit::parse(text).map(|limit| limit.inputs().cloned().collect());
-        rules.push((LIMIT_SOURCE, inputs.unwrap_or_default()));
+    commands
+}
+
+/// Returns the commands that take `removed` out of the limit of `output`. The limit's other
+/// conditions must continue to protect the output.
+fn limit_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState) -> Vec<String> {
+    let Some(text) = &state.limit else { return Vec::new() };
+    let remove = format!("solder gpio limit {} --remove", quote(&output.to_string()));
+    if output == removed {
+        return vec![remove];
     }
-    rules
+
+    let Ok(limit) = Limit::parse(text) else { return Vec::new() };
+    let affected = limit.gates.iter().filter(|gate| gate.device() == Some(removed));
+    affected.map(|gate| format!("{remove} --while {}", quote(&gate.to_string()))).collect()
 }

@@ -1,0 +1,79 @@
+//! Expands a *short name* such as `pump` to `garden/pump`, before a command runs.
+//!
+//! The device must be on the server's own board, and no other device may have its name. A command
+//! that is typed on the wrong board then fails, instead of switching another device.
+
+use solder_base::input;
+use solder_control::device::{DeviceName, Overview};
+
+use super::automations::{
+    COMBINE_SOURCE, LIMIT_SOURCE, NewRule, RulesCommand, SCHEDULE_SOURCE, WiresCommand,
+};
+use super::{GpioCommand, requests};
+use crate::{CliError, CliResult, Session};
+
+pub(super) async fn expand(command: &mut GpioCommand, session: &Session) -> CliResult {
+    let mut names = device_arguments(command);
+    names.retain(|name| !name.contains('/'));
+    if names.iter().all(|name| is_keyword(name)) {
+        return Ok(());
+    }
+
+    let overview = requests::overview(session).await?;
+    // If the server does not report its name, the user gets a suggestion instead.
+    let own_board = session.client.page("GET", "/self/board").await.unwrap_or_default();
+
+    for name in names {
+        match devices_named(name, &overview).as_slice() {
+            // The command itself rejects the name, unless it is a keyword.
+            [] => {}
+            [device] if device.board == own_board.trim_end() && !is_keyword(name) => {
+                *name = device.to_string();
+            }
+            devices => {
+                let choices = Vec::from_iter(devices.iter().map(ToString::to_string)).join(" or ");
+                return Err(CliError::usage(format!("{name:?} needs its board: write {choices}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// These words can stand in the place of a wire's input, so they are never short names.
+fn is_keyword(name: &str) -> bool {
+    [SCHEDULE_SOURCE, LIMIT_SOURCE, COMBINE_SOURCE].contains(&name)
+}
+
+fn devices_named(name: &str, overview: &Overview) -> Vec<DeviceName> {
+    let name = input::unquote(name).to_lowercase();
+    let devices = overview.devices.keys().filter_map(|device| DeviceName::parse(device));
+    devices.filter(|device| device.name.to_lowercase() == name).collect()
+}
+
+fn device_arguments(command: &mut GpioCommand) -> Vec<&mut String> {
+    match command {
+        GpioCommand::List { .. } | GpioCommand::Add(_) | GpioCommand::Remove { .. } => Vec::new(),
+        GpioCommand::Get { device }
+        | GpioCommand::History { device }
+        | GpioCommand::Why { output: device }
+        | GpioCommand::Pulse { device }
+        | GpioCommand::Cancel { device }
+        | GpioCommand::Press { device, .. } => vec![device],
+        GpioCommand::Set(args) => args.devices_mut(),
+        GpioCommand::Wire(args) => vec![&mut args.input, &mut args.output],
+        GpioCommand::Schedule(args) => vec![&mut args.output],
+        GpioCommand::Limit(args) => Vec::from_iter(&mut args.output),
+        GpioCommand::Combine(args) => vec![&mut args.output],
+        GpioCommand::Wires { command, .. } => match command {
+            Some(WiresCommand::Add(args)) => vec![&mut args.input, &mut args.output],
+            Some(WiresCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
+            Some(WiresCommand::List(_)) | None => Vec::new(),
+        },
+        GpioCommand::Automations { command, .. } => match command {
+            Some(RulesCommand::Add(NewRule::Wire(args))) => vec![&mut args.input, &mut args.output],
+            Some(RulesCommand::Add(NewRule::Schedule(args))) => vec![&mut args.output],
+            Some(RulesCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
+            Some(RulesCommand::List(_)) | None => Vec::new(),
+        },
+    }
+}
