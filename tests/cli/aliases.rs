@@ -105,6 +105,7 @@ fn a_wrong_verb_gets_a_tip() {
 
     assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "rm foo"), "'solder del'");
     assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "list"), "'solder ls'");
+    assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "set a 1"), "'solder put'");
     if cfg!(feature = "gpio") {
         assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "device add foo"), "--line");
     }

@@ -171,7 +171,7 @@ fn maintenance_commands_print_json() {
     let cli = server.cli().current_dir(server.dir());
 
     assert_eq!(cli.json("version")["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(cli.json("compaction 2"), json!({ "revision": 2 }));
+    assert_eq!(cli.json("compact 2"), json!({ "revision": 2 }));
     assert_eq!(cli.json("defrag")[0].get("error"), Some(&Value::Null));
 
     let backup = cli.json("backup saved");

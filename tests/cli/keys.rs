@@ -141,6 +141,10 @@ fn rejects_a_value_that_is_too_large() {
     let has_server_error = stderr.contains("request is too large");
     let has_sizes = stderr.contains("12 MB") && stderr.contains("1.6 MB");
     assert!(has_server_error || has_sizes, "{stderr}");
+
+    // The server reads all of a request that is only slightly too large.
+    let stderr = server.cli().stdin("x".repeat(1_600_000)).fails("put k");
+    assert!(stderr.contains("max-request-bytes"), "{stderr}");
 }
 
 /// This happens in `solder get ... | head`.

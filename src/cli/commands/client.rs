@@ -116,6 +116,7 @@ pub(crate) enum ClientCommand {
     #[command(verbatim_doc_comment)]
     Mirror(mirror::MirrorArgs),
     /// Delete the history of keys before a revision.
+    #[command(alias = "compact")]
     Compaction(admin::CompactionArgs),
     /// Return unused database space to the file system
     ///

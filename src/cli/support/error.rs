@@ -225,8 +225,8 @@ impl<E: std::error::Error + 'static> From<E> for CliError {
 fn explain_connection_failure(error: &ClientError) -> Option<String> {
     match error {
         // A server responded, and the certificate error already explains the problem.
-        ClientError::Unreachable(_) if error.kind().is_server_certificate() => {
-            Some(error.to_string())
+        ClientError::Unreachable(tried) if error.kind().is_server_certificate() => {
+            Some(ClientError::Unreachable(group_by_reason(tried)).to_string())
         }
         ClientError::Unreachable(tried) => {
             let endpoints = tried.iter().map(|(endpoint, _)| endpoint.as_str());
@@ -242,6 +242,18 @@ fn explain_connection_failure(error: &ClientError) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Merges the endpoints that have failed for the same reason, so that each reason is printed once.
+fn group_by_reason(attempts: &[(String, String)]) -> Vec<(String, String)> {
+    let mut groups: Vec<(String, String)> = Vec::new();
+    for (endpoint, reason) in attempts {
+        match groups.iter_mut().find(|(_, known)| known == reason) {
+            Some((endpoints, _)) => *endpoints += &format!(", {endpoint}"),
+            None => groups.push((endpoint.clone(), reason.clone())),
+        }
+    }
+    groups
 }
 
 /// Whether the server rejected a request because authentication is enabled and the client sent no

@@ -16,13 +16,14 @@ struct Tip {
     text: &'static str,
 }
 
-const TIPS: [Tip; 3] = [
+const TIPS: [Tip; 4] = [
     Tip {
         usage: "solder [",
         verbs: &["rm", "remove", "delete"],
         text: "to delete keys, use 'solder del'",
     },
     Tip { usage: "solder [", verbs: &["list"], text: "to list keys, use 'solder ls'" },
+    Tip { usage: "solder [", verbs: &["set"], text: "to write a key, use 'solder put'" },
     Tip {
         usage: "solder check [",
         verbs: &["config"],

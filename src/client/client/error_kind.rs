@@ -30,6 +30,8 @@ pub enum ErrorKind {
     NotEnoughStartedMembers,
     PeerUrlExists,
     TooManyOps,
+    /// The request exceeds `max-request-bytes`.
+    RequestTooLarge,
     /// Any other error in etcd's wording.
     OtherEtcd,
 
@@ -77,6 +79,7 @@ const SERVER_PHRASES: &[(&str, ErrorKind)] = &[
 const CONNECTION_PHRASES: &[(&str, ErrorKind)] = &[
     ("from another CA", ErrorKind::UnknownAuthority),
     ("certificate", ErrorKind::BadServerCertificate),
+    ("matches no board", ErrorKind::BadServerCertificate),
     ("CertificateRequired", ErrorKind::ClientCertificateRequired),
     ("Certificate", ErrorKind::ClientCertificateRejected),
     ("UnknownCA", ErrorKind::ClientCertificateRejected),
@@ -89,7 +92,7 @@ const CONNECTION_PHRASES: &[(&str, ErrorKind)] = &[
 
 /// Errors with a fixed text, which a server may follow with an explanation. A text comes before any
 /// shorter text that it starts with.
-const FIXED_ERRORS: [(Error, ErrorKind); 10] = [
+const FIXED_ERRORS: [(Error, ErrorKind); 11] = [
     (Error::TransferTimeout, ErrorKind::TransferTimeout),
     (Error::Timeout, ErrorKind::Timeout),
     (Error::PrivateKeys, ErrorKind::PrivateKeys),
@@ -100,6 +103,7 @@ const FIXED_ERRORS: [(Error, ErrorKind); 10] = [
     (Error::NotEnoughStartedMembers, ErrorKind::NotEnoughStartedMembers),
     (Error::PeerUrlExists, ErrorKind::PeerUrlExists),
     (Error::TooManyOps, ErrorKind::TooManyOps),
+    (Error::RequestTooLarge, ErrorKind::RequestTooLarge),
 ];
 
 impl ErrorKind {
@@ -158,6 +162,7 @@ impl ErrorKind {
                 | ErrorKind::NotEnoughStartedMembers
                 | ErrorKind::PeerUrlExists
                 | ErrorKind::TooManyOps
+                | ErrorKind::RequestTooLarge
                 | ErrorKind::OtherEtcd
         )
     }

@@ -114,7 +114,7 @@ impl Transport {
 }
 
 /// Replaces common TLS handshake errors with a plain explanation. `ErrorKind` classifies these
-/// texts by the phrases "from another CA" and "certificate".
+/// texts by the phrases "from another CA", "certificate" and "matches no board".
 fn explain_tls_error(error: io::Error) -> io::Error {
     let tls_error = error.get_ref().and_then(|source| source.downcast_ref());
     let explanation = match tls_error {

@@ -53,8 +53,11 @@ impl SplitDetector {
     /// cluster is split.
     fn former_peer_condition(&self) -> Option<Condition> {
         let (address, peer) = self.former_peers.iter().max_by_key(|(_, peer)| peer.has_leader)?;
-        let fix = "run `solder invite` here, then `sudo solder join --fresh` on each board of the \
-                   old cluster";
+        let fix = format!(
+            "run `solder invite` here, then `sudo solder join --fresh` on each board of the old \
+             cluster. This message clears {} s after the last board has joined",
+            FORMER_PEER_TTL.as_secs()
+        );
 
         if !peer.has_leader {
             let details = format!("a board of the old cluster is back at {address}");

@@ -38,7 +38,7 @@ use crate::peer::TlsIdentity;
 
 /// Clients may have seen revisions that only the lost boards had. Skipping this many revisions
 /// ensures that those are not reused. etcd's manual suggests the same number.
-const RECOVERY_BUMP: i64 = 1_000_000_000;
+pub const RECOVERY_BUMP: i64 = 1_000_000_000;
 
 /// Which command has requested the conversion.
 #[derive(Clone, Copy)]

@@ -19,7 +19,7 @@ use std::path::Path;
 use serde_json::Value;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
-    is_private,
+    Revision, is_private,
 };
 use solder_core::snapshot::{self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
 use solder_core::store::Store;
@@ -41,6 +41,7 @@ pub struct InheritedTokens {
 /// The cluster whose data is in an existing data directory.
 pub struct Predecessor {
     pub cluster: ClusterSummary,
+    pub revision: Revision,
     pub inherited: InheritedTokens,
     /// Only part of the data was readable, so recent changes may be missing.
     pub is_damaged: bool,
@@ -189,7 +190,7 @@ impl Predecessor {
         let is_damaged = !is_complete || keys.is_err();
         let cluster_ids = [cluster.id, cluster.restored_from];
         let inherited = InheritedTokens::issued_by(keys.unwrap_or_default(), &cluster_ids);
-        Ok(Some(Predecessor { cluster, inherited, is_damaged }))
+        Ok(Some(Predecessor { cluster, revision: store.revision(), inherited, is_damaged }))
     }
 }
 

@@ -16,7 +16,7 @@ mod unused_store;
 pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};
 pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
-pub use self::force_new_cluster::recover;
+pub use self::force_new_cluster::{RECOVERY_BUMP, recover};
 pub use self::inherited::{InheritedTokens, Predecessor};
 pub use self::lineage::BackupRelation;
 #[cfg(feature = "testing")]

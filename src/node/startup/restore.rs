@@ -7,7 +7,7 @@
 use std::io;
 use std::path::Path;
 
-use solder_base::types::{AuthState, Bytes, ClusterId, Membership, NodeId};
+use solder_base::types::{AuthState, Bytes, ClusterId, Membership, NodeId, Revision};
 use solder_core::snapshot::{self, BlockSource, RestoreOptions, RestoreReport, SnapshotError};
 
 use super::cluster_identity::{ClusterSummary, IdentityRow};
@@ -50,6 +50,10 @@ pub struct RestoreConfig<'a> {
     /// Marks the newest revision as compacted, so that watches that resume from an older revision
     /// must start over.
     pub mark_compacted: bool,
+    /// The raised revision, if it should go into the cluster ID. Mirrors otherwise recognize a
+    /// restore only by a revision that has gone back. Static members that were restored to
+    /// different revisions then also reject each other.
+    pub revision_in_id: Option<Revision>,
     pub origin: SnapshotOrigin,
     /// The CA of the snapshot's cluster. If given, the certificates that it signed stay valid.
     pub ca: Option<&'a CaBackup>,
@@ -138,6 +142,11 @@ impl RestorePlan<'_> {
         } else {
             initial_identity(self.options)
         };
+
+        if let Some(revision) = self.config.revision_in_id {
+            let parts = [identity.cluster.0.to_be_bytes(), revision.0.to_be_bytes()];
+            identity.cluster = ClusterId(derive_id([parts.as_flattened()]));
+        }
 
         if self.mode == Mode::Static {
             // An operator may import each etcd member's own database. If one of those lags behind,

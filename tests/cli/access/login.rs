@@ -48,7 +48,9 @@ fn does_not_send_the_secret_to_a_removed_board() {
     });
 
     let removed = RemovedMember::start(&server.data_dir());
-    let stderr = laptop.fails(format!("--endpoints https://{} get a", removed.address));
+    let other = RemovedMember::start(&server.data_dir());
+    let endpoints = format!("https://{},https://{}", removed.address, other.address);
+    let stderr = laptop.fails(format!("--endpoints {endpoints} get a"));
 
     golden::assert_message("unknown key", &stderr);
     assert_eq!(removed.request_count.load(Ordering::Relaxed), 0);

@@ -155,7 +155,8 @@ fn existing_keys_at_the_target_need_merge_or_overwrite() {
     // After a merge, a key that both sides had belongs to the mirror. The target's own key stays.
     source.cli().ok("put s/both 3");
     target.cli().ok("put s/both 3");
-    target.cli().ok(mirror_once_with_flags(&source, "--prefix=s/ --merge"));
+    let merged = target.cli().run(mirror_once_with_flags(&source, "--prefix=s/ --merge"));
+    assert!(merged.is_success() && merged.stderr.is_empty(), "{merged:?}");
     source.cli().ok("del s/both");
     target.cli().ok(mirror_once_with_flags(&source, "--prefix=s/"));
     assert_eq!(mirrored_keys(&target), "s/a=1 s/own=2");

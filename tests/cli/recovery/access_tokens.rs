@@ -32,7 +32,8 @@ fn revocations_survive_any_order_of_restores() {
     restart_with_new_sd_card(&board);
     restore_backup(&board, &before_revocation);
     assert!(!has_token(&board, "stolen"));
-    restore_backup_with_flags(&board, &before_revocation, "--accesses=all");
+    let notes = restore_backup_with_flags(&board, &before_revocation, "--accesses=all");
+    assert!(notes.contains("solder login --forget-boards"), "{notes}");
     assert!(has_token(&board, "stolen"));
 
     // A revocation on the new card outlasts two restores of backups that have the token.

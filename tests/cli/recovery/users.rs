@@ -167,8 +167,9 @@ fn static_members_with_different_users_do_not_form_one_cluster() {
     a.cli().ok("user delete bob");
     wait_until_caught_up(&boards);
 
-    // Only c loses its record that bob was deleted.
+    // a misses a write. Only c loses its record that bob was deleted.
     a.systemctl("stop");
+    b.cli().retry("put k v");
     b.systemctl("stop");
     stop_and_erase_data(c);
     for board in &boards {
@@ -179,4 +180,8 @@ fn static_members_with_different_users_do_not_form_one_cluster() {
     // differs.
     assert_eq!(b.cli().retry("user list"), "");
     assert_ne!(cluster_id(b), cluster_id(c));
+
+    // The boards have raised their revisions by the same amount.
+    b.cli().retry("put k v");
+    assert_eq!(a.cli().json("get k")["kvs"], b.cli().json("get k")["kvs"]);
 }

@@ -21,6 +21,7 @@ const FOREIGN_IDENTIFIERS: [&str; 1] = ["mac80211_hwsim"];
 
 /// A line that contains one of these texts is about the flags of another program.
 const OTHER_PROGRAMS: &[&str] = &[
+    "tar -",
     "apt ",
     "cargo ",
     "cross ",

@@ -97,7 +97,7 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
     }
 
-    match result.map_err(|error| explain_too_large(error, bytes))? {
+    match result.map_err(|error| explain_too_large(error, bytes, session.as_etcdctl))? {
         Written::Put(response) => session.print(&Response::Put(&response)),
         Written::InOrder { key, response } => print_created(&key, response, session),
     }
@@ -126,7 +126,7 @@ fn is_rejection(error: &CliError) -> bool {
 
 /// Gives an oversized value a clear error. The server may close the connection before it reports
 /// the size limit.
-fn explain_too_large(error: CliError, bytes: usize) -> CliError {
+fn explain_too_large(error: CliError, bytes: usize, as_etcdctl: bool) -> CliError {
     let is_broken = matches!(error.cause(), Some(ClientError::Broken { unknown: true, .. }));
     let is_rejected = error.kind() == ErrorKind::MessageTooLarge;
 
@@ -138,6 +138,8 @@ fn explain_too_large(error: CliError, bytes: usize) -> CliError {
             format_size(COMMAND_BYTES_MAX as u64, SizeStyle::Etcdctl)
         ))
         .with_code(ErrorCode::InvalidInput)
+    } else if error.kind() == ErrorKind::RequestTooLarge && !as_etcdctl {
+        error.with_explanation("the server's max-request-bytes sets the limit")
     } else {
         error
     }

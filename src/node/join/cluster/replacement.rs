@@ -147,9 +147,11 @@ impl Joining {
                 return Ok(ReplacementStep::KeepName(reason));
             }
             Contact::Unreachable => {
-                // Round up, so that the countdown never shows zero.
-                let remaining = offline_min.saturating_sub(unchanged_for) + Duration::from_secs(1);
-                format!("{name} is offline. This board will replace it in {}", span(remaining))
+                // `solder join` prints each new text, so this one does not count down.
+                format!(
+                    "{name} is offline. This board will replace it within {}",
+                    span(offline_min)
+                )
             }
             Contact::Reachable => {
                 format!("cannot replace {name} while the leader can still reach it")

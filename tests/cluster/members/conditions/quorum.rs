@@ -120,7 +120,8 @@ fn forced_cluster_reports_an_old_member_that_is_still_online() {
 
     fixture.cluster.kill("m1");
     fixture.restart_with_flags("m0", &[FORCE_FLAG]);
-    fixture.wait_until_in_status_and_metrics();
+    let condition = fixture.wait_until_in_status_and_metrics();
+    assert!(format!("{condition:?}").contains("clears 15 s after"), "{condition:?}");
 
     fixture.cluster.kill("m2");
     fixture.wait_until_cleared();

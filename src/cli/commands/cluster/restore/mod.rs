@@ -26,18 +26,17 @@ use std::path::{Path, PathBuf};
 use async_signal::Signals;
 use clap::Args;
 use serde::Serialize;
-use solder_base::types::AuthState;
+use solder_base::types::{AuthState, Revision};
 use solder_client::client::Client;
 use solder_core::snapshot;
 use solder_daemon::member_options;
-use solder_edge::services::SERVICES_FILE;
 use solder_node::board;
 use solder_node::member::CaBackup;
-use solder_node::startup::{Predecessor, RestoreConfig};
+use solder_node::startup::{Predecessor, RECOVERY_BUMP, RestoreConfig};
 use solder_server::config::Settings;
 
 use self::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
-use self::backup::Backup;
+use self::backup::{Backup, BackupFile};
 use self::next_steps::RestoreOutcome;
 use self::service::{Readiness, poll_serving, require_root, roll_back};
 use super::snapshot::ca_copy;
@@ -139,7 +138,7 @@ struct Credentials {
 struct NewData {
     board_name: String,
     keys: u64,
-    has_services: bool,
+    services: Vec<String>,
 }
 
 impl<'a> RestoreAttempt<'a> {
@@ -155,7 +154,7 @@ impl<'a> RestoreAttempt<'a> {
         self.unit.stop()?;
         let (current, ca) = self.read_current_data();
         let credentials = self.choose_credentials(current.as_ref(), ca, choice)?;
-        let NewData { board_name, keys, has_services } =
+        let NewData { board_name, keys, services } =
             self.replace_data(current.as_ref(), &credentials)?;
 
         let restart = self.unit.restart()?;
@@ -175,7 +174,7 @@ impl<'a> RestoreAttempt<'a> {
             auth,
             tokens: tokens.kept,
             kept_ca: ca.is_some(),
-            has_services,
+            services,
         };
         Ok(RestoredBoard { outcome, keys, awaits_quorum, has_unchosen_tokens })
     }
@@ -235,6 +234,21 @@ impl<'a> RestoreAttempt<'a> {
         Ok(Credentials { ca, keeps_certificate, tokens, auth })
     }
 
+    /// A revision above those that clients have seen, so that no watch silently skips changes and
+    /// the revisions of locks keep rising. `None` keeps the backup's revision and history.
+    fn raised_revision(&self, current: Option<&CurrentData>) -> Option<Revision> {
+        let saved = self.backup.contents.head.revision;
+        // Static members must all reach the same revision, and have only the backup in common.
+        let newest = match current {
+            Some(current) if self.is_alone() => saved.max(current.store.revision),
+            _ => saved,
+        };
+
+        // Clients that move from etcd resume their watches.
+        let continues_etcd = matches!(self.backup.file, BackupFile::Etcd(_)) && newest == saved;
+        (!continues_etcd).then(|| Revision(newest.0.saturating_add(RECOVERY_BUMP)))
+    }
+
     /// Builds the new data directory and swaps it in.
     fn replace_data(
         &mut self,
@@ -243,7 +257,12 @@ impl<'a> RestoreAttempt<'a> {
     ) -> CliResult<NewData> {
         let dir = &self.settings.data_dir;
         let Credentials { ca, tokens, auth, .. } = credentials;
+        let saved = self.backup.contents.head.revision;
+        let raised = self.raised_revision(current);
         let config = RestoreConfig {
+            bump_revision: raised.map_or(0, |raised| raised.0.abs_diff(saved.0)),
+            mark_compacted: raised.is_some(),
+            revision_in_id: raised,
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
             undecided_tokens: &tokens.undecided,
@@ -259,16 +278,18 @@ impl<'a> RestoreAttempt<'a> {
         }
 
         let mut keys = 0;
-        let has_services = dir.join(SERVICES_FILE).exists();
+        let mut services = Vec::new();
         let replacement = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
-            data_dir::copy_services(new, dir)
+            data_dir::copy_services(new, dir)?;
+            services = data_dir::service_ids(new);
+            Ok(())
         })?;
         self.replacement = Some(replacement);
 
-        Ok(NewData { board_name: options.name, keys, has_services })
+        Ok(NewData { board_name: options.name, keys, services })
     }
 }
 
@@ -294,7 +315,8 @@ struct RestoreReport {
 impl Report for RestoreReport {
     fn write_text(&self, output: &mut Output, _: Format) {
         let RestoreReport { keys, revision, .. } = self;
-        output.line(format_args!("restored: {keys} keys, as of revision {revision}"));
+        let noun = if *keys == 1 { "key" } else { "keys" };
+        output.line(format_args!("restored: {keys} {noun}, as of revision {revision}"));
     }
 }
 

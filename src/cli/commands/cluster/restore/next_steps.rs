@@ -27,8 +27,8 @@ pub(crate) struct RestoreOutcome<'a> {
     pub(crate) auth: AuthState,
     pub(crate) tokens: InheritedTokens,
     pub(crate) kept_ca: bool,
-    /// The data directory has a file with the board's services and their checks.
-    pub(crate) has_services: bool,
+    /// The IDs of the service instances that the new data directory defines.
+    pub(crate) services: Vec<String>,
 }
 
 impl RestoreOutcome<'_> {
@@ -120,8 +120,9 @@ impl RestoreOutcome<'_> {
 
         if !kept.is_empty() {
             errln!(
-                "These access tokens are still valid: {}. If a laptop reports a certificate error \
-                 or cannot find this board, give it a new token",
+                "These access tokens are still valid: {}. After the boards have joined, run \
+                 `solder login --forget-boards` on each laptop. If that fails, give the laptop a \
+                 new token",
                 kept.join(", ")
             );
         }
@@ -225,24 +226,21 @@ impl RestoreOutcome<'_> {
     }
 
     /// Prints the commands that add this board's services again. Service checks are stored in a
-    /// file in the data directory, not in the snapshot, so a board without that file has lost them.
+    /// file in the data directory, not in the snapshot, so a service that the file lacks is lost.
     fn print_services(&self) {
-        if self.has_services {
-            return;
-        }
-
         let commands = self.backup.contents.keys.values().filter_map(|record| {
             let (id, board) = parse_instance_key(&record.key)?;
             let instance = Instance::parse(&record.value)?;
             let is_configured =
                 instance.singleton || self.settings.services.services.contains_key(&id.id);
-            (board == self.name && !is_configured).then(|| add_command(&id, &instance))
+            let is_kept = is_configured || self.services.contains(&id.id);
+            (board == self.name && !is_kept).then(|| add_command(&id, &instance))
         });
         let commands: String = commands.collect();
         if !commands.is_empty() {
             errln!(
-                "This board had services that are not in its config file. To add them again, run \
-                 these commands and include each service's health check:{commands}"
+                "These services of this board were not restored, and will disappear from the \
+                 list. Add them again, each with its health check:{commands}"
             );
         }
     }

@@ -225,7 +225,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
         auth: backup.cluster.auth.clone(),
         tokens,
         kept_ca: ca.is_some(),
-        has_services: false,
+        services: Vec::new(),
     };
     outcome.print_next_steps();
     if ca.is_none() && ca_copy::path(&args.file).exists() {

@@ -15,6 +15,7 @@ use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
+use solder_edge::services::SERVICES_FILE;
 
 use super::ca_copy;
 use crate::{
@@ -102,6 +103,14 @@ async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -
         size_bytes: fs::metadata(file).map_err(|error| CliError::file(file, &error))?.len(),
         authority_file: authority_file.map(|path| path.display().to_string()),
     })?;
+
+    // A cron job would mail this note after every backup.
+    if args.is_backup && io::stderr().is_terminal() {
+        errln!(
+            "A snapshot has no definitions of devices or services. On each board, also save the \
+             config files, and {SERVICES_FILE} from the data directory"
+        );
+    }
     ca_path.map(drop)
 }
 

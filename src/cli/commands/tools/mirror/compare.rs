@@ -26,8 +26,13 @@ use crate::{Progress, go};
 /// Makes the target equal to the source as it is now. Only what differs is written.
 ///
 /// Walks both sides in key order. A key that only the target has is deleted, unless it is foreign.
-/// Keys that keep their leases are created last, in their original order.
-pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
+/// Keys that keep their leases are created last, in their original order. If `should_warn`, prints
+/// a warning about foreign keys.
+pub(super) async fn compare(
+    route: &Route,
+    writer: &mut BatchWriter<'_>,
+    should_warn: bool,
+) -> MirrorResult {
     let source = &route.source;
     let revision = source.header(&route.range).await?.revision;
     let copied_revision = verified_revision(source, &writer.checkpoint, revision).await?;
@@ -43,7 +48,9 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
         comparison.copy_key(&kv, writer).await?;
     }
     comparison.delete_extra_keys(None, writer).await?;
-    comparison.warn_about_foreign_keys();
+    if should_warn {
+        comparison.warn_about_foreign_keys();
+    }
 
     drop(progress);
     comparison.leased_keys.write(source, revision, writer).await?;

@@ -242,7 +242,7 @@ impl Mirror<'_> {
         loop {
             if must_compare {
                 self.counts.set(Counts::default());
-                compare(route, writer).await?;
+                compare(route, writer, !self.args.merge).await?;
 
                 let compared = MirrorEvent::Compared(self.counts.get());
                 self.report(compared, route, writer.checkpoint.revision);
@@ -268,7 +268,7 @@ impl Mirror<'_> {
     /// Compares, then follows the changes made during the comparison. Restarts after a compaction.
     async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
         loop {
-            compare(route, writer).await?;
+            compare(route, writer, !self.args.merge).await?;
             let newest = route.source.header(&route.range).await?.revision;
             let outcome = follow(route, writer, Some(newest), |_| {}).await?;
             if outcome == FollowOutcome::CaughtUp {

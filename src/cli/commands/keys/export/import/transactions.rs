@@ -157,7 +157,7 @@ fn transaction(batch: &[Change], needs_value: impl Fn(&Change) -> bool) -> TxnRe
 
 fn is_too_large(batch: &[Change], error: &ClientError) -> bool {
     match (error, error.kind()) {
-        (_, ErrorKind::MessageTooLarge) => true,
+        (_, ErrorKind::MessageTooLarge | ErrorKind::RequestTooLarge) => true,
         (_, ErrorKind::OtherEtcd) => store::has_code(error, INVALID_ARGUMENT),
         // The server may close the connection before it reports the size limit.
         (ClientError::Broken { .. }, _) => batch_bytes(batch) > COMMAND_BYTES_MAX,
