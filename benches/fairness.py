@@ -326,6 +326,8 @@ def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SEC
     with running_boards(solder) as cluster:
         probes = Probes(cluster)
         wait_until("the lamps work", lambda: [probes.follower.send("PUT", lamp, b"off") for lamp in probes.lamps])
+        # Otherwise the kernel writes other programs' files during the first load.
+        os.sync()
         rows = [measure_load(cluster, name, seconds) for name in loads]
     return markdown_table(["Load", "Rate", "Leader's CPU", *Probes.TITLES], rows)
 

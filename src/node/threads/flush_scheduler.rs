@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use solder_base::types::Index;
+use solder_base::types::{Entry, Index, Payload};
 use solder_core::store::{DefragmentReport, Defragmented, FlushReport, Store, StoreError};
 
 use super::flush_thread::{FlushTask, PAUSE_MAX};
@@ -216,8 +216,8 @@ impl FlushScheduler {
         self.back_off > BACK_OFF_MIN
     }
 
-    pub(super) fn on_command_applied(&mut self, bytes: usize) {
-        self.has_bulk_write |= bytes >= BULK_WRITE_BYTES;
+    pub(super) fn on_applied(&mut self, entry: &Entry) {
+        self.has_bulk_write |= is_bulk_write(entry);
     }
 
     /// Makes all pending changes due immediately.
@@ -280,6 +280,10 @@ impl FlushScheduler {
     }
 }
 
+pub(crate) fn is_bulk_write(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Command { data, .. } if data.len() >= BULK_WRITE_BYTES)
+}
+
 /// Returns false if bulk writes of `added_bytes` should wait for a flush, because they would cause
 /// throttling. Below half of the limit, there is no flush to wait for.
 pub(crate) fn has_space_for_bulk_write(
@@ -319,7 +323,7 @@ fn has_pending(store: &Store) -> bool {
 #[cfg(test)]
 mod tests {
     use solder_base::types::{
-        ClusterId, Command, Entry, EntryId, Membership, NodeId, Payload, ProposalId, PutRequest,
+        ClusterId, Command, EntryId, Membership, NodeId, ProposalId, PutRequest,
     };
     use solder_core::store::{Options, SimBackend};
 

@@ -128,11 +128,14 @@ fn health_probes_bypass_the_cache() {
         return;
     }
     let cluster = Cluster::single_member(&[]);
+    let rounds = 20;
     let reads_before = cached_reads(&cluster, 0);
 
-    for path in ["/health", "/livez", "/readyz"].repeat(3) {
+    for path in ["/health", "/livez", "/readyz"].repeat(rounds) {
         assert_eq!(get(cluster.address(0), path).status, 200, "{path}");
     }
 
-    assert_eq!(cached_reads(&cluster, 0), reads_before);
+    // Scraping the metrics causes a few reads too.
+    let reads = cached_reads(&cluster, 0) - reads_before;
+    assert!(reads < rounds as f64 / 2.0, "{reads} reads were served from the cache");
 }

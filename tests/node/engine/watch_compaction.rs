@@ -20,9 +20,10 @@ use super::watch_fixture::{
 use crate::runtime::spawn;
 
 /// The store passes at most about 1 MiB of events to the watches at a time, and they buffer about
-/// as much. A burst has 4 MB, so a watch that reads only afterwards has to use history.
-const BURST_PUTS: i64 = 20;
-const BURST_VALUE_BYTES: usize = 200 << 10;
+/// as much. A burst has 4 MB, so a watch that reads only afterwards has to use history. Larger
+/// values would be bulk writes, which a compaction can overtake.
+const BURST_PUTS: i64 = 200;
+const BURST_VALUE_BYTES: usize = 20 << 10;
 
 /// The last revision of a burst that follows [`start_up_to_date_watch`].
 const BURST_END: i64 = 2 + BURST_PUTS;

@@ -64,6 +64,7 @@ use super::{EngineEvent, EngineRequest, FatalError};
 use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::peer::PeerEvent;
+use crate::threads::flush_scheduler::is_bulk_write;
 use crate::threads::reports::ThreadReport;
 use crate::threads::store_thread::StoreJob;
 use crate::threads::wal_thread::WalJob;
@@ -402,6 +403,9 @@ impl Core {
 
         for entry in &append.entries {
             self.member_table.on_appended(entry);
+            if !is_bulk_write(entry) {
+                self.storage.small_entries += 1;
+            }
         }
         self.outbox.to_wal.push(WalJob::Append(append));
     }

@@ -37,6 +37,8 @@ const FLUSH_GRACE: Duration = Duration::from_secs(2);
 pub(crate) struct StorageState {
     pub(crate) progress: LogProgress,
     pub(crate) quota: Quota,
+    /// How many entries other than bulk writes this process has appended to the log.
+    pub(crate) small_entries: u64,
     /// The store can accept more pending changes.
     pub(super) store_has_space: bool,
     /// The WAL has a spare segment.
@@ -80,6 +82,7 @@ impl StorageState {
                 apply_sent: Index(0),
             },
             quota: Quota::new(quota_bytes, store.usage().used_bytes, store.pending_bytes()),
+            small_entries: 0,
             store_has_space: true,
             wal_has_space: true,
             wal_low_since: None,

@@ -26,6 +26,9 @@ use crate::threads::flush_scheduler::has_space_for_bulk_write;
 /// Enough to keep a Wi-Fi link or an SD card busy. A larger write is in flight alone.
 const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
 
+/// The pause is as long as the writes took, or this many times as long if other clients write too.
+const CONTENDED_PAUSE_FACTOR: u32 = 4;
+
 /// On a slow disk, a pause as long as the write would halve the rate of bulk writes.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
@@ -36,12 +39,27 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 pub(in crate::engine) struct BulkWrites {
     in_flight: Rc<Budget>,
     paused_until: Cell<Instant>,
+    /// `StorageState::small_entries` when the previous bulk write ended.
+    small_entries: Cell<u64>,
 }
 
 impl BulkWrites {
     pub(in crate::engine) fn new() -> BulkWrites {
         let in_flight = Budget::new(IN_FLIGHT_BYTES_MAX);
-        BulkWrites { in_flight, paused_until: Cell::new(Instant::now()) }
+        BulkWrites {
+            in_flight,
+            paused_until: Cell::new(Instant::now()),
+            small_entries: Cell::new(0),
+        }
+    }
+
+    /// Returns a finished write's part of the pause. Writes that were in flight together share it.
+    fn next_pause(&self, bytes: usize, took: Duration, small_entries: u64) -> Duration {
+        let is_contended = self.small_entries.replace(small_entries) != small_entries;
+        let pause = if is_contended { took * CONTENDED_PAUSE_FACTOR } else { took };
+
+        let share = bytes.min(IN_FLIGHT_BYTES_MAX) as f64 / IN_FLIGHT_BYTES_MAX as f64;
+        pause.min(PAUSE_MAX).mul_f64(share)
     }
 
     fn extend_pause(&self, pause: Duration) {
@@ -65,12 +83,15 @@ impl Engine {
 
         let started = Instant::now();
         let result = write.await;
-        self.budgets.bulk_writes.extend_pause(pause_after(bytes, started.elapsed()));
+
+        let writes = &self.budgets.bulk_writes;
+        let pause = writes.next_pause(bytes, started.elapsed(), self.core().storage.small_entries);
+        writes.extend_pause(pause);
         result
     }
 
     async fn wait_for_bulk_turn(&self, bytes: usize) -> BudgetPermit {
-        let BulkWrites { in_flight, paused_until } = &self.budgets.bulk_writes;
+        let BulkWrites { in_flight, paused_until, .. } = &self.budgets.bulk_writes;
         let permit = in_flight.acquire(bytes).await;
         Timer::at(paused_until.get()).await;
 
@@ -84,22 +105,30 @@ impl Engine {
     }
 }
 
-/// Writes that fill `IN_FLIGHT_BYTES_MAX` together cause a pause as long as they took.
-fn pause_after(bytes: usize, took: Duration) -> Duration {
-    let share = bytes.min(IN_FLIGHT_BYTES_MAX) as f64 / IN_FLIGHT_BYTES_MAX as f64;
-    took.min(PAUSE_MAX).mul_f64(share)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const TOOK: Duration = Duration::from_millis(8);
+    const NO_SMALL_ENTRIES: u64 = 0;
+
     #[test]
     fn the_pause_grows_with_the_write_up_to_a_limit() {
-        let took = Duration::from_millis(16);
+        let writes = BulkWrites::new();
+        let pause = |bytes, took| writes.next_pause(bytes, took, NO_SMALL_ENTRIES);
 
-        assert_eq!(pause_after(IN_FLIGHT_BYTES_MAX / 4, took), took / 4);
-        assert_eq!(pause_after(IN_FLIGHT_BYTES_MAX * 4, took), took);
-        assert_eq!(pause_after(IN_FLIGHT_BYTES_MAX, Duration::from_secs(7)), PAUSE_MAX);
+        assert_eq!(pause(IN_FLIGHT_BYTES_MAX / 4, TOOK), TOOK / 4);
+        assert_eq!(pause(IN_FLIGHT_BYTES_MAX * 4, TOOK), TOOK);
+        assert_eq!(pause(IN_FLIGHT_BYTES_MAX, Duration::from_secs(7)), PAUSE_MAX);
+    }
+
+    #[test]
+    fn the_pause_is_longer_only_while_other_clients_write() {
+        let writes = BulkWrites::new();
+        let pause = |small_entries| writes.next_pause(IN_FLIGHT_BYTES_MAX, TOOK, small_entries);
+
+        assert_eq!(pause(5), TOOK * CONTENDED_PAUSE_FACTOR);
+        assert_eq!(pause(5), TOOK);
+        assert_eq!(pause(6), TOOK * CONTENDED_PAUSE_FACTOR);
     }
 }

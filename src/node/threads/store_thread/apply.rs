@@ -123,9 +123,7 @@ impl StoreThread {
 
         self.work.long_command.on_done(&self.store, Instant::now());
         batch.entries += 1;
-        if let Payload::Command { data, .. } = &entry.payload {
-            self.flush.on_command_applied(data.len());
-        }
+        self.flush.on_applied(entry);
 
         if let Payload::Command { id, .. } | Payload::Membership { id, .. } = entry.payload {
             self.record_effects(&entry.payload, &outcome, batch);
