@@ -107,7 +107,7 @@ fn a_wrong_verb_gets_a_tip() {
     assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "list"), "'solder ls'");
     assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "set a 1"), "'solder put'");
     if cfg!(feature = "gpio") {
-        assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "device add foo"), "--line");
+        assert_contains(&cli.fails_with(EXIT_PARSE_ERROR, "device add"), "<NAME>");
     }
 }
 
