@@ -43,6 +43,10 @@ const BYTES_MAX: u64 = 512 << 10;
 /// worst, and the headers of two allocations.
 const OVERHEAD_BYTES: u64 = 192;
 
+/// A full cache adds only one in this many missed keys. A hot key soon gets its turn, and a client
+/// that reads many keys once does not pay for an eviction with every read.
+const MISSES_PER_ADMISSION: u32 = 32;
+
 /// A handle to a store's cache of hot keys. Clones share the cache.
 #[derive(Clone)]
 pub struct HotKeys {
@@ -57,6 +61,8 @@ struct KeyCache {
     revisions: RangeInclusive<Revision>,
     /// The key that eviction has examined last. It moves through the keys like a clock hand.
     clock_hand: Bytes,
+    /// How many missed keys are ignored before the next is added. Each eviction resets it.
+    misses_to_ignore: u32,
 }
 
 struct CachedKey {
@@ -89,7 +95,7 @@ impl HotKeys {
 
     /// Remembers the result of a read at the store's current revision, if it is a point read.
     pub(super) fn on_read(&self, request: &RangeRequest, rows: &RecordBuffer, revision: Revision) {
-        if !is_point_read(request) {
+        if !is_point_read(request) || !self.lock().admit_miss() {
             return;
         }
 
@@ -147,6 +153,7 @@ impl KeyCache {
             bytes: 0,
             revisions: revision..=revision,
             clock_hand: Bytes::new(),
+            misses_to_ignore: 0,
         }
     }
 
@@ -163,6 +170,13 @@ impl KeyCache {
         Some(cached.record.clone())
     }
 
+    /// Counts a miss, and returns whether its key should be added.
+    fn admit_miss(&mut self) -> bool {
+        let is_admitted = self.misses_to_ignore == 0;
+        self.misses_to_ignore = self.misses_to_ignore.saturating_sub(1);
+        is_admitted
+    }
+
     /// Adds or replaces a key's record, and evicts keys if the cache is then too large.
     fn insert(&mut self, record: RevRecord) {
         let replaced = self.remove(&record.key);
@@ -172,6 +186,7 @@ impl KeyCache {
         self.keys.insert(record.key.clone(), CachedKey { record, was_read });
         while self.bytes > BYTES_MAX {
             self.advance_clock_hand();
+            self.misses_to_ignore = MISSES_PER_ADMISSION - 1;
         }
     }
 
@@ -265,7 +280,7 @@ mod tests {
         let hot_keys = empty_cache();
         read_from_store(&hot_keys, "polled", 200);
 
-        for number in 0..20_000_u32 {
+        for number in 0..100_000_u32 {
             let scattered = number.reverse_bits();
             read_from_store(&hot_keys, &format!("scan/{scattered:08x}"), 200);
             assert!(hot_keys.lock().bytes <= BYTES_MAX);
@@ -278,6 +293,23 @@ mod tests {
         let bytes: u64 = cache.keys.values().map(|cached| memory_bytes(&cached.record)).sum();
         assert_eq!(cache.bytes, bytes);
         assert!(cache.keys.len() > 1000);
+    }
+
+    #[test]
+    fn a_full_cache_ignores_most_new_keys_but_admits_a_polled_key() {
+        let hot_keys = empty_cache();
+        let mut admitted = 0;
+        for number in 0..10_000 {
+            let key = format!("scan/{number:05}");
+            read_from_store(&hot_keys, &key, 200);
+            admitted += usize::from(hot_keys.lock().keys.contains_key(key.as_bytes()));
+        }
+        assert!(admitted < 2000, "{admitted} keys were added");
+
+        for _ in 0..MISSES_PER_ADMISSION {
+            read_from_store(&hot_keys, "polled", 200);
+        }
+        assert!(is_cached(&hot_keys, "polled"));
     }
 
     #[test]

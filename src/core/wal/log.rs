@@ -427,7 +427,8 @@ impl<D: Disk> Wal<D> {
 
         header.encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
-        bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
+        let padding_bytes = bytes.len().next_multiple_of(BLOCK as usize) - bytes.len();
+        bytes.extend_from_slice(&[0; BLOCK as usize][..padding_bytes]);
         Ok(BlockWrite { slot, start, bytes })
     }
 

@@ -27,7 +27,10 @@ impl<'a> Requester<'a> {
             #[cfg(feature = "grpc")]
             Headers::Http2(headers) => {
                 let name = name.strip_prefix("grpc-metadata-").unwrap_or(name);
-                headers.get(name).map(http::HeaderValue::as_bytes)
+
+                // A request has few headers, so a search is faster than hashing the name.
+                let found = headers.iter().find(|(key, _)| key.as_str().eq_ignore_ascii_case(name));
+                found.map(|(_, value)| value.as_bytes())
             }
         }
     }
