@@ -120,11 +120,13 @@ fn rocker_switch_toggles_on_both_edges_but_not_at_a_restart() {
     }
 }
 
+/// A count is saved in three places: the store, an unsynced file that survives a crash but not a
+/// power cut, and a synced file. `durable_writes` counts only the writes of the synced file.
 #[test]
 fn counter_is_written_once_a_minute_and_survives_restarts() {
     let mut pair = setup_meter(Calibration { offset: 100.0, scale: 0.5 });
 
-    // Five minutes of pulses cause one write a minute to the store, and none to the disk.
+    // Five minutes of pulses cause one write a minute to the store, and no synced write.
     let old_revision = pair.store.history.len();
     pulse_meter(&mut pair, 30_000);
     assert!(pair.store.history.len() - old_revision <= 6);
@@ -148,6 +150,7 @@ fn counter_is_written_once_a_minute_and_survives_restarts() {
     let durable_writes = pair.boards[HALL].durable_writes;
     assert!((3..=4).contains(&durable_writes), "{durable_writes} writes");
 
+    // A clean stop syncs the latest pulses too, so they survive the loss of the unsynced file.
     pair.stop(HALL);
     pair.power_cycle(HALL);
     assert_eq!(pair.report("hall/meter").state, "24105");

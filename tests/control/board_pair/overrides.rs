@@ -82,7 +82,8 @@ fn off_keep_is_not_ended_by_a_command_of_unknown_age() {
     for delayed_command in ["on", "auto", "off", "off for 1s"] {
         let mut pair = setup_heating();
 
-        // The shed receives the older command only after the newer `off keep`.
+        // `put` goes through the cluster, and `command` is given on the shed itself. When the shed
+        // reconnects, it cannot tell which came first, and must keep the relay off.
         pair.disconnect(SHED);
         pair.put("shed/relay/set", delayed_command);
         pair.wait(secs(60));
@@ -131,7 +132,8 @@ fn threshold_waits_for_min_on_before_it_takes_over() {
     }
 }
 
-/// `longest_on` switches the relay off after four seconds, whatever the command says.
+/// `longest_on` switches the relay off after four seconds, whatever the command says. Checks the text
+/// with which `solder gpio why` says when the command ends.
 #[test]
 fn reported_end_of_an_override_names_longest_on_only_if_that_comes_first() {
     for command in ["on keep", "on for 1h", "on for 1s"] {
