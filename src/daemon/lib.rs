@@ -46,6 +46,7 @@ mod service_status;
 mod services;
 mod shutdown;
 pub mod signals;
+mod stack;
 mod startup;
 mod storage;
 mod stray_data_dir;

@@ -15,7 +15,7 @@ use solder_config::{Dialect, Settings};
 use solder_node::member::{Cluster, Member};
 
 use super::service_status::ServiceStatus;
-use super::{notify, resources};
+use super::{notify, resources, stack};
 
 /// The delay between checks of whether the member is ready to serve.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,6 +56,7 @@ pub(super) async fn report_ready(
     suggest_joining_if_empty(&member, &settings);
 
     service_status.set_ready(status);
+    stack::return_unused_pages();
     resources::return_free_pages();
 
     if settings.dialect == Dialect::Etcd {
