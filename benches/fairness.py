@@ -298,11 +298,22 @@ def election_state(member: Member) -> tuple[str, list[bytes]]:
     return member.status()["raftTerm"], re.findall(rb"^etcd_server_leader_changes_seen_total .*", metrics, re.MULTILINE)
 
 
+def slow_syncs(cluster: Cluster) -> int:
+    """Counts the WAL syncs that took more than 32 ms. Such a sync delays lamp commands under any load."""
+    total = 0
+    for member in cluster.members:
+        metrics = Client(member.address.host).send("GET", "/metrics").decode()
+        buckets = dict(re.findall(r'etcd_disk_wal_fsync_duration_seconds_bucket\{le="(.*?)"\} (\d+)', metrics))
+        total += int(buckets["+Inf"]) - int(buckets["0.032"])
+    return total
+
+
 def measure_load(cluster: Cluster, name: str, seconds: float) -> list[str]:
     """Returns a row of the table."""
     leader = cluster.leader()
     probes = Probes(cluster)
     state_before = [election_state(member) for member in cluster.members]
+    slow_syncs_before = slow_syncs(cluster)
 
     # In this process, the load's threads would delay the probes by holding Python's global lock.
     with ProcessPoolExecutor(max_workers=1) as pool:
@@ -319,7 +330,8 @@ def measure_load(cluster: Cluster, name: str, seconds: float) -> list[str]:
         sys.exit(f"{name}: an election started")
 
     rate = f"{per_second:.{0 if per_second >= 100 else 1}f}/s" if LOADS[name].clients else ""
-    return [LOADS[name].title, rate, f"{cores:.0%}", *map(format_latencies, results)]
+    new_slow_syncs = slow_syncs(cluster) - slow_syncs_before
+    return [LOADS[name].title, rate, f"{cores:.0%}", *map(format_latencies, results), str(new_slow_syncs)]
 
 
 def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SECONDS) -> str:
@@ -329,7 +341,7 @@ def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SEC
         # Otherwise the kernel writes other programs' files during the first load.
         os.sync()
         rows = [measure_load(cluster, name, seconds) for name in loads]
-    return markdown_table(["Load", "Rate", "Leader's CPU", *Probes.TITLES], rows)
+    return markdown_table(["Load", "Rate", "Leader's CPU", *Probes.TITLES, "Syncs over 32 ms"], rows)
 
 
 def main() -> None:
