@@ -70,10 +70,10 @@ pull_and_wait() {
 }
 
 "$vm" rm "${boards[@]}" >/dev/null 2>&1 || true
-"$vm" up hall --ram 256 --bin "$arm64" >/dev/null
+"$vm" up hall --ram 256 --bin "$arm64:solder" >/dev/null
 # The power cuts below use `--lose-unflushed`, which needs a board that was started with `--write-log`.
-"$vm" up kitchen --ram 256 --write-log --bin "$arm64" >/dev/null
-"$vm" up shed --ram 256 --arch "$([ "$armhf" = "$arm64" ] && echo arm64 || echo armhf)" --bin "$armhf" >/dev/null
+"$vm" up kitchen --ram 256 --write-log --bin "$arm64:solder" >/dev/null
+"$vm" up shed --ram 256 --arch "$([ "$armhf" = "$arm64" ] && echo arm64 || echo armhf)" --bin "$armhf:solder" >/dev/null
 settings='[devices.button]
 line = "GPIO5"
 [devices.lamp]
