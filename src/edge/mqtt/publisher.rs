@@ -283,9 +283,9 @@ impl MqttPublisher {
         session: &mut BrokerSession,
         is_complete: bool,
     ) -> Result<(), SessionError> {
-        let registry = self.view.read_stale().await?;
-        // Discard the queued changes, because the following call compares every device.
+        // The read covers the changes so far. Changes that arrive during the read must stay queued.
         self.subscription.take_changes();
+        let registry = self.view.read_stale().await?;
 
         let messages = self.reconciler.reconcile(&registry, is_complete);
         session.publish(&messages).await
