@@ -305,15 +305,6 @@ pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
     if_exists(copied).map(drop).map_err(|error| CliError::file(&services, &error))
 }
 
-/// The IDs of the service instances that are saved in `dir`. An unreadable file has none.
-pub(crate) fn service_ids(dir: &Path) -> Vec<String> {
-    let text = fs::read_to_string(dir.join(SERVICES_FILE)).unwrap_or_default();
-    let file: toml::Table = toml::from_str(&text).unwrap_or_default();
-
-    let sections = file.values().filter_map(toml::Value::as_table);
-    sections.flat_map(|section| section.keys().cloned()).collect()
-}
-
 /// Creates `new` as a copy of the data in `dir`. The copy shares no file with the original.
 pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
     let copier = Copier::new(dir)?;

@@ -139,6 +139,11 @@ pub(super) fn read(data_dir: &Path) -> Result<SavedEntries, ServicesFileError> {
     Ok(entries)
 }
 
+/// Returns the IDs of the instances that are saved in a data directory.
+pub fn saved_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
+    Ok(read(data_dir)?.into_keys().collect())
+}
+
 /// Returns the text for `write`.
 pub(super) fn encode(entries: &SavedEntries) -> String {
     let mut text = format!("format = {FORMAT}\n");

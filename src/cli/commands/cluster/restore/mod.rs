@@ -30,6 +30,7 @@ use solder_base::types::{AuthState, Revision};
 use solder_client::client::Client;
 use solder_core::snapshot;
 use solder_daemon::member_options;
+use solder_edge::services::saved_instance_ids;
 use solder_node::board;
 use solder_node::member::CaBackup;
 use solder_node::startup::{Predecessor, RECOVERY_BUMP, RestoreConfig};
@@ -284,7 +285,8 @@ impl<'a> RestoreAttempt<'a> {
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
             data_dir::copy_services(new, dir)?;
-            services = data_dir::service_ids(new);
+            // The server runs no service from an unreadable file, so all need to be added again.
+            services = saved_instance_ids(new).unwrap_or_default();
             Ok(())
         })?;
         self.replacement = Some(replacement);
