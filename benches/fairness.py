@@ -13,8 +13,10 @@ The exit status is 1 if a probe or a load fails, or if an election starts.
 """
 
 import argparse
+import base64
 import contextlib
 import http.client
+import itertools
 import json
 import math
 import os
@@ -48,7 +50,8 @@ from harness import (
 )
 from network import DNS_PORT, QUERIES_IN_FLIGHT, resolve_forever
 
-SECONDS = 8
+# With fewer probes, a single slow disk sync would decide the p99.
+SECONDS = 30
 PROBE_INTERVAL_S = 0.04
 # The most probes of one kind that can be in flight. A later probe waits, and the wait counts as latency.
 PROBES_IN_FLIGHT_MAX = 64
@@ -62,6 +65,7 @@ HTTPS_PORT = 2443
 
 # The probes take turns among the lamps, so that several commands can be in flight.
 LAMPS = 6
+BOARDS_WITH_LAMPS = 100
 KEYS = 100_000
 KEYS_PER_TRANSACTION = 100
 SERVICES = 100
@@ -145,6 +149,13 @@ def scrape_metrics(host: str) -> Iterator[None]:
         yield
 
 
+def poll_lists(host: str) -> Iterator[None]:
+    client = Client(host)
+    for path in itertools.cycle(["/devices", "/services", "/prometheus/services"]):
+        client.send("GET", path)
+        yield
+
+
 def shake_hands(host: str) -> Iterator[None]:
     context = unverified_tls_context()
     while True:
@@ -166,6 +177,7 @@ LOADS = {
     "replays": Load("Watches that replay 100 000 changes, 16 clients", 16, replay_history),
     "ranges": Load("Ranges of 100 000 keys, 16 clients", 16, read_ranges),
     "metrics": Load("Metrics scrapes, 16 clients", 16, scrape_metrics),
+    "lists": Load("Lists of all devices and services, 16 clients", 16, poll_lists),
     "tls": Load("TLS handshakes, 16 clients", 16, shake_hands),
     "puts": Load("Puts of 1 MB, 16 clients", 16, put_large_values),
 }
@@ -274,6 +286,20 @@ def store_data(member: Member) -> None:
     put_all(member, instances)
 
 
+def copy_lamps(cluster: Cluster) -> None:
+    """Stores the keys of the leader's lamps under other names, as the boards of a large cluster would."""
+    leader = cluster.leader()
+    prefix = f"devices/n{cluster.members.index(leader)}"
+
+    copies = []
+    for row in call(leader.endpoint, "kv/range", **prefix_range(prefix))["kvs"]:
+        key = base64.b64decode(row["key"]).decode()
+        value = base64.b64decode(row.get("value", "")).decode()
+        for board in range(len(cluster.members), BOARDS_WITH_LAMPS):
+            copies.append((key.replace(prefix, f"devices/b{board}"), value))
+    put_all(leader, copies)
+
+
 @contextlib.contextmanager
 def running_boards(solder: str) -> Iterator[Cluster]:
     """Starts three voters that have lamps, keys and services, and that serve DNS and HTTPS."""
@@ -338,6 +364,7 @@ def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SEC
     with running_boards(solder) as cluster:
         probes = Probes(cluster)
         wait_until("the lamps work", lambda: [probes.follower.send("PUT", lamp, b"off") for lamp in probes.lamps])
+        copy_lamps(cluster)
         # Otherwise the kernel writes other programs' files during the first load.
         os.sync()
         rows = [measure_load(cluster, name, seconds) for name in loads]

@@ -8,5 +8,6 @@ pub mod logging;
 pub mod secret;
 pub mod signal;
 pub mod system;
+pub mod time_slice;
 pub mod tls;
 pub mod types;

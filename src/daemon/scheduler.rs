@@ -7,23 +7,20 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
-use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use smol::LocalExecutor;
-
-/// Long enough that many cheap requests still share one turn of the engine.
-const TIME_SLICE: Duration = Duration::from_millis(1);
+use solder_base::time_slice::TimeSlice;
 
 /// Runs the executor's tasks until `engine` completes. Each poll begins with `engine`.
 pub(super) async fn run<T>(engine: impl Future<Output = T>, executor: &LocalExecutor<'_>) -> T {
     let mut next_task = pin!(executor.tick());
     let tasks = poll_fn(|context| {
-        let started = Instant::now();
+        let slice = TimeSlice::start();
         while next_task.as_mut().poll(context).is_ready() {
             next_task.set(executor.tick());
 
-            if started.elapsed() >= TIME_SLICE {
+            if slice.is_over() {
                 context.waker().wake_by_ref();
                 break;
             }
@@ -50,7 +47,7 @@ mod tests {
         let executor = LocalExecutor::new();
         for _ in 0..TASKS {
             let expensive = async {
-                thread::sleep(TIME_SLICE);
+                thread::sleep(TimeSlice::LENGTH);
                 finished.set(finished.get() + 1);
             };
             executor.spawn(expensive).detach();

@@ -23,7 +23,8 @@ use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::Receiver;
 use solder_base::signal::{Signal, returning, within};
-use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
+use solder_base::time_slice::TimeSlice;
+use solder_base::types::{AlarmKind, Error, KeyRange, NodeId, Revision};
 use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, WatchMessage, into_events};
@@ -142,6 +143,36 @@ impl View {
         self.read_local(self.0.cluster.is_current()).await
     }
 
+    /// Like `read_stale`, but reads only the keys of these boards, and omits the last seen states
+    /// of offline devices.
+    pub async fn read_boards(
+        &self,
+        boards: impl IntoIterator<Item = &str>,
+    ) -> Result<DeviceRegistry, Error> {
+        let mut rows = Vec::new();
+        for board in boards {
+            rows.extend(self.read_board_keys(board).await?);
+        }
+        Ok(self.build_registry(rows, None, self.cluster().is_current()).await)
+    }
+
+    /// Reads a board's list, and the keys of its devices, from this server's own store.
+    pub(super) async fn read_board_keys(&self, board: &str) -> Result<Vec<RevRecord>, Error> {
+        let list_key = format!("{DEVICES}{board}");
+        let device_prefix = format!("{list_key}/");
+
+        // One range is faster than two, but it also covers names such as `hall-2` after `hall`.
+        let range = KeyRange {
+            key: list_key.as_bytes().into(),
+            ..KeyRange::prefix(device_prefix.as_bytes())
+        };
+        let is_of_board =
+            |key: &[u8]| key == list_key.as_bytes() || key.starts_with(device_prefix.as_bytes());
+
+        let (rows, _) = self.cluster().read_matching(range, Revision(0), is_of_board).await?;
+        Ok(rows)
+    }
+
     /// Reads the devices linearizably, so the result includes every change that was acknowledged
     /// before the call.
     ///
@@ -173,8 +204,10 @@ impl View {
             None if self.agent().is_some() => DeviceRegistry::new(Some(&self.cluster().name())),
             None => DeviceRegistry::new(None),
         };
+        let mut slice = TimeSlice::start();
         for record in rows {
             registry.apply(&key_row(record));
+            slice.yield_if_over().await;
         }
 
         let reports = self.local_reports().await;

@@ -29,9 +29,9 @@ use super::watch_pins::WatchPin;
 /// Watchers read the rest from history.
 const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 
-/// The size of a history slice. Like a range slice, it is small enough that applying entries never
-/// waits long for it.
-const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+/// The size of a history slice. Applying entries waits while it is read. Other requests wait while
+/// it is encoded, once for each watcher that replays it.
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 32 << 10 };
 
 /// One change, and the previous value if a watcher wants it and there was one.
 pub(crate) struct RawEvent {

@@ -91,6 +91,23 @@ fn only_related_commands_mention_a_wire_from_a_missing_device() {
 }
 
 #[test]
+fn commands_check_both_ends_of_wires_between_boards() {
+    let Some(board) = start_board() else { return };
+    // Fake a second board, whose keys sort between the list and the devices of `house`.
+    board.cli.ok(["put", "devices/house-2", &board.board_record("house").to_string()]);
+    board.cli.ok("put devices/house/lamp/wire/house-2/window toggle");
+    board.cli.ok("put devices/house/fan/wire/house-2/ghost toggle");
+    board.cli.ok("put devices/house-2/ghost/wire/house/window toggle");
+
+    let printed = run(&board, "gpio set house/lamp on");
+    assert!(!printed.contains("does nothing"), "{printed}");
+
+    for command in ["gpio set house/fan on", "gpio set HOUSE/fan on", "gpio press house/window"] {
+        assert_contains(&run(&board, command), "house-2 has no device ghost");
+    }
+}
+
+#[test]
 fn why_explains_unknown_inputs_of_rules() {
     let Some(board) = start_board() else { return };
     board.cli.ok(THERMOSTAT);

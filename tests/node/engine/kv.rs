@@ -48,6 +48,21 @@ fn put_survives_a_crash() {
 }
 
 #[test]
+fn a_small_put_overtakes_waiting_bulk_puts() {
+    with_new_member(async |member| {
+        let large_value = "v".repeat(600_000);
+        let first = spawn_put(&member, "large/1", &large_value);
+        let second = spawn_put(&member, "large/2", &large_value);
+        let small = spawn_put(&member, "small", "v");
+
+        let first_revision = first.await.unwrap();
+        let second_revision = second.await.unwrap();
+        assert!(first_revision < second_revision, "bulk puts keep their order");
+        assert!(small.await.unwrap() < second_revision);
+    });
+}
+
+#[test]
 fn long_range_is_read_in_slices_at_one_revision() {
     const KEYS: u64 = 10_000;
     with_new_member(async |member| {

@@ -19,10 +19,10 @@ mod withdraw;
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::types::{AlarmKind, Error, KeyRange, ReservePurpose, Revision};
+use solder_base::types::{AlarmKind, Error, ReservePurpose, Revision};
 use solder_control::device::{
-    Action, Command, DEVICES, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature, Health,
-    KeyPart, Level, StoredCommand, UNKNOWN,
+    Action, Command, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature, Health, KeyPart,
+    Level, StoredCommand, UNKNOWN,
 };
 
 pub(super) use self::delivery::CommandLease;
@@ -199,21 +199,14 @@ impl View {
     async fn read_board(&self, device: &DeviceName) -> Result<(DeviceRegistry, Revision), Error> {
         self.cluster().read_barrier().await?;
 
-        let list_key = format!("{DEVICES}{}", device.board);
-        let list_range = KeyRange::single(list_key.as_bytes());
-        let device_range = KeyRange::prefix(format!("{list_key}/").as_bytes());
         let set_key = device.key(&KeyPart::Set);
-
         let mut registry = DeviceRegistry::new(None);
         let mut set_revision = Revision(0);
-        for range in [list_range, device_range] {
-            let (records, _) = self.cluster().read_local(range).await?;
-            for record in records {
-                let row = key_row(record);
-                registry.apply(&row);
-                if row.key == set_key {
-                    set_revision = row.rev.main;
-                }
+        for record in self.read_board_keys(&device.board).await? {
+            let row = key_row(record);
+            registry.apply(&row);
+            if row.key == set_key {
+                set_revision = row.rev.main;
             }
         }
         Ok((registry, set_revision))

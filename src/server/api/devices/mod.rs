@@ -9,6 +9,7 @@
 //!   history   /page/past
 //!   metrics   the device metrics of /metrics
 //!   status    a device and its problems, for /page/overview and the event stream
+//!   target    the device that a command to /devices names
 //! ```
 //!
 //! This file holds what those endpoints share: sending commands, and `ReadScope`, which
@@ -20,6 +21,7 @@ mod metrics;
 mod reserve;
 mod rest;
 mod status;
+mod target;
 #[cfg(feature = "page")]
 mod web_ui;
 
@@ -27,6 +29,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use solder_base::signal::within;
+use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, KeyRange};
 use solder_control::device::{
     Action, BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
@@ -156,7 +159,7 @@ pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     add_orphans(&mut all, &registry);
 
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
-    devices.map(|device| device_json(device, &registry)).collect()
+    map_in_slices(devices, |device| device_json(device, &registry)).await.into()
 }
 
 /// Adds the removed outputs that still have rules or a limit, so that their problem is reported.
@@ -169,8 +172,6 @@ fn add_orphans(all: &mut ChangeSet, registry: &DeviceRegistry) {
 async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
 
-    // Commands skip the read barrier, so local devices react immediately, even before the board
-    // notices it is cut off.
     let view = view(api)?;
     let registry = if is_linearizable { view.read().await? } else { view.read_stale().await? };
 
@@ -274,26 +275,6 @@ fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
 
     notes.truncate(NOTES_MAX);
     notes
-}
-
-/// Describes the wires between `device` and a renamed or removed device.
-async fn dangling_notes_of(
-    api: &Api,
-    caller: &Caller,
-    device: &DeviceName,
-) -> HandlerResult<Vec<String>> {
-    if !matches!(caller, Caller::Trusted) {
-        return Ok(Vec::new());
-    }
-
-    let registry = view(api)?.read_stale().await?;
-    let wires: Vec<(DeviceName, DeviceName)> =
-        registry.wires().filter(|(output, input)| output == device || input == device).collect();
-
-    let boards = devices_by_board(&registry);
-    let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
-    notes.truncate(NOTES_MAX);
-    Ok(notes)
 }
 
 fn devices_by_board(registry: &DeviceRegistry) -> dangling::DevicesByBoard {

@@ -17,12 +17,13 @@
 
 use serde_json::json;
 use solder_base::input;
-use solder_control::device::{Action, DeviceName, Feature, Level, Overview};
-use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
+use solder_control::device::{Action, Feature, Level};
+use solder_edge::devices::{Command, IfOffline, sensor_names};
 
+use super::target::{CommandTarget, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
-    client, dangling_notes_of, overview, send_command, withdraw,
+    client, overview, send_command, withdraw,
 };
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::send_error;
@@ -41,7 +42,7 @@ pub(crate) async fn handle(
 ) -> Result<(), Closed> {
     let name = path.trim_matches('/');
     let result = match exchange.method() {
-        "GET" | "HEAD" => get(api, caller, name, exchange).await,
+        "GET" | "HEAD" => api.pacer.run(get(api, caller, name, exchange)).await,
         "PUT" | "POST" if !name.is_empty() => put(api, caller, name, exchange).await,
         "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
         _ => return text::method_not_allowed(exchange, ALLOW).await,
@@ -69,7 +70,7 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     } else {
         // The name may also resolve to a free line: a GPIO line that is not in use as a device, and
         // so has no state.
-        let device = resolve_name(name, &overview)?;
+        let device = resolve_name(&decode_name(name)?, &overview)?;
         let Some(state) = overview.devices.get(&device.to_string()) else {
             let reason = format!("{device} is a free line, not a device");
             return Err(ApiError::new(Code::NotFound, reason).into());
@@ -88,9 +89,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let text = read_command(&query, exchange).await?;
     let when = parse_when(&query)?;
 
-    let is_linearizable = false;
-    let overview = overview(api, caller, is_linearizable).await?;
-    let device = resolve_name(name, &overview)?;
+    let target = CommandTarget::find(api, caller, &decode_name(name)?).await?;
 
     let client_name = match query.first("as") {
         Some(name) if matches!(caller, Caller::Trusted) => name,
@@ -99,16 +98,16 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let sender = client(api, caller, exchange, client_name);
     let command = Command::parse(&text).map_err(bad_request)?;
 
-    let mut notes = dangling_notes_of(api, caller, &device).await?;
-    notes.extend(old_board_note(&overview, &device, &command));
+    let mut notes = target.dangling_notes(api, caller).await?;
+    notes.extend(old_board_note(&target, &command));
 
-    let reply = send_command(api, caller, &device, &command, &sender, when).await?;
+    let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
     let mut response = json!({
-        "device": device.to_string(),
+        "device": target.device.to_string(),
         "state": reply.state.to_string(),
         "shared": reply.is_replicated,
         "quorum": api.member.health().is_current(),
-        "pulsed": is_pulse(&overview, &device, &command),
+        "pulsed": is_pulse(&target, &command),
         "notes": notes,
     });
     if let Some(control) = reply.control {
@@ -118,10 +117,11 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
 }
 
 /// Warns that `off for` may not last its whole time, if the output has rules and an older board.
-fn old_board_note(overview: &Overview, device: &DeviceName, command: &Command) -> Option<String> {
+fn old_board_note(target: &CommandTarget, command: &Command) -> Option<String> {
     let Command::Action(Action::Timed(Level::OFF, _)) = command else { return None };
-    let board = overview.boards.get(&device.board)?;
-    let state = overview.devices.get(&device.to_string())?;
+    let device = &target.device;
+    let board = target.overview.boards.get(&device.board)?;
+    let state = target.state()?;
 
     let has_rules = !state.wires.is_empty() || state.schedule.is_some();
     if board.supports(Feature::Overrides) || !has_rules {
@@ -163,9 +163,8 @@ fn parse_when(query: &Query) -> ApiResult<IfOffline> {
 
 /// A momentary output only switches on briefly, so every command other than "off" and "auto" counts
 /// as a pulse.
-fn is_pulse(overview: &Overview, device: &DeviceName, command: &Command) -> bool {
-    let state = overview.devices.get(&device.to_string());
-    let is_momentary = state.is_some_and(|state| state.momentary);
+fn is_pulse(target: &CommandTarget, command: &Command) -> bool {
+    let is_momentary = target.state().is_some_and(|state| state.momentary);
     let switches_off = matches!(command, Command::Action(action) if !action.level().is_on());
     is_momentary && !switches_off
 }
@@ -178,15 +177,12 @@ async fn cancel(
 ) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
 
-    let is_linearizable = false;
-    let device = resolve_name(name, &overview(api, caller, is_linearizable).await?)?;
+    let device = CommandTarget::find(api, caller, &decode_name(name)?).await?.device;
     withdraw(api, caller, &device).await?;
     send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
-/// Finds the device that a percent-encoded name refers to.
-fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {
-    let name = decode_path(name).map_err(|_| ApiError::bad_escape())?;
-    resolve_device(&String::from_utf8_lossy(&name), overview)
-        .map_err(|error| ApiError::new(Code::NotFound, error.to_string()))
+fn decode_name(percent_encoded: &str) -> ApiResult<String> {
+    let name = decode_path(percent_encoded).map_err(|_| ApiError::bad_escape())?;
+    Ok(String::from_utf8_lossy(&name).into_owned())
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_lite::future::BoxedLocal;
 use serde_json::Value;
 use solder_base::signal::within;
+use solder_base::time_slice::TimeSlice;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
     DEVICE_FAILED, DEVICE_THROTTLED, LIMIT_BROKEN, LIMIT_IGNORED, LIMIT_UNKNOWN, OUTPUT_BLOCKED,
@@ -55,7 +56,7 @@ pub(crate) async fn cluster_metrics(api: &Api, caller: &Caller) -> MetricsWriter
     }
 
     if let Some(overview) = overview {
-        write_overview(&mut page, &overview);
+        write_overview(&mut page, &overview).await;
     }
     page
 }
@@ -93,17 +94,20 @@ pub fn poll_after_scrapes(api: Rc<Api>) -> BoxedLocal<()> {
 
 /// A part of the overview is null if the client may not read it. Its metrics are then omitted,
 /// because a count of zero would be wrong.
-fn write_overview(page: &mut MetricsWriter, overview: &Value) {
+async fn write_overview(page: &mut MetricsWriter, overview: &Value) {
     let conditions = conditions_of(overview);
     let boards = items(&overview["boards"]);
 
+    let mut slice = TimeSlice::start();
     write_conditions(page, &conditions);
     write_boards(page, boards);
     if let Some(devices) = overview["devices"].as_array() {
         write_devices(page, devices, boards, &conditions);
+        slice.yield_if_over().await;
     }
     if let Some(instances) = overview["services"].as_array() {
         write_services(page, instances, boards);
+        slice.yield_if_over().await;
     }
     if let Some(singletons) = overview["singletons"].as_array() {
         write_singletons(page, singletons);

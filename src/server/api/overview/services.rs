@@ -2,6 +2,7 @@
 //! singletons.
 
 use serde_json::Value;
+use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Error, KeyRange};
 use solder_edge::services::views::listing;
 use solder_edge::services::{Listing, Query, SERVICES_PREFIX};
@@ -41,7 +42,7 @@ async fn read_instances(api: &Api, caller: &Caller, may_probe: bool) -> Option<V
         api.catalog.list_without_probing().await
     };
     let entries = keep_under(all.ok()?, &prefix).entries;
-    Some(entries.iter().map(|entry| listing::overview_item(entry)).collect())
+    Some(map_in_slices(&entries, |entry| listing::overview_item(entry)).await.into())
 }
 
 async fn read_drains(api: &Api, caller: &Caller) -> Option<Value> {
