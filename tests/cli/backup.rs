@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use test_support::golden::assert_message;
 use test_support::process::open_terminal;
 use test_support::server::free_address;
-use test_support::{Cli, Cluster, Server, assert_contains, wait};
+use test_support::{Cli, Cluster, Server, assert_contains, skip, wait};
 
 use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_PARSE_ERROR};
 use super::mock_server::{MockServer, Reply};
@@ -46,6 +46,29 @@ fn backup_saves_a_snapshot_to_a_file() {
     assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
     assert_eq!(output.stderr, "");
     assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+}
+
+#[test]
+fn a_large_backup_is_synced_in_pieces_unless_it_goes_to_a_pipe() {
+    if !skip::require_root("to trace a backup") || !skip::require_programs(&["strace"]) {
+        return;
+    }
+    let server = Server::new().started();
+    for key in 0..40 {
+        server.client().put(&[b'k', key], &vec![key; 100_000]).unwrap();
+    }
+
+    let cli = server.cli().current_dir(server.dir()).wrapper("strace -f -e trace=fdatasync");
+    let count_syncs = |command| {
+        let output = cli.command(command).output().unwrap();
+        let trace = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{command}: {trace}");
+        trace.matches("fdatasync(").count()
+    };
+
+    // The snapshot has three whole pieces of 1 MiB.
+    assert_eq!(count_syncs("backup backup.db"), 3);
+    assert_eq!(count_syncs("backup -"), 0);
 }
 
 #[test]

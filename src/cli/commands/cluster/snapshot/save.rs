@@ -25,6 +25,10 @@ use crate::{
 /// A snapshot ends with the SHA-256 of all preceding bytes.
 const HASH_BYTES: usize = 32;
 
+/// A download is synced in pieces of this size. If the file shares an SD card with a running server,
+/// a single sync at the end would block the server's writes until the whole file is written.
+const SYNC_BYTES: u64 = 1 << 20;
+
 #[derive(Args)]
 pub(crate) struct SnapshotSaveArgs {
     /// The file to write. An existing file is replaced once the new file is complete, but never
@@ -223,8 +227,8 @@ async fn receive(
     ca_proof: Option<Bytes>,
     session: &Session,
 ) -> CliResult {
-    let mut output = BufWriter::new(output);
     let unwritable = |error| write_error(name, &error);
+    let mut output = BufWriter::new(SyncingWriter::new(output).map_err(unwritable)?);
 
     let progress = Progress::start("snapshot");
     let mut stream = match ca_proof {
@@ -266,6 +270,36 @@ async fn receive(
         );
     }
     Ok(())
+}
+
+/// Syncs a regular file after every `SYNC_BYTES`.
+struct SyncingWriter<'a> {
+    file: &'a File,
+    is_regular: bool,
+    unsynced_bytes: u64,
+}
+
+impl<'a> SyncingWriter<'a> {
+    fn new(file: &'a File) -> io::Result<Self> {
+        Ok(SyncingWriter { file, is_regular: file.metadata()?.is_file(), unsynced_bytes: 0 })
+    }
+}
+
+impl Write for SyncingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.is_regular && self.unsynced_bytes >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+
+        let written = self.file.write(bytes)?;
+        self.unsynced_bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Whether the connected board reports that it has no leader. The board responds from its own state
