@@ -95,6 +95,24 @@ fn any_bytes_survive_git_editors_and_json() {
 }
 
 #[test]
+fn an_earlier_revision_undoes_a_delete_until_it_is_compacted() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    run_import(&cli, export_file("k/", &numbered_entries("k/", 1500))).assert_ok();
+    let before_delete = server.client().put(b"k/last", b"1").unwrap();
+    let keys = stored_keys(&server, "k/");
+    cli.ok("del k/ --prefix");
+
+    let export = format!("export k/ --rev {before_delete}");
+    run_import(&cli, cli.ok(&export)).assert_ok();
+    assert_eq!(stored_keys(&server, "k/"), keys);
+
+    cli.ok(format!("compact {}", before_delete + 1));
+    assert_contains(&cli.fails(&export), "compacted");
+    assert_contains(&cli.fails("export k/ --rev 999999"), "future");
+}
+
+#[test]
 fn the_file_is_readable_and_stable() {
     let server = Server::new().started();
     let mut client = server.client();

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, value_parser};
 use solder_base::types::{Bytes, is_private};
 
 use self::file::ExportFile;
@@ -32,6 +32,9 @@ pub(crate) struct ExportArgs {
     /// Read the keys from a backup file or an etcd snapshot instead of a server.
     #[arg(long, visible_alias = "from", alias = "snapshot", value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
+    /// Export the keys as they were at this revision, for example to undo a delete.
+    #[arg(long, value_name = "REVISION", conflicts_with = "backup", value_parser = value_parser!(i64).range(1..))]
+    rev: Option<i64>,
 }
 
 pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
@@ -44,12 +47,15 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
         )));
     }
 
-    let stored = match &args.backup {
-        Some(path) => {
+    let stored = match (&args.backup, args.rev) {
+        (Some(path), _) => {
             reject_stdin(path)?;
             source::read_backup(path, &prefix)?
         }
-        None => source::read_cluster(&source::bulk_client(session), &prefix).await?,
+        (None, Some(revision)) => {
+            source::read_revision(&source::bulk_client(session), &prefix, revision).await?
+        }
+        (None, None) => source::read_cluster(&source::bulk_client(session), &prefix).await?,
     };
     let total = stored.len();
     let keys = configuration(stored);

@@ -14,6 +14,8 @@ use crate::{CliResult, EtcdSnapshot, HashCheck, Progress, Session};
 /// A read starts again if its revision is compacted between two pages. That rarely happens twice.
 const READ_ATTEMPTS_MAX: usize = 3;
 
+const CURRENT_REVISION: i64 = 0;
+
 pub(super) struct StoredKey {
     pub(super) value: Bytes,
     pub(super) mod_revision: i64,
@@ -35,17 +37,21 @@ pub(super) fn bulk_client(session: &Session) -> Client {
 
 pub(super) async fn read_cluster(client: &Client, prefix: &[u8]) -> CliResult<StoredKeys> {
     for _ in 1..READ_ATTEMPTS_MAX {
-        match read_pages(client, prefix).await {
+        match read_revision(client, prefix, CURRENT_REVISION).await {
             Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => {}
             result => return Ok(result?),
         }
     }
-    Ok(read_pages(client, prefix).await?)
+    Ok(read_revision(client, prefix, CURRENT_REVISION).await?)
 }
 
-async fn read_pages(client: &Client, prefix: &[u8]) -> Result<StoredKeys, ClientError> {
+pub(super) async fn read_revision(
+    client: &Client,
+    prefix: &[u8],
+    revision: i64,
+) -> Result<StoredKeys, ClientError> {
     let progress = Progress::start("reading keys");
-    let mut cursor = RangeCursor::new(client, store::range_at(KeyRange::prefix(prefix), 0));
+    let mut cursor = RangeCursor::new(client, store::range_at(KeyRange::prefix(prefix), revision));
 
     let mut keys = StoredKeys::new();
     while let Some(kv) = cursor.next().await? {
