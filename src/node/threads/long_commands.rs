@@ -41,7 +41,7 @@ impl LongCommandLog {
         if let Some((entry, changes)) = store.partly_applied() {
             log::info!(
                 "entry {entry} changes many keys: {changes} done after {} s. Until it finishes, \
-                 reads return the previous data and other writes wait",
+                 other writes wait, and linearizable reads may wait too",
                 now.saturating_duration_since(running.started_at).as_secs()
             );
         }
