@@ -26,6 +26,15 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// A server that sends nothing for this long ends the run.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+const USAGE: &str = "\
+Usage: loadgen [FLAGS]
+
+Servers:   --endpoints HOST:PORT,..  --grpc  --channels N
+Load:      --op put|get|get-stale|range|txn|mixed|fill|watch  --clients N  --range N
+Duration:  --seconds N  --total N
+Keys:      --keyspace N  --prefix TEXT  --key-size BYTES  --value-size BYTES  --seed N
+Watches:   --watchers N  --watch-events N  --linger SECONDS";
+
 struct Plan {
     endpoints: Vec<String>,
     grpc: bool,
@@ -125,6 +134,10 @@ impl Plan {
 }
 
 fn run() -> Result<String> {
+    if std::env::args().any(|arg| arg == "--help" || arg == "-h") {
+        return Ok(USAGE.to_owned());
+    }
+
     let plan = Plan::parse(std::env::args().skip(1))?;
     match (plan.watchers, plan.grpc) {
         (0, true) => load::run::<http2::Http2>(&plan, plan.channels.min(plan.clients)),
