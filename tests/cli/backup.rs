@@ -2,6 +2,7 @@
 //! reading it back. Also the JSON results of the other maintenance commands.
 
 use std::fs::{self, File};
+use std::thread;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -46,6 +47,28 @@ fn backup_saves_a_snapshot_to_a_file() {
     assert_eq!(output.stdout, "Snapshot saved at backup.db\n");
     assert_eq!(output.stderr, "");
     assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+}
+
+#[test]
+fn overlapping_backups_always_leave_a_valid_file() {
+    let server = server_with_one_key();
+    let cli = server.cli().current_dir(server.dir());
+    // An interrupted backup has left a longer temporary file behind.
+    fs::write(server.path("backup.db.part"), vec![1; 100_000]).unwrap();
+    cli.ok("backup backup.db");
+
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                for _ in 0..5 {
+                    assert_eq!(cli.json("snapshot status backup.db")["revision"], 2);
+                    cli.ok("backup backup.db");
+                }
+            });
+        }
+    });
+
+    assert!(!server.path("backup.db.part").exists());
 }
 
 #[test]

@@ -2,12 +2,18 @@
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::retry_on_intr;
 
 /// Permission bits.
 const OWNER: u32 = 0o700;
 const GROUP_AND_OTHERS: u32 = 0o077;
+
+/// An attempt to lock a temporary file fails only because another writer has finished with it.
+const LOCK_ATTEMPTS_MAX: usize = 1000;
 
 /// Removes other users' permissions from a file or directory that a version before 0.1 left
 /// readable. Failure is only logged: another user may own the path, or the file system may have no
@@ -27,7 +33,7 @@ pub fn restrict_to_owner(path: &Path) {
 /// Replaces a small file atomically and durably. Only its owner can read it.
 pub fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let temporary = with_suffix(path, ".new");
-    let mut file = create_private(&temporary)?;
+    let mut file = create_temporary(&temporary)?;
     // A temporary file that was left behind may have other permissions.
     restrict_to_owner(&temporary);
 
@@ -56,6 +62,32 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 /// Creates or truncates a file. Only its owner can read a new file.
 pub fn create_private(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Like `create_private`, for a file that gets another name when it is complete. Waits while another
+/// writer uses the path. The caller must keep the file open until it is renamed or removed.
+pub fn create_temporary(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(false).mode(0o600);
+
+    for _ in 0..LOCK_ATTEMPTS_MAX {
+        let file = options.open(path)?;
+        if retry_on_intr(|| flock(&file, FlockOperation::LockExclusive)).is_err() {
+            // Some network file systems have no locks.
+            return create_private(path);
+        }
+
+        // The previous holder of the lock may have renamed the file.
+        let locked = file.metadata()?;
+        let current = if_exists(fs::metadata(path))?;
+        if current.is_some_and(|current| current.ino() == locked.ino()) {
+            if locked.len() > 0 {
+                file.set_len(0)?;
+            }
+            return Ok(file);
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::ResourceBusy, "other processes keep replacing the file"))
 }
 
 /// Appends to the last component of a path: `/var/lib/solder/` and `.new` give

@@ -8,8 +8,8 @@ mod sockets;
 mod storage;
 
 pub use self::files::{
-    create_private, if_exists, rename_durably, restrict_to_owner, sync_directory, with_suffix,
-    write_atomic,
+    create_private, create_temporary, if_exists, rename_durably, restrict_to_owner, sync_directory,
+    with_suffix, write_atomic,
 };
 pub use self::priority::lower_priority;
 pub use self::sockets::{

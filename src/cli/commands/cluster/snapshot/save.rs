@@ -11,7 +11,7 @@ use ring::digest::{Context, SHA256};
 use serde::Serialize;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::signal::within;
-use solder_base::system::{create_private, rename_durably, with_suffix};
+use solder_base::system::{create_temporary, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
@@ -200,7 +200,7 @@ async fn download(
     // etcdctl's error names the temporary file.
     let path = if is_backup { file } else { &partial }.display();
     // Only the owner may read the file: values may be secrets.
-    let output = create_private(&partial).map_err(|error| {
+    let output = create_temporary(&partial).map_err(|error| {
         CliError::new(
             Status::Interrupted,
             format!("could not open {path} ({})", go::reason(&error)),
