@@ -15,7 +15,7 @@ pub enum NameError {
     InvalidName(String),
     #[error("pin {0} is not a GPIO line. It is a power or ground pin, or it does not exist")]
     NotAGpioPin(u8),
-    #[error("no board {0:?} has published devices. See `solder gpio list`")]
+    #[error("no board {0:?} has published devices that you may read. See `solder gpio list`")]
     NoSuchBoard(String),
     #[error("{typed} does not exist: {board} has {}", list_or(known, "no devices"))]
     NoSuchDevice { typed: DeviceName, board: String, known: Vec<String> },

@@ -91,6 +91,17 @@ fn only_related_commands_mention_a_wire_from_a_missing_device() {
 }
 
 #[test]
+fn a_wire_to_a_removed_output_can_be_removed_in_any_letter_case() {
+    let Some(board) = start_board() else { return };
+    board.cli.ok("put devices/house/Ghost/wire/house/window toggle");
+
+    let printed = run(&board, "gpio wire house/window house/ghost --remove");
+
+    assert!(!printed.contains("gpio set"), "a removed output cannot be switched: {printed}");
+    assert_eq!(board.cli.ok("get devices/house/Ghost/ --prefix"), "");
+}
+
+#[test]
 fn commands_check_both_ends_of_wires_between_boards() {
     let Some(board) = start_board() else { return };
     // Fake a second board, whose keys sort between the list and the devices of `house`.

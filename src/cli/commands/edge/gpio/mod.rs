@@ -295,11 +295,16 @@ fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
 
 /// Resolves a device name in a stored rule or limit. Unlike `lookup`, accepts a removed device.
 fn lookup_stored(name: &str, overview: &Overview) -> CliResult<DeviceName> {
-    // `lookup` ignores case, so it could mistake a removed output for an existing one.
-    match lookup(name, overview) {
-        Ok(device) if !is_orphan(name, overview) => Ok(device),
-        _ => parse_device_name(name).map_err(CliError::usage),
-    }
+    let stored_name = match lookup(name, overview) {
+        // `lookup` ignores case, so it could mistake a removed output for an existing one.
+        _ if is_orphan(name, overview) => name,
+        Ok(device) => return Ok(device),
+        Err(_) => {
+            let mut removed = overview.orphans.iter().map(|orphan| orphan.output.as_str());
+            removed.find(|output| output.to_lowercase() == name.to_lowercase()).unwrap_or(name)
+        }
+    };
+    parse_device_name(stored_name).map_err(CliError::usage)
 }
 
 /// Whether `name` is a removed output that still has rules or a limit.

@@ -106,10 +106,10 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     // that depends on the board's config file.
     let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
     let output = &key.output;
-    let has_limit = output_state(output, overview).is_ok_and(|state| state.limit.is_some());
+    let Ok(state) = output_state(output, overview) else { return Ok(()) };
     let verb = match wire.trigger {
         Trigger::Toggle | Trigger::Set(_) => "keeps",
-        Trigger::Follow if has_limit => return Ok(()),
+        Trigger::Follow if state.limit.is_some() => return Ok(()),
         Trigger::Follow => "may keep",
         Trigger::Hold(_) => return Ok(()),
     };
