@@ -75,7 +75,9 @@ check_cluster() {
     done
     on $laptop solder gpio press "${boards[-1]}/button"
     soon switched $laptop sh -c "solder gpio get ${boards[0]}/lamp | grep -qx on && echo switched"
-    # The laptop learns the addresses and keys of all boards with each command.
+    # The laptop learns the addresses and keys of all boards with each command. The boards publish their keys about a
+    # second after the first access token is created.
+    soon "keys = " $laptop sh -c 'solder member list && grep ^keys /root/.config/solder/login.toml'
     expect OK $laptop solder put checked yes
 }
 
