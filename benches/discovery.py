@@ -96,7 +96,7 @@ class Cluster(ABC):
 
     @abstractmethod
     def roles(self) -> dict[str, Board]:
-        """Returns a board for each of `ROLES`."""
+        """Returns a board for each of `ROLES`, or fewer while the cluster is not ready for a failure."""
 
     def spawn(self, board: Board, *arguments: str) -> None:
         command = board.command(self.binary, *arguments, f"--data-dir={self.directory}/{board.name}")
@@ -116,8 +116,8 @@ class Cluster(ABC):
     def pick_boards(self, role: str, phase_s: float) -> tuple[Board, Board]:
         """Returns a board with this role and an observer. The delay varies the phase of the board's timers."""
         wait_until("all services resolve", lambda: all(map(self.lists_all, self.boards)), interval_s=0.2)
-        wait_until("the roles are assigned", lambda: len(self.roles()) == len(ROLES), interval_s=0.5)
         time.sleep(SETTLE_S)
+        wait_until("the roles are assigned", lambda: len(self.roles()) == len(ROLES), interval_s=0.5)
         roles = self.roles()
         time.sleep(phase_s)
         return roles[role], roles["follower" if role == "leader" else "leader"]
@@ -182,6 +182,11 @@ class Consul(Cluster):
 
     def roles(self) -> dict[str, Board]:
         *servers, client = self.boards
+        # Consul removes a dead server, and lets it vote only some time after its return.
+        peers = call_consul_api(servers[0], "operator/raft/configuration")["Servers"]
+        if sum(peer["Voter"] for peer in peers) < len(servers):
+            return {}
+
         leader = call_consul_api(servers[0], "status/leader")
         roles = {"leader" if leader == f"{board.host}:8300" else "follower": board for board in servers}
         return roles | {"learner": client}
@@ -247,7 +252,7 @@ def detection_time(cluster: Cluster, board: Board, observer: Board) -> float:
 
     with board.disconnected():
         start = time.monotonic()
-        wait_until("the instance leaves DNS", is_removed)
+        wait_until(f"the instance leaves the DNS of {type(cluster).__name__}", is_removed)
         return time.monotonic() - start
 
 
