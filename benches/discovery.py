@@ -160,7 +160,11 @@ class Solder(Cluster):
         def status(board: Board) -> Any:
             return json.loads(self.command(board, "endpoint", "status", "-w", "json"))[0]["Status"]
 
-        return {role_of(status(board)): board for board in self.boards}
+        # Learners are promoted one after the other, and two voters do not survive a failure.
+        roles = [role_of(status(board)) for board in self.boards]
+        if roles.count("learner") > 1:
+            return {}
+        return dict(zip(roles, self.boards, strict=True))
 
 
 class Consul(Cluster):
