@@ -295,16 +295,17 @@ fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
 
 /// Resolves a device name in a stored rule or limit. Unlike `lookup`, accepts a removed device.
 fn lookup_stored(name: &str, overview: &Overview) -> CliResult<DeviceName> {
-    let stored_name = match lookup(name, overview) {
-        // `lookup` ignores case, so it could mistake a removed output for an existing one.
-        _ if is_orphan(name, overview) => name,
-        Ok(device) => return Ok(device),
-        Err(_) => {
-            let mut removed = overview.orphans.iter().map(|orphan| orphan.output.as_str());
-            removed.find(|output| output.to_lowercase() == name.to_lowercase()).unwrap_or(name)
-        }
-    };
-    parse_device_name(stored_name).map_err(CliError::usage)
+    // `lookup` ignores case, so it could mistake a removed output for an existing one.
+    if is_orphan(name, overview) {
+        return parse_device_name(name).map_err(CliError::usage);
+    }
+    if let Ok(device) = lookup(name, overview) {
+        return Ok(device);
+    }
+
+    let mut removed_outputs = overview.orphans.iter().map(|orphan| orphan.output.as_str());
+    let stored_name = removed_outputs.find(|output| output.to_lowercase() == name.to_lowercase());
+    parse_device_name(stored_name.unwrap_or(name)).map_err(CliError::usage)
 }
 
 /// Whether `name` is a removed output that still has rules or a limit.
