@@ -10,7 +10,7 @@ use smol::LocalExecutor;
 use super::codec::text;
 use super::routes::{self, Route};
 use super::{Api, WaitingHandler};
-use crate::http::{Closed, Exchange, Handler, HttpServer, Options};
+use crate::http::{Closed, Exchange, Handler, HttpServer, Options, RequestClass};
 
 pub enum Frontend {
     Clients(Rc<Api>),
@@ -42,6 +42,13 @@ impl Handler for Frontend {
         match self {
             Frontend::Clients(api) => api.handle_stream(stream).await,
             Frontend::Metrics(_) | Frontend::Waiting(_) => Err(Closed),
+        }
+    }
+
+    fn classify(&self, exchange: &Exchange<'_>) -> RequestClass {
+        match self {
+            Frontend::Clients(api) | Frontend::Metrics(api) => api.classify(exchange),
+            Frontend::Waiting(_) => RequestClass::Status,
         }
     }
 

@@ -20,6 +20,7 @@
 //!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
 //!   pacer: keeps expensive requests from delaying the others
+//!   request_class: which requests an overloaded server still serves
 //!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
 //!
@@ -59,6 +60,7 @@ mod no_web_ui;
 mod overview;
 mod pacer;
 mod peers;
+mod request_class;
 mod rest;
 mod routes;
 mod trace;
@@ -100,7 +102,7 @@ pub use self::overview::{poll_after_scrapes, send_alerts, summarize};
 use self::pacer::Pacer;
 use self::routes::Route;
 pub use self::routes::paths;
-use crate::http::{Closed, Exchange, Handler, Limits};
+use crate::http::{Closed, Exchange, Handler, Limits, RequestClass};
 
 /// The etcd version whose API Solder implements.
 pub const SERVER_VERSION: &str = "3.5.30";
@@ -177,6 +179,8 @@ pub struct Api {
     member: Member,
     /// The client's address.
     client_ip: IpAddr,
+    /// The request is essential and comes from this board, so its password is checked first.
+    is_urgent: bool,
     #[deref(forward)]
     shared: Rc<ApiState>,
 }
@@ -189,6 +193,8 @@ pub struct ApiState {
     timer: SharedTimer,
     /// For the requests that summarize the whole cluster.
     pacer: Pacer,
+    /// For `solder status`, which must not queue behind those requests.
+    status_pacer: Pacer,
     hash_cache: HashCache,
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
@@ -211,7 +217,9 @@ impl Handler for Api {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let route = self.route(exchange);
         if self.member.auth().users().is_enabled {
-            let api = self.for_client(exchange.peer());
+            let is_urgent =
+                exchange.is_local() && request_class::classify(&route, exchange).is_essential();
+            let api = Api { is_urgent, ..self.for_client(exchange.peer()) };
             return Box::pin(async move { api.authenticate_and_serve(route, exchange).await })
                 .await;
         }
@@ -229,6 +237,10 @@ impl Handler for Api {
         grpc::handle(self, stream).await
     }
 
+    fn classify(&self, exchange: &Exchange<'_>) -> RequestClass {
+        request_class::classify(&self.route(exchange), exchange)
+    }
+
     fn host_names(&self) -> Vec<String> {
         self.member.names_and_urls()
     }
@@ -244,6 +256,7 @@ impl Api {
             counters: CallCounters::default(),
             timer: SharedTimer::default(),
             pacer: Pacer::new(),
+            status_pacer: Pacer::new(),
             hash_cache: HashCache::default(),
             token_limiter: TokenRateLimiter::default(),
             waiters: WaiterLimit::default(),
@@ -261,6 +274,7 @@ impl Api {
         Api {
             member: member.for_client(),
             client_ip: Ipv4Addr::LOCALHOST.into(),
+            is_urgent: false,
             shared: Rc::new(shared),
         }
     }
@@ -380,7 +394,12 @@ impl Api {
     /// Returns an instance for one client, whose permissions are checked again when its writes are
     /// applied.
     fn for_client(&self, client_ip: IpAddr) -> Api {
-        Api { member: self.member.for_client(), client_ip, shared: self.shared.clone() }
+        Api {
+            member: self.member.for_client(),
+            client_ip,
+            is_urgent: false,
+            shared: self.shared.clone(),
+        }
     }
 
     /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for

@@ -28,7 +28,7 @@ use super::{BodyError, Closed};
 pub(super) struct Connection {
     pub shared: Rc<ServerState>,
     pub socket: Rc<ClientSocket>,
-    id: u64,
+    pub id: u64,
     input: Vec<u8>,
     head: Range<usize>,
     cursor: usize,
@@ -73,6 +73,16 @@ impl Connection {
             addresses,
             needs_tls,
         }
+    }
+
+    /// Makes a spare connection a regular connection if possible. Returns whether it is regular.
+    pub(super) fn try_make_regular(&self) -> bool {
+        if self.shared.is_full() {
+            return !self.shared.reserve.contains(self.id);
+        }
+
+        self.shared.reserve.release(self.id);
+        true
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {

@@ -46,7 +46,7 @@ pub struct Exchange<'a> {
     body: BodyState,
     response: ResponseState,
     /// True if the connection closes after this exchange. The response tells the client.
-    is_last: bool,
+    pub(super) is_last: bool,
     /// An extra header of the response, whichever code sends it.
     pub(crate) late_header: Option<LateHeader>,
 }

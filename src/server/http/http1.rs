@@ -16,7 +16,6 @@ use super::connection::Connection;
 use super::exchange::Exchange;
 use super::guard::{BoardIdentity, GuardError, RequestSource};
 use super::head::{HeadError, RequestHead, parse_head};
-use super::shared::Backpressure;
 use super::socket::Phase;
 use super::tls::HANDSHAKE_BYTE;
 use super::{Closed, Handler, ResponseHead, response};
@@ -67,9 +66,17 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         return false;
     }
 
-    // Wait while slow clients hold far too much unsent response data.
-    Backpressure(connection.shared.clone()).wait_if_exhausted().await;
     let mut exchange = Exchange::new(connection, head);
+    if !admit(&mut exchange, handler) {
+        Box::pin(exchange.connection.reject(503, "too many connections")).await;
+        return false;
+    }
+
+    // Wait while slow clients hold far too much unsent response data.
+    if exchange.connection.shared.is_exhausted() && !handler.classify(&exchange).is_essential() {
+        exchange.backpressure().wait().await;
+    }
+
     let outcome = match exchange.method() {
         // These futures are boxed, so that an idle connection does not reserve memory for the
         // largest response.
@@ -81,6 +88,25 @@ async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handl
         Ok(()) => exchange.end().await,
         Err(Closed) => false,
     }
+}
+
+/// Returns whether the request may use its connection.
+fn admit<H: Handler>(exchange: &mut Exchange<'_>, handler: &H) -> bool {
+    if exchange.connection.try_make_regular() {
+        return true;
+    }
+    exchange.is_last = true;
+
+    let shared = &exchange.connection.shared;
+    let is_admitted = shared.reserve.admit(exchange.connection.id, handler.classify(exchange));
+    if !is_admitted {
+        let peer = exchange.peer();
+        shared.warn(
+            "connections",
+            format_args!("refused a client at {peer}: --max-connections is reached"),
+        );
+    }
+    is_admitted
 }
 
 impl Connection {

@@ -45,8 +45,8 @@ pub struct Options {
 pub struct Limits {
     /// The size limit for the request line and headers. A larger head gets status 431.
     pub head_bytes_max: usize,
-    /// Connections beyond this limit get status 503 and are closed. An idle connection costs about
-    /// 1 KB.
+    /// A connection beyond this limit carries only one short request. An idle connection costs
+    /// about 1 KB.
     pub connections_max: usize,
     /// The total memory for large request bodies and the values decoded from them, held until the
     /// response is sent. Further large bodies wait in FIFO order. After waiting for a minute, a

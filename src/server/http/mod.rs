@@ -14,6 +14,7 @@
 //! - An idle connection holds no buffer. The limits are defined in `limits`.
 //! - Requests read no clock and set no timer. One sweeper task enforces the timeouts of all
 //!   connections.
+//! - A server that has reached its connection limit still serves short requests (`reserve`).
 //! - No input can cause a panic.
 //!
 //! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking,
@@ -31,6 +32,7 @@ mod limits;
 mod listener;
 mod pool;
 mod requester;
+mod reserve;
 mod response;
 mod server;
 mod shared;
@@ -48,6 +50,7 @@ pub use http2::{AuthorityRewriter, LimitError, MessageProgress, Stream};
 pub use limits::{Limits, Options, Traffic};
 pub use listener::{BindError, Listener};
 pub use requester::Requester;
+pub use reserve::{RequestClass, SPARE_CONNECTIONS_MAX};
 pub use server::HttpServer;
 pub use shared::Backpressure;
 pub use solder_base::input::chunked::{BadChunk, ChunkedDecoder};
@@ -86,6 +89,11 @@ pub trait Handler: 'static {
     #[cfg(feature = "grpc")]
     async fn handle_stream(&self, _stream: &mut Stream) -> Result<(), Closed> {
         Err(Closed)
+    }
+
+    /// Classifies a request by its head. The server asks only while it is overloaded.
+    fn classify(&self, _exchange: &Exchange<'_>) -> RequestClass {
+        RequestClass::Ordinary
     }
 
     /// Returns further names under which browsers may address the board, as host names or URLs.

@@ -23,7 +23,7 @@ use super::limits::Options;
 use super::shared::ServerState;
 use super::socket::ClientSocket;
 use super::sweeper::sweep;
-use super::{Handler, Listener, http1, response};
+use super::{Handler, Listener, http1};
 
 /// The most connections that are accepted before other tasks get their turn.
 const ACCEPT_BATCH: usize = 16;
@@ -107,12 +107,22 @@ async fn accept<H: Handler>(
         for _ in 0..ACCEPT_BATCH {
             match listener.accept().await {
                 Ok((socket, peer)) => {
+                    wait_for_reserve(&shared).await;
                     spawn_connection(socket, peer, &listener, &shared, &handler, &executor);
                 }
                 Err(error) => handle_accept_error(&listener, &error, &mut log_limit).await,
             }
         }
         yield_now().await;
+    }
+}
+
+/// Waits until one more connection would not displace a client that has only just connected.
+async fn wait_for_reserve(shared: &ServerState) {
+    if shared.is_full()
+        && let Some(earliest) = shared.reserve.next_arrival_at()
+    {
+        Timer::at(earliest).await;
     }
 }
 
@@ -134,8 +144,7 @@ async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: 
     Timer::after(ACCEPT_RETRY_DELAY).await;
 }
 
-/// Spawns the task that serves an accepted connection, or rejects the client if there are too many
-/// connections.
+/// Spawns the task that serves an accepted connection.
 fn spawn_connection<H: Handler>(
     socket: Async<Socket>,
     peer: IpAddr,
@@ -144,13 +153,7 @@ fn spawn_connection<H: Handler>(
     handler: &Rc<H>,
     executor: &Rc<LocalExecutor<'static>>,
 ) {
-    if shared.sockets.borrow().len() >= shared.limits.connections_max {
-        shared.warn(
-            "connections",
-            format_args!("refused a client at {peer}: --max-connections is reached"),
-        );
-        return reject_busy(&socket);
-    }
+    let is_spare = shared.is_full();
 
     // This fails if the client has already disconnected.
     let Ok(local) = socket.get_ref().local_addr() else { return };
@@ -165,6 +168,7 @@ fn spawn_connection<H: Handler>(
     socket.is_https_open = listener.is_https_open;
     let connection = Connection::new(shared.clone(), socket, addresses, listener.needs_tls);
 
+    let id = connection.id;
     let serving = http1::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
     let serving = {
@@ -177,15 +181,13 @@ fn spawn_connection<H: Handler>(
             }
         }
     };
-    executor.spawn(serving).detach();
-}
+    #[cfg(not(feature = "grpc"))]
+    let serving = async move { drop(serving.await) };
 
-/// Sends a 503 response, if that is possible without blocking.
-fn reject_busy(socket: &Async<Socket>) {
-    let mut out = Vec::new();
-    response::write_error(&mut out, 503, &[], "too many connections");
-
-    let stream = socket.get_ref();
-    let _ = stream.send_with_flags(&out, libc::MSG_NOSIGNAL);
-    let _ = stream.shutdown(std::net::Shutdown::Write);
+    let task = executor.spawn(serving);
+    if is_spare {
+        shared.reserve.add(id, peer, task);
+    } else {
+        task.detach();
+    }
 }

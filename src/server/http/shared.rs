@@ -32,6 +32,7 @@ use super::limits::{
     BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT,
 };
 use super::pool::BufferPool;
+use super::reserve::Reserve;
 use super::socket::{ClientSocket, Phase};
 use super::sweeper::{SweepSchedule, sweep_interval_ms};
 use super::tls::HandshakeWorker;
@@ -46,6 +47,8 @@ pub(super) struct ServerState {
     /// All open connections, in the order in which they were accepted.
     pub sockets: RefCell<BTreeMap<u64, Rc<ClientSocket>>>,
     next_id: Cell<u64>,
+    /// Those of `sockets` that exceed `connections_max`.
+    pub reserve: Reserve,
     /// Memory for large bodies of requests.
     pub bodies: Rc<Budget>,
     /// Memory for messages of WebSockets.
@@ -77,6 +80,7 @@ impl ServerState {
             traffic: options.traffic,
             sockets: RefCell::default(),
             next_id: Cell::new(0),
+            reserve: Reserve::default(),
             messages_bytes: Cell::new(0),
             unsent_bytes: Cell::new(0),
             capacity_waiters: RefCell::default(),
@@ -111,7 +115,14 @@ impl ServerState {
         id
     }
 
+    /// Returns whether all regular connections are in use.
+    pub(super) fn is_full(&self) -> bool {
+        self.sockets.borrow().len() - self.reserve.count() >= self.limits.connections_max
+    }
+
     pub(super) fn unregister(&self, id: u64) {
+        self.reserve.release(id);
+
         let mut sockets = self.sockets.borrow_mut();
         sockets.remove(&id);
         if sockets.is_empty() {
@@ -184,7 +195,7 @@ impl ServerState {
         self.unsent_bytes.get() <= self.limits.unsent_bytes_max
     }
 
-    fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.unsent_bytes.get() / 2 > self.limits.unsent_bytes_max
     }
 
@@ -302,6 +313,7 @@ impl Backpressure {
     }
 
     /// For a request whose response is probably small. It waits only if twice the limit is in use.
+    #[cfg(feature = "grpc")]
     pub(super) async fn wait_if_exhausted(&self) {
         if self.0.is_exhausted() {
             self.wait().await;

@@ -86,6 +86,11 @@ impl HandshakeWorker {
 fn run_worker(queue: &Receiver<HandshakeJob>) {
     system::lower_priority();
     while let Ok((mut session, reply)) = queue.recv_blocking() {
+        // A displaced connection must not delay the handshakes behind it.
+        if reply.is_closed() {
+            continue;
+        }
+
         let result = session.process_new_packets().map(drop);
         // The connection may have closed in the meantime.
         let _ = reply.try_send((session, result));

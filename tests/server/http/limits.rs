@@ -46,14 +46,24 @@ fn incomplete_requests_on_500_connections_do_not_block_other_clients() {
 }
 
 #[test]
-fn rejects_connections_over_the_limit_until_others_close() {
+fn connections_over_the_limit_carry_one_request_until_others_close() {
     let server = HttpFixture::with_limits(Limits { connections_max: 2, ..long_timeouts() });
     let mut clients = [server.connect_and_send(GET_IGNORE), server.connect_and_send(GET_IGNORE)];
     for client in &mut clients {
         client.read_raw_response();
     }
 
-    let response = server.connect().read_to_end();
+    let response = server.connect_and_send(GET_IGNORE).read_to_end();
+    assert_served(&response);
+    assert_contains(&response, "\r\nConnection: close\r\n");
+
+    // Sixteen such requests may be in progress.
+    let head = format!("{POST_ECHO}Expect: 100-continue\r\nContent-Length: 5\r\n\r\n");
+    let mut slow_clients = [&head; 16].map(|head| server.connect_and_send(head));
+    for client in &mut slow_clients {
+        client.read_until("100 Continue\r\n\r\n");
+    }
+    let response = server.round_trip(GET_IGNORE);
     assert_status(&response, "503 Service Unavailable");
     golden::assert_message("body", body_of(&response));
 

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
+use futures_lite::future::{block_on, or};
 use smol::channel::{Receiver, Sender, TrySendError, bounded};
 use solder_base::system;
 use solder_base::tls::Clock;
@@ -38,6 +39,13 @@ const STACK_BYTES: usize = 256 << 10;
 
 type HashJob = Box<dyn FnOnce() + Send>;
 
+/// The queues of the hashing thread.
+struct HashQueues {
+    /// These jobs run first, so that other clients' logins cannot keep a user from switching off.
+    urgent: Sender<HashJob>,
+    ordinary: Sender<HashJob>,
+}
+
 /// The state for checking passwords and tokens, shared by all requests.
 pub(crate) struct PasswordChecker {
     options: auth::Options,
@@ -49,8 +57,8 @@ pub(crate) struct PasswordChecker {
     attempts: RefCell<LoginLimiter>,
     /// The passwords that were recently correct.
     cache: RefCell<PasswordCache>,
-    /// The queue of the hashing thread, which is started on first use.
-    jobs: OnceCell<Sender<HashJob>>,
+    /// The queues of the hashing thread, which is started on first use.
+    jobs: OnceCell<HashQueues>,
 }
 
 impl PasswordChecker {
@@ -71,20 +79,28 @@ impl PasswordChecker {
     /// Hashes a new password for storage.
     pub(crate) async fn hash(&self, password: String) -> ApiResult<PasswordHash> {
         let cost = self.options.bcrypt_cost;
-        let hashed = self.run_on_worker(move || password::hash(&password, cost)).await?;
+        let is_urgent = false;
+        let hashed = self.run_on_worker(is_urgent, move || password::hash(&password, cost)).await?;
         hashed.map_err(ApiError::unknown)
     }
 
     /// Returns whether `password` matches `hash`, which is `None` for an unknown user. That case
     /// also runs bcrypt, so that the timing does not reveal which users exist.
-    async fn verify(&self, password: String, hash: Option<PasswordHash>) -> ApiResult<bool> {
+    async fn verify(
+        &self,
+        password: String,
+        hash: Option<PasswordHash>,
+        is_urgent: bool,
+    ) -> ApiResult<bool> {
         let cost = self.options.bcrypt_cost;
-        self.run_on_worker(move || password::verify(&password, hash.as_ref(), cost)).await
+        self.run_on_worker(is_urgent, move || password::verify(&password, hash.as_ref(), cost))
+            .await
     }
 
     /// Runs `work` on the hashing thread and returns its result. Fails if the queue is full.
     async fn run_on_worker<T: Send + 'static>(
         &self,
+        is_urgent: bool,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
         let (sender, receiver) = bounded(1);
@@ -93,35 +109,38 @@ impl PasswordChecker {
             let _ = sender.try_send(work());
         };
 
-        match self.worker()?.try_send(Box::new(job)) {
+        let queues = self.worker()?;
+        let queue = if is_urgent { &queues.urgent } else { &queues.ordinary };
+        match queue.try_send(Box::new(job)) {
             Ok(()) => receiver.recv().await.map_err(|_| worker_stopped()),
             Err(TrySendError::Full(_)) => Err(ApiError::too_many_logins()),
             Err(TrySendError::Closed(_)) => Err(worker_stopped()),
         }
     }
 
-    /// Returns the queue of the hashing thread, and starts the thread if necessary.
-    fn worker(&self) -> ApiResult<&Sender<HashJob>> {
+    /// Returns the queues of the hashing thread, and starts the thread if necessary.
+    fn worker(&self) -> ApiResult<&HashQueues> {
         if let Some(jobs) = self.jobs.get() {
             return Ok(jobs);
         }
 
-        let (jobs, queue) = bounded(QUEUE_LEN);
+        let (urgent, urgent_jobs) = bounded(QUEUE_LEN);
+        let (ordinary, ordinary_jobs) = bounded(QUEUE_LEN);
         thread::Builder::new()
             .name("passwords".into())
             .stack_size(STACK_BYTES)
-            .spawn(move || run_worker(&queue))
+            .spawn(move || run_worker(&urgent_jobs, &ordinary_jobs))
             .map_err(|error| ApiError::unknown(format!("cannot check passwords: {error}")))?;
-        Ok(self.jobs.get_or_init(|| jobs))
+        Ok(self.jobs.get_or_init(|| HashQueues { urgent, ordinary }))
     }
 }
 
 /// Runs jobs until the server stops. The priority is low, so that clients that are already logged
 /// in come first.
-fn run_worker(jobs: &Receiver<HashJob>) {
+fn run_worker(urgent: &Receiver<HashJob>, ordinary: &Receiver<HashJob>) {
     system::lower_priority();
 
-    while let Ok(job) = jobs.recv_blocking() {
+    while let Ok(job) = block_on(or(urgent.recv(), ordinary.recv())) {
         job();
     }
 }
@@ -136,7 +155,7 @@ impl Api {
 
         let now = unix_time()?;
         let sign = move || jwt.issue(&login.user, login.auth_revision, now);
-        let token = self.passwords.run_on_worker(sign).await?;
+        let token = self.passwords.run_on_worker(self.is_urgent, sign).await?;
         token.map_err(ApiError::unknown)
     }
 
@@ -193,7 +212,7 @@ impl Api {
         }
 
         let hash = user.and_then(|user| user.password.clone());
-        let is_correct = passwords.verify(password.clone(), hash).await?;
+        let is_correct = passwords.verify(password.clone(), hash, self.is_urgent).await?;
         if !is_correct {
             passwords.attempts.borrow_mut().record_failure(client_ip, name, Instant::now());
             self.log_failed_login(client_ip, format_args!("a wrong password for user {name:?}"));

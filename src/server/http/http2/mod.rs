@@ -42,13 +42,13 @@ use self::windows::{STREAM_WINDOW, StreamWindow};
 use super::connection::Connection;
 use super::shared::ServerState;
 use super::socket::{ClientSocket, Phase};
-use super::{Handler, Limits};
+use super::{Handler, Limits, RequestClass};
 
 /// The streams that a client may have open on one connection. Clients queue further calls.
 const STREAMS_MAX: u32 = 1024;
 
 /// One connection in this many is reserved for HTTP/1.1, so that gRPC clients cannot lock out
-/// health checks and the `solder` command.
+/// the web UI and `solder watch`.
 const RESERVED_CONNECTIONS_DIVISOR: usize = 64;
 
 /// One connection in this many gets large buffers. An idle connection takes about 20 KB, but a
@@ -105,6 +105,8 @@ struct Http2Session {
     /// This connection's place in `Http2Budgets::connections`. `None`: there are too many
     /// connections, so every call is rejected.
     slot: Option<BudgetPermit>,
+    /// The connection's ID, if it is a spare connection. It then serves only short calls.
+    spare_id: Option<u64>,
     /// `None`: this connection has a small `queue` and a small flow-control window.
     large_buffers: Option<BudgetPermit>,
     /// This connection's part of `Http2Budgets::held`.
@@ -132,6 +134,7 @@ impl Http2Session {
             socket: connection.socket.clone(),
             from: connection.addresses.peer,
             slot: connection.shared.http2.connections.try_acquire(1),
+            spare_id: (!connection.try_make_regular()).then_some(connection.id),
             large_buffers,
             held: Cell::new(0),
             waker: Cell::new(None),
@@ -141,6 +144,17 @@ impl Http2Session {
             sending: ConnectionProgress::new(),
             receiving: ConnectionProgress::new(),
         }
+    }
+
+    /// Returns whether the connection may stay open after its first call.
+    fn is_admitted(&self) -> bool {
+        self.slot.is_some() && self.spare_id.is_none()
+    }
+
+    /// Returns whether the limits on connections allow a call on this connection.
+    fn admit_call(&self, is_long: bool) -> bool {
+        let class = if is_long { RequestClass::LongWait } else { RequestClass::Ordinary };
+        self.slot.is_some() && self.spare_id.is_none_or(|id| self.shared.reserve.admit(id, class))
     }
 }
 
@@ -164,13 +178,12 @@ pub(super) async fn run<H: Handler>(
     let transport = Http2Transport::new(session.clone(), connection.take_input());
     let spawn = |stream| executor.spawn(serve_stream(stream, handler.clone())).detach();
     let serving = accept_streams(&session, transport, spawn);
-    let result = match session.slot {
-        Some(_) => serving.await,
-        None => {
-            // The client gets GOAWAY within one `head_timeout`, and another in which to disconnect.
-            let timeout = 2 * shared.limits.head_timeout;
-            within(timeout, Box::pin(serving)).await.unwrap_or(Ok(()))
-        }
+    let result = if session.is_admitted() {
+        serving.await
+    } else {
+        // The client gets GOAWAY within one `head_timeout`, and another in which to disconnect.
+        let timeout = 2 * shared.limits.head_timeout;
+        within(timeout, Box::pin(serving)).await.unwrap_or(Ok(()))
     };
     session.queued.take();
 
@@ -188,15 +201,14 @@ pub(super) async fn run<H: Handler>(
 
 /// Drives the connection, and spawns a task for each request. Sends GOAWAY when the server stops.
 ///
-/// A connection without a slot is not *admitted*. It is served only to tell the client why its call
-/// is rejected, and gets GOAWAY after its first request or after `head_timeout`.
+/// A connection that is not admitted gets GOAWAY after its first request or after `head_timeout`.
 async fn accept_streams(
     session: &Rc<Http2Session>,
     transport: Http2Transport,
     spawn: impl Fn(Stream),
 ) -> Result<(), h2::Error> {
     let shared = &session.shared;
-    let is_admitted = session.slot.is_some();
+    let is_admitted = session.is_admitted();
 
     // Boxed, so that the handshake's memory is not held for the life of the connection.
     let mut h2 = Box::pin(builder(session.connection_window()).handshake(transport)).await?;

@@ -97,7 +97,7 @@ impl Stream {
         let streams = &shared.http2.streams;
         let is_nearly_full = streams.used() > streams.capacity() / 4 * 3;
 
-        let (topic, error) = if self.session.slot.is_none() {
+        let (topic, error) = if !self.session.admit_call(is_long) {
             ("grpc connections", LimitError::TooManyConnections)
         } else if self.slot.is_none() || (is_long && is_nearly_full) {
             ("grpc streams", LimitError::TooManyStreams)
