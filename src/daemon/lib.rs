@@ -214,7 +214,7 @@ fn prepare_process(settings: &Settings) {
     for warning in &settings.warnings {
         log::warn!("{warning}");
     }
-    resources::raise_open_file_limit(settings.resources.connections_max);
+    resources::raise_open_file_limit(settings);
 }
 
 /// Runs the engine until the member may serve. Makes the outputs safe if that fails.

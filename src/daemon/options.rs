@@ -162,7 +162,7 @@ pub(super) fn http_options(
     settings: &Settings,
     certificate: Option<http::CertificateSlot>,
 ) -> http::Options {
-    let connections_max = settings.resources.connections_max;
+    let connections_max = crate::resources::connections_max(settings);
     http::Options {
         limits: http::Limits { connections_max, ..http::Limits::default() },
         host_whitelist: settings.api.host_whitelist.clone(),

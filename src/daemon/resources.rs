@@ -10,13 +10,15 @@ use std::time::Duration;
 use async_io::Timer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use solder_base::signal::Signal;
+use solder_config::Settings;
+use solder_server::http::SPARE_CONNECTIONS_MAX;
 
 /// All work within this time shares one release of free pages, which visits every free block.
 const RELEASE_DELAY: Duration = Duration::from_secs(1);
 
-/// File descriptors to allow in addition to client connections, for files, internal sockets and the
-/// like.
-const EXTRA_DESCRIPTORS: u64 = 64;
+/// File descriptors that clients cannot take: for files, devices, peers, health checks, DNS and
+/// pigpio.
+const EXTRA_DESCRIPTORS: u64 = 512;
 
 /// Parameters for `mallopt`, and their values in bytes.
 #[cfg(target_env = "gnu")]
@@ -69,8 +71,10 @@ pub(super) async fn return_free_pages_after(work_done: Rc<Signal>) {
 
 /// Raises the limit on open files, because each connection needs a descriptor. The soft limit is
 /// usually only 1024.
-pub(super) fn raise_open_file_limit(connections_max: usize) {
-    let needed = connections_max as u64 + EXTRA_DESCRIPTORS;
+pub(super) fn raise_open_file_limit(settings: &Settings) {
+    let wanted = settings.resources.connections_max;
+    let per_server = (wanted + SPARE_CONNECTIONS_MAX) as u64;
+    let needed = http_servers(settings) * per_server + EXTRA_DESCRIPTORS;
 
     // A limit of `None` means unlimited.
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -82,8 +86,26 @@ pub(super) fn raise_open_file_limit(connections_max: usize) {
     let raised = needed.min(maximum.unwrap_or(u64::MAX)).max(current);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
         log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
-    } else if raised < needed {
-        let connections = raised.saturating_sub(EXTRA_DESCRIPTORS);
-        log::warn!("the limit of {raised} open files allows only about {connections} connections");
     }
+
+    let allowed = connections_max(settings);
+    if allowed < wanted {
+        log::warn!("the limit of open files allows only {allowed} connections");
+    }
+}
+
+/// Returns `--max-connections`, or less if clients could otherwise use up the file descriptors.
+pub(super) fn connections_max(settings: &Settings) -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+
+    // Most of a low limit still goes to clients.
+    let for_clients = limit - EXTRA_DESCRIPTORS.min(limit / 6);
+    let per_server = usize::try_from(for_clients / http_servers(settings)).unwrap_or(usize::MAX);
+    let affordable = per_server.saturating_sub(SPARE_CONNECTIONS_MAX).max(1);
+    affordable.min(settings.resources.connections_max)
+}
+
+/// The metrics listeners have their own server, with its own connections.
+fn http_servers(settings: &Settings) -> u64 {
+    if settings.clients.listen_metrics.is_empty() { 1 } else { 2 }
 }
