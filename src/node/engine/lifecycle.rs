@@ -9,6 +9,7 @@ use solder_base::signal::within;
 use solder_core::store::Store;
 
 use super::core::begin_first_election;
+use super::member_table::MemberTable;
 use super::opened::OpenedMember;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
 use super::{Budgets, Core, Engine, EngineRequest, Wakeups, Workers};
@@ -16,6 +17,7 @@ use crate::peer::Peers;
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
 use crate::threads::reports::ReportInbox;
+use crate::threads::saved_access::SavedAccess;
 use crate::threads::store_thread::{self, StoreJob};
 use crate::threads::{Threads, token_feed};
 
@@ -38,9 +40,14 @@ impl Engine {
         // A sole voter campaigns immediately. For any other member this does nothing.
         effects.extend(begin_first_election(&mut replica, &options));
 
-        let mut core =
-            Core::new(replica, &store, opened.member_table, opened.leases, &identity, &options);
-        load_stored_state(&mut core, &store);
+        let mut member_table = opened.member_table;
+        let saved_access = SavedAccess::load(&store, &dir.tls_dir());
+        if let Some(saved) = &saved_access {
+            member_table.users = MemberTable::new(&saved.user_rows).users;
+        }
+
+        let mut core = Core::new(replica, &store, member_table, opened.leases, &identity, &options);
+        load_stored_state(&mut core, &store, saved_access);
 
         let store_options = store_thread::Options {
             origin: identity.member,
@@ -48,6 +55,7 @@ impl Engine {
             chunk_bytes: TRANSFER_CHUNK_BYTES,
             flush_interval: options.storage.flush_interval,
             pending_bytes_max: options.storage.store.pending_bytes_max,
+            tls_dir: dir.tls_dir(),
         };
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
@@ -144,8 +152,12 @@ impl Engine {
 
 /// Puts the stored access tokens, member table and alarms into effect, as if they had just been
 /// applied.
-fn load_stored_state(core: &mut Core, store: &Store) {
-    match token_feed::read(store) {
+fn load_stored_state(core: &mut Core, store: &Store, saved_access: Option<SavedAccess>) {
+    let tokens = match saved_access {
+        Some(saved) => Ok(saved.tokens),
+        None => token_feed::read(store),
+    };
+    match tokens {
         Ok(rows) => core.update_access_rows(rows),
         // The store thread will hit the same error on its first entry and terminate the process.
         Err(error) => log::error!("cannot read the access tokens: {error}"),

@@ -20,6 +20,7 @@ pub(crate) mod mailbox;
 pub(crate) mod oneshot;
 pub(crate) mod pins;
 pub(crate) mod reports;
+pub(crate) mod saved_access;
 mod segment_filler;
 pub(crate) mod store_thread;
 pub(crate) mod token_feed;

@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use memchr::memmem;
+use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, Outcome, RangeAt, RangeRequest};
 use solder_core::lease::LeaseChange;
 use solder_core::store::{RangeCursor, ReadError, SliceLimits, Store, StoreError};
@@ -21,6 +22,7 @@ pub(crate) const ACCESS_PREFIX: &str = "/_solder/access/";
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// An access token's row, before it is decoded.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct TokenRow {
     pub(crate) name: String,
     pub(crate) value: Bytes,

@@ -21,6 +21,7 @@ mod transfer;
 
 use std::collections::VecDeque;
 use std::mem;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -87,6 +88,8 @@ pub(crate) struct Options {
     pub(crate) chunk_bytes: u64,
     pub(crate) flush_interval: Duration,
     pub(crate) pending_bytes_max: u64,
+    /// Where the access rules are saved during a transfer.
+    pub(crate) tls_dir: PathBuf,
 }
 
 /// The owner of the store.

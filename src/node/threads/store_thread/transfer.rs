@@ -6,11 +6,13 @@
 
 use std::time::Instant;
 
+use solder_base::types::pause_point;
 use solder_core::replica::{TransferDone, TransferJob, jobs};
 use solder_core::store::StoreError;
 
 use super::{OrderedJob, SPACE_CHECK_INTERVAL, StoreThread};
 use crate::threads::reports::ThreadReport;
+use crate::threads::saved_access::SavedAccess;
 
 /// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two
 /// tables and the pages that lead to their rows.
@@ -45,9 +47,14 @@ impl StoreThread {
         // Fail before the disk is completely full, because the WAL and other programs need some
         // space. The start of a transfer is exempt, since it may free space.
         if matches!(job, TransferJob::Store { .. }) {
+            // Tests can hold the process here, in the middle of a copy.
+            pause_point("store copy");
             self.store.reserve_space_for(WRITE_AMPLIFICATION * self.options.chunk_bytes)?;
         }
 
+        if matches!(job, TransferJob::Begin { .. }) && self.store.receive_mark().is_none() {
+            SavedAccess::save(&self.store, &self.options.tls_dir)?;
+        }
         jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes)
     }
 
@@ -62,6 +69,7 @@ impl StoreThread {
             self.inbox.send(ThreadReport::Transfer(done));
             if is_finished {
                 self.report_replaced()?;
+                SavedAccess::remove(&self.options.tls_dir);
             }
         }
 
