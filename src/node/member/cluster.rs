@@ -11,7 +11,7 @@ use solder_base::types::{
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
-use solder_core::store::RevRecord;
+use solder_core::store::{RecordRef, RevRecord};
 
 use super::{Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
 use crate::engine::internal_keys::expect_txn;
@@ -229,6 +229,28 @@ impl Cluster {
     /// The newest revision that this member has applied.
     pub fn revision(&self) -> Revision {
         self.member.engine.revision()
+    }
+
+    /// Passes each key of a visible or hidden range to `visit`, so the range may have any size. Reads
+    /// the local store at `revision`, or at the latest revision if that is 0, and returns which.
+    pub async fn scan(
+        &self,
+        range: KeyRange,
+        revision: Revision,
+        visit: &mut dyn FnMut(RecordRef<'_>),
+    ) -> Result<Revision, Error> {
+        let mut reader = self.member.engine.local_range_with_hidden(range, revision).await?;
+        let read_at = if revision == Revision(0) { reader.revision() } else { revision };
+
+        loop {
+            let slice = reader.next().await?;
+            for record in slice.rows.iter() {
+                visit(record);
+            }
+            if slice.end.is_some() {
+                return Ok(read_at);
+            }
+        }
     }
 
     /// Reads visible or hidden ranges from the local store, all at the returned revision.

@@ -78,6 +78,7 @@ mod observation;
 mod observe;
 mod outbox;
 mod output;
+mod own_registry;
 mod persistence;
 mod publish;
 mod readings;

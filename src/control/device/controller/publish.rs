@@ -342,7 +342,7 @@ impl Controller {
         Some(txn::put(BoardList::key(&self.config.board), list, LeaseId::NONE))
     }
 
-    fn current_list(&self) -> BoardList {
+    pub(super) fn current_list(&self) -> BoardList {
         let devices = self
             .devices
             .iter()

@@ -37,12 +37,20 @@ impl Engine {
         range: KeyRange,
         revision: Revision,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
-        let request = RangeRequest { range, revision, ..RangeRequest::default() };
-        let serializable = true;
-        let reader = RangeReader::begin(self, request, serializable, cursor_with_hidden).await?;
-
+        let reader = self.local_range_with_hidden(range, revision).await?;
         let current_revision = reader.revision();
         Ok((reader.collect_matching(|_| true).await?, current_revision))
+    }
+
+    /// Starts a read of the local store at `revision`, or at the latest revision if that is 0.
+    pub(crate) async fn local_range_with_hidden(
+        self: &Rc<Self>,
+        range: KeyRange,
+        revision: Revision,
+    ) -> Result<RangeReader, Error> {
+        let request = RangeRequest { range, revision, ..RangeRequest::default() };
+        let serializable = true;
+        RangeReader::begin(self, request, serializable, cursor_with_hidden).await
     }
 
     /// Applies `ops` if all comparisons hold, and returns whether they did.
