@@ -62,7 +62,11 @@ const LAYERS: &[LayeredDir] = &[
     },
     LayeredDir {
         path: "edge",
-        bottom_up: &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns", "consul"]],
+        bottom_up: &[
+            &["programs", "key_limits"],
+            &["devices", "services"],
+            &["mqtt", "pigpio", "dns", "consul"],
+        ],
     },
     // `server/web` has only the files of the web UI, and no Rust code.
     LayeredDir { path: "server", bottom_up: &[&["http"], &["api"]] },

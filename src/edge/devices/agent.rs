@@ -29,7 +29,7 @@ use solder_control::device::controller::{
     Config, Controller, Dimming, Effect, Guards, SavedOutputs,
 };
 use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
-use solder_node::member::{Cluster, WatchStream, into_events};
+use solder_node::member::Cluster;
 
 use super::clock::ClockMonitor;
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState};
@@ -40,6 +40,7 @@ use super::handle::{
 use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
+use super::key_reader::KeyWatch;
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
@@ -121,7 +122,7 @@ pub(super) struct KeyFeed {
     /// Moves the keys of renamed devices before the next snapshot.
     pub(super) migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
-    watch: Option<WatchStream>,
+    watch: Option<KeyWatch>,
 }
 
 /// The parts of this process that wait for the agent.
@@ -633,11 +634,9 @@ fn controller_config(
 }
 
 /// Waits for changed keys, or forever if there is no watch. Returns `None` if the watch is lost.
-async fn next_key_changes(watch: &mut Option<WatchStream>) -> Option<Vec<KeyRow>> {
+async fn next_key_changes(watch: &mut Option<KeyWatch>) -> Option<Vec<KeyRow>> {
     let Some(watch) = watch else { return pending().await };
-    let message = watch.next().await.ok()?;
-    let events = into_events(message.payload)?;
-    Some(events.iter().map(|event| sync::key_row(event.record.clone())).collect())
+    watch.next().await.ok()?
 }
 
 /// A closure that receives the agent, its current time and the result of an event.

@@ -16,7 +16,9 @@
 //! without the root role. The quota reserve is the last tenth of the store's quota, which limited
 //! access tokens may not fill.
 
-use solder_base::types::{AuthError, Bytes, Command, KeyRange, PutRequest, TxnOp, TxnRequest};
+use solder_base::types::{
+    AuthError, Bytes, Command, KeyRange, PutRequest, Revision, TxnOp, TxnRequest,
+};
 use solder_client::rpc::WireEnds;
 use solder_control::device::{
     DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write, txn,
@@ -203,13 +205,13 @@ pub(super) async fn automations_under(
     let Some(range) = KeyRange::prefix(prefix).intersection(&device_keys) else {
         return Ok(Vec::new());
     };
-    let (rows, _) = api.member.read_local(range).await?;
+    let is_automation =
+        |key: &[u8]| DeviceName::from_key(key).is_some_and(|(_, part)| part.is_automation());
+    let (rows, _) = api.member.read_matching(range, Revision(0), is_automation).await?;
 
     let mut automations = Vec::new();
     for row in &rows {
-        if let Some((output, part)) = DeviceName::from_key(&row.key)
-            && part.is_automation()
-        {
+        if let Some((output, part)) = DeviceName::from_key(&row.key) {
             let ends = WireEnds { input: part.automation_id(), output: output.to_string() };
             automations.push((output.key(&part), ends));
         }

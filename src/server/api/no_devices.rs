@@ -4,6 +4,7 @@
 use serde_json::Value;
 use solder_base::types::{Command, Error};
 use solder_control::device::ChangeSet;
+use solder_edge::key_limits::KeyProblem;
 use solder_node::member::Applied;
 
 use super::codec::HandlerResult;
@@ -56,8 +57,8 @@ pub(super) async fn propose(api: &Api, command: Command) -> Result<Applied, Erro
     api.member.propose(command).await
 }
 
-pub(super) async fn list_json(_: &Api, _: &Caller) -> Value {
-    Value::Null
+pub(super) async fn list_json(_: &Api, _: &Caller) -> Result<(Value, Vec<KeyProblem>), Error> {
+    Ok((Value::Null, Vec::new()))
 }
 
 pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}

@@ -59,6 +59,8 @@ pub(super) struct BoardIdentity<'a> {
     /// The newest revision that this board had when it started. Later commands refer to the devices
     /// by their current names.
     pub(super) revision: Revision,
+    /// The revision at which the rows were read. The rows may leave out newer keys of no use.
+    pub(super) read_at: Revision,
 }
 
 /// The renames that were detected, and the changes that they require.

@@ -177,6 +177,7 @@ fn plan_at(case: &Case<'_>, rows: &[KeyRow], start_revision: i64) -> RenamePlan 
         devices: &devices(case.devices),
         programs: &Checksums::new(),
         revision: Revision(start_revision),
+        read_at: rows.iter().map(|row| row.rev.main).max().unwrap_or_default(),
     };
     plan_renames(&identity, rows)
 }

@@ -138,8 +138,6 @@ fn acknowledgement(
 /// Returns conditions that fail if anything was written under one of this board's names since
 /// `rows` were read.
 fn board_conditions(mapping: &NameMapping<'_>, rows: &[KeyRow]) -> Vec<Compare> {
-    let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
-
     let mut conditions = Vec::new();
     for board in mapping.names.keys() {
         let list_key = BoardList::key(board);
@@ -149,7 +147,7 @@ fn board_conditions(mapping: &NameMapping<'_>, rows: &[KeyRow]) -> Vec<Compare> 
         conditions.push(Compare {
             range: board_range(board),
             result: CompareResult::Less,
-            value: CompareValue::Mod(newest.next()),
+            value: CompareValue::Mod(mapping.identity.read_at.next()),
         });
     }
     conditions

@@ -30,7 +30,7 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
-use solder_base::types::{Bytes, KeyRange};
+use solder_base::types::{Bytes, Error, KeyRange};
 use solder_control::device::{
     Action, BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
 };
@@ -38,6 +38,7 @@ pub(super) use solder_edge::devices::View;
 use solder_edge::devices::{
     Command, CommandError, CommandReply, CommandSender, IfOffline, dangling,
 };
+use solder_edge::key_limits::KeyProblem;
 use solder_node::auth::Need;
 
 pub(super) use self::history::{handle_history, own_history};
@@ -144,22 +145,26 @@ pub(crate) async fn put_without_quorum(
     Ok(true)
 }
 
-/// Returns the devices that the client may read, for `/page/overview`. Returns null if the client
-/// may not read devices, or if they cannot be read now.
-pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
-    let Ok(readable) = ReadScope::for_caller(api, caller).await else { return Value::Null };
-    let Ok(view) = view(api) else { return Value::Null };
+/// Returns the devices that the client may read, for `/page/overview`, and the keys that cannot be
+/// used. The devices are null if the client may not read any.
+pub(super) async fn list_json(
+    api: &Api,
+    caller: &Caller,
+) -> Result<(Value, Vec<KeyProblem>), Error> {
+    let (Ok(readable), Ok(view)) = (ReadScope::for_caller(api, caller).await, view(api)) else {
+        return Ok((Value::Null, Vec::new()));
+    };
 
     // A subscription would start a watch, which each scrape would then count in its own metrics.
-    let Some(Ok(registry)) = within(LIST_TIMEOUT, view.read_stale()).await else {
-        return Value::Null;
-    };
+    let read = within(LIST_TIMEOUT, view.read_stale_with_problems()).await;
+    let (registry, problems) = read.ok_or(Error::Timeout)??;
+
     let mut all = ChangeSet::default();
     all.devices.extend(registry.devices().map(|(name, _)| name));
     add_orphans(&mut all, &registry);
 
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
-    map_in_slices(devices, |device| device_json(device, &registry)).await.into()
+    Ok((map_in_slices(devices, |device| device_json(device, &registry)).await.into(), problems))
 }
 
 /// Adds the removed outputs that still have rules or a limit, so that their problem is reported.

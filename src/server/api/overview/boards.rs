@@ -44,6 +44,9 @@ const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a
 /// The key that names the board that `solder demo` cuts off.
 const DEMO_KEY: &str = "demo/cut-off";
 
+/// The status of the boards must not depend on the store.
+const DEMO_KEY_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// The status of all boards at one point in time, as JSON text.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct ClusterStatus {
@@ -228,7 +231,7 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
         boards.insert(info.id.to_string(), status.to_string());
     }
 
-    let cut_off_board = demo_cut_off_board(api).await?;
+    let cut_off_board = demo_cut_off_board(api).await;
     let cluster_conditions: Vec<_> = all_conditions.into_iter().filter(is_about_cluster).collect();
     let cluster = json!({
         "conditions": cluster_conditions,
@@ -278,9 +281,10 @@ fn contact_of(id: NodeId, unreachable: &[NodeId], undecided: &[NodeId]) -> Conta
     }
 }
 
-async fn demo_cut_off_board(api: &Api) -> Result<Option<String>, Error> {
-    let (rows, _) = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes())).await?;
-    Ok(rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned()))
+async fn demo_cut_off_board(api: &Api) -> Option<String> {
+    let read = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes()));
+    let (rows, _) = within(DEMO_KEY_TIMEOUT, read).await?.ok()?;
+    rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
 }
 
 /// Builds the JSON of one board. Its `state` is "away" for an offline board, "awaited" while its

@@ -10,12 +10,14 @@
 //! - `boards` builds the status of all boards, with what `api::peers` fetches from the others.
 //! - `services` reads service instances, drains and singletons.
 //! - `service_conditions` finds the problems among them.
+//! - `key_conditions` names the keys of devices and services that cannot be used.
 //! - `summary` adds the headline, and one list of all conditions (problems and notices).
 //! - `metrics` exports the overview to Prometheus.
 //! - `alerts` runs a program when a condition persists.
 
 mod alerts;
 pub(super) mod boards;
+mod key_conditions;
 mod metrics;
 pub(super) mod service_conditions;
 pub(super) mod services;
@@ -24,9 +26,12 @@ mod summary;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future::zip;
 use serde_json::{Value, json};
 use solder_base::signal::{Signal, within};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::STATUS_INCOMPLETE;
 use solder_core::store::RecordRef;
 use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
@@ -45,6 +50,9 @@ use crate::http::Exchange;
 
 /// How long the overview waits for the other boards.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long `solder status` waits for the store. The command gives up after five seconds.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// These limits keep the list of task failures to what fits on a screen.
 const TASK_FAILURES_MAX: i64 = 20;
@@ -75,7 +83,7 @@ pub(super) async fn handle_get(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     match path {
-        "/overview" => Box::pin(api.pacer.run(send_overview(api, caller, exchange))).await,
+        "/overview" => Box::pin(api.status_pacer.run(send_overview(api, caller, exchange))).await,
         "/board" => send_json(exchange, boards::own_status(api)).await,
         "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
@@ -97,41 +105,101 @@ pub(super) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
     }
 }
 
+/// Sends the overview. It still has the boards and their problems if the store is unavailable.
 async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.require(caller, Need::Authenticated).await?;
+    api.member.wait_replayed().await;
 
     let polls_peers = true;
-    let overview = collect(api, caller, polls_peers).await?;
+    let stored = within(STORE_TIMEOUT, read_stored_parts(api, caller, polls_peers));
+    let (status, stored) = zip(read_boards(api, polls_peers), stored).await;
+    let stored =
+        stored.unwrap_or(Err(Error::Timeout)).unwrap_or_else(|error| missing_parts(api, &error));
+
+    let overview = assemble(api, caller, &*status?, stored).await;
     send_json(exchange, overview).await
 }
 
-/// Builds the overview. With `polls_peers`, it first polls the other boards for their own status,
-/// and a board that is cut off probes the service instances. Otherwise it uses the latest results.
+/// Builds the complete overview. With `polls_peers`, it first polls the other boards for their own
+/// status, and a board that is cut off probes the service instances. Otherwise it uses the latest
+/// results.
 async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
     api.member.wait_replayed().await;
+
+    let status = read_boards(api, polls_peers).await?;
+    let stored = read_stored_parts(api, caller, polls_peers).await?;
+    Ok(assemble(api, caller, &status, stored).await)
+}
+
+async fn read_boards(api: &Api, polls_peers: bool) -> Result<Rc<boards::ClusterStatus>, Error> {
     if polls_peers {
         within(PEERS_TIMEOUT, api.overview.peers.poll_now(&api.member)).await;
         api.overview.cache.clear();
     }
+    boards::cluster_status(api).await
+}
 
-    let status = boards::cluster_status(api).await?;
+/// Reads the parts that come from keys. A part that the client may not read is null. The field
+/// `conditions` has the problems of the read itself.
+async fn read_stored_parts(api: &Api, caller: &Caller, may_probe: bool) -> Result<Value, Error> {
+    let failures = task_failures(api).await?;
+
+    let mut parts = json!({});
+    parts["troubles"] =
+        if may_read_task_failures(api, caller).await { failures } else { Value::Null };
+    let mut problems = services::add_to(&mut parts, api, caller, may_probe).await;
+
+    let mut found = Vec::new();
+    parts["devices"] = match devices::list_json(api, caller).await {
+        Ok((devices, device_problems)) => {
+            problems.extend(device_problems);
+            devices
+        }
+        Err(error) => {
+            found.push(incomplete(api, "devices", &error));
+            Value::Null
+        }
+    };
+
+    found.extend(key_conditions::collect(api, caller, &problems).await);
+    parts["conditions"] = json!(found);
+    Ok(parts)
+}
+
+/// Stands in for the result of `read_stored_parts`.
+fn missing_parts(api: &Api, error: &Error) -> Value {
+    json!({
+        "devices": null,
+        "services": null,
+        "drains": null,
+        "singletons": null,
+        "troubles": null,
+        "conditions": [incomplete(api, "devices and services", error)],
+    })
+}
+
+fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
+    let details =
+        format!("{missing} are not shown, because the store cannot be read now ({error})");
+    let condition =
+        STATUS_INCOMPLETE.with(details, "try again, or run `solder status` on another board");
+    condition.about_board(api.member.id(), api.member.name())
+}
+
+/// Adds the boards and the summary to the stored parts.
+async fn assemble(
+    api: &Api,
+    caller: &Caller,
+    status: &boards::ClusterStatus,
+    mut overview: Value,
+) -> Value {
     let parse = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
-
-    // A part that the client may not read is null.
-    let mut overview = json!({});
     overview["cluster"] = parse(&status.cluster);
     overview["boards"] = status.boards.values().map(parse).collect();
-    overview["devices"] = devices::list_json(api, caller).await;
-    services::add_to(&mut overview, api, caller, polls_peers).await;
-    overview["troubles"] = if may_read_task_failures(api, caller).await {
-        task_failures(api).await?
-    } else {
-        Value::Null
-    };
     overview["isPartial"] = (!may_read_all_parts(api, caller).await).into();
 
     summarize(&mut overview);
-    Ok(overview)
+    overview
 }
 
 /// Returns whether the client may read everything that the verdict depends on. The answer depends

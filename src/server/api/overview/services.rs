@@ -4,6 +4,7 @@
 use serde_json::Value;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Error, KeyRange};
+use solder_edge::key_limits::KeyProblem;
 use solder_edge::services::views::listing;
 use solder_edge::services::{Listing, Query, SERVICES_PREFIX};
 use solder_node::auth::Need;
@@ -11,14 +12,21 @@ use solder_node::auth::Need;
 use super::{Api, Caller, narrow_prefix};
 use crate::api::rest::singletons;
 
-/// Adds the parts to `overview`. A part is null if the client may not read it, or if clients have
-/// written more keys than this board reads at once. The rest of the overview is still useful then.
+/// Adds the parts to `overview`. A part is null if the client may not read it. Returns the
+/// keys that cannot be used.
 ///
 /// With `may_probe`, a board that is cut off from the cluster first probes the instances.
-pub(super) async fn add_to(overview: &mut Value, api: &Api, caller: &Caller, may_probe: bool) {
-    overview["services"] = read_instances(api, caller, may_probe).await.unwrap_or_default();
+pub(super) async fn add_to(
+    overview: &mut Value,
+    api: &Api,
+    caller: &Caller,
+    may_probe: bool,
+) -> Vec<KeyProblem> {
+    let (instances, problems) = read_instances(api, caller, may_probe).await.unwrap_or_default();
+    overview["services"] = instances;
     overview["drains"] = read_drains(api, caller).await.unwrap_or_default();
     overview["singletons"] = read_singletons(api, caller).await.unwrap_or_default();
+    problems
 }
 
 /// Lists the instances whose keys begin with `prefix`.
@@ -32,17 +40,18 @@ fn keep_under(mut listing: Listing, prefix: &[u8]) -> Listing {
     listing
 }
 
-async fn read_instances(api: &Api, caller: &Caller, may_probe: bool) -> Option<Value> {
+async fn read_instances(
+    api: &Api,
+    caller: &Caller,
+    may_probe: bool,
+) -> Option<(Value, Vec<KeyProblem>)> {
     let prefix = narrow_prefix(caller, SERVICES_PREFIX.as_bytes())?;
     api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.ok()?;
 
-    let all = if may_probe {
-        api.catalog.list(&Query::default()).await
-    } else {
-        api.catalog.list_without_probing().await
-    };
-    let entries = keep_under(all.ok()?, &prefix).entries;
-    Some(map_in_slices(&entries, |entry| listing::overview_item(entry)).await.into())
+    let (all, problems) = api.catalog.list_with_problems(may_probe).await.ok()?;
+    let entries = keep_under(all, &prefix).entries;
+    let instances = map_in_slices(&entries, |entry| listing::overview_item(entry)).await;
+    Some((instances.into(), problems))
 }
 
 async fn read_drains(api: &Api, caller: &Caller) -> Option<Value> {

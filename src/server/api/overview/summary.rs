@@ -102,6 +102,9 @@ fn collect_conditions(overview: &Value) -> Vec<Condition> {
 
     found.extend(service_conditions::collect(overview));
     found.extend(items(&overview["troubles"]).iter().map(task_condition));
+
+    // These are the problems of reading the parts.
+    found.extend(conditions_of(overview));
     found
 }
 
