@@ -6,6 +6,7 @@ mod device_keys;
 #[cfg(feature = "gpio")]
 pub mod devices;
 pub mod dns;
+pub mod key_limits;
 #[cfg(feature = "gpio")]
 pub mod mqtt;
 #[cfg(feature = "gpio")]

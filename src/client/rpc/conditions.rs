@@ -122,6 +122,8 @@ codes! {
         RELOAD_FAILED = "reload-failed",
         UNDER_VOLTAGE = "under-voltage",
         SERVICES_FILE_DAMAGED = "services-file-damaged",
+        STATUS_INCOMPLETE = "status-incomplete",
+        KEY_INVALID = "key-invalid",
         OTHER = "other",
     }
     info {
@@ -135,6 +137,7 @@ codes! {
         OUTPUT_OVERRIDDEN = "output-overridden",
         RESTART_NEEDED = "restart-needed",
         SERVICE_DRAINED = "service-drained",
+        KEY_IGNORED = "key-ignored",
     }
 }
 

@@ -16,14 +16,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::types::{Error, KeyRange, ReservePurpose, Revision};
-use solder_control::device::{DEVICES, DeviceName, KeyPart, KeyRow};
+use solder_base::types::{Error, ReservePurpose, Revision};
+use solder_control::device::{DeviceName, KeyPart, KeyRow};
 use solder_node::member::Cluster;
 
+use super::key_reader::KeyReader;
 use super::program_file::{self, Checksums, argument_checksums};
 use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
-use super::sync::{LATEST_REVISION, key_row};
+use super::sync::key_row;
 
 /// A reload must not depend on the cluster, so it waits only briefly for an earlier move.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +60,7 @@ pub(super) async fn begin(
     devices: &BTreeMap<String, DeviceConfig>,
     data_dir: &Path,
 ) -> (RenamePlan, KeyMigration) {
-    let (rows, startup_revision) = match read_keys(cluster).await {
+    let (rows, startup_revision) = match read_keys(cluster, devices).await {
         Ok(keys) => keys,
         Err(error) => {
             log::info!("cannot read the device keys yet: {error}. Outputs start without them");
@@ -78,7 +79,7 @@ pub(super) async fn begin(
         startup_revision,
         state: Rc::new(Cell::new(MoveState::Pending)),
     };
-    let plan = migration.plan(cluster, &rows);
+    let plan = migration.plan(cluster, &rows, startup_revision);
 
     for message in &plan.messages {
         log::info!("{message}");
@@ -90,6 +91,11 @@ pub(super) async fn begin(
 }
 
 impl KeyMigration {
+    /// Returns the names in the config.
+    pub(super) fn device_names(&self) -> BTreeSet<String> {
+        self.devices.keys().cloned().collect()
+    }
+
     /// Returns whether the last call of `finish` failed because the move is too large.
     pub(super) fn is_stuck(&self) -> bool {
         self.state.get() == MoveState::Stuck
@@ -149,11 +155,11 @@ impl KeyMigration {
     /// Plans from the cluster's current keys.
     async fn current_plan(&self, cluster: &Cluster) -> Result<RenamePlan, Error> {
         cluster.read_barrier().await?;
-        let (rows, _) = read_keys(cluster).await?;
-        Ok(self.plan(cluster, &rows))
+        let (rows, read_at) = read_keys(cluster, &self.devices).await?;
+        Ok(self.plan(cluster, &rows, read_at))
     }
 
-    fn plan(&self, cluster: &Cluster, rows: &[KeyRow]) -> RenamePlan {
+    fn plan(&self, cluster: &Cluster, rows: &[KeyRow], read_at: Revision) -> RenamePlan {
         let former_name = cluster.former_name();
         let identity = BoardIdentity {
             board: &cluster.name(),
@@ -163,6 +169,7 @@ impl KeyMigration {
             devices: &self.devices,
             programs: &self.old_checksums,
             revision: self.startup_revision,
+            read_at,
         };
         plan_renames(&identity, rows)
     }
@@ -190,7 +197,10 @@ fn is_too_large(error: &Error) -> bool {
 
 /// Reads the lists, rules, limits and commands of all boards, and all keys of the names that this
 /// board has or may have had.
-async fn read_keys(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> {
+async fn read_keys(
+    cluster: &Cluster,
+    devices: &BTreeMap<String, DeviceConfig>,
+) -> Result<(Vec<KeyRow>, Revision), Error> {
     let others = other_member_names(cluster);
     let is_needed = |key: &[u8]| match DeviceName::from_key(key) {
         None | Some((_, KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Set)) => {
@@ -199,9 +209,9 @@ async fn read_keys(cluster: &Cluster) -> Result<(Vec<KeyRow>, Revision), Error> 
         Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
 
-    let all_keys = KeyRange::prefix(DEVICES.as_bytes());
-    let (records, revision) = cluster.read_matching(all_keys, LATEST_REVISION, is_needed).await?;
-    Ok((records.into_iter().map(key_row).collect(), revision))
+    let mut reader = KeyReader::for_devices(cluster, devices.keys().cloned().collect());
+    let records = reader.read_all(is_needed).await?;
+    Ok((records.into_iter().map(key_row).collect(), reader.revision()))
 }
 
 fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {

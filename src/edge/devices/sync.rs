@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::logging::RateLimit;
-use solder_base::types::{Backoff, Error, KeyRange, Revision, scaled_timeout};
+use solder_base::types::{Backoff, Error, KeyRange, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_control::device::controller::{is_relevant, remote_inputs_of};
-use solder_control::device::{BoardList, DEVICES, KeyPart, KeyRow};
+use solder_control::device::{BoardList, KeyPart, KeyRow};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, StartedMember, WatchStream};
+use solder_node::member::{Cluster, StartedMember};
 
 use super::key_migration::KeyMigration;
+use super::key_reader::{KeyReader, KeyWatch};
 
 /// Failures are normal during an election, or while a board copies the store. They are logged once
 /// they last this long.
@@ -24,13 +25,10 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// As in etcd, a read at revision 0 returns the latest values.
-pub(super) const LATEST_REVISION: Revision = Revision(0);
-
 /// The keys at one revision, and a watch for all later changes.
 pub(super) struct KeySnapshot {
     pub(super) rows: Vec<KeyRow>,
-    pub(super) watch: WatchStream,
+    pub(super) watch: KeyWatch,
 }
 
 /// Converts a record of the store for the controller and the registry.
@@ -70,8 +68,7 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
                 "undo the rename of this board or its devices. Their keys include a limit, and are \
                  too many or too long to move"
             } else {
-                "Solder keeps retrying. If the keys are too large, delete unrelated keys under \
-                 `devices/`"
+                "Solder keeps retrying. Check this board's other conditions"
             };
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
@@ -90,22 +87,20 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
     cluster.read_barrier().await?;
 
     let board = cluster.name();
-    let all_keys = KeyRange::prefix(DEVICES.as_bytes());
-    let (records, revision) = cluster
-        .read_matching(all_keys.clone(), LATEST_REVISION, |key| is_relevant(&board, key))
-        .await?;
+    let mut reader = KeyReader::for_devices(cluster, migration.device_names());
+    let records = reader.read_all(|key| is_relevant(&board, key)).await?;
     let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
 
     for input in remote_inputs_of(&board, &rows) {
-        if has_orphaned_reports(cluster, &input.board, revision).await? {
+        if has_orphaned_reports(cluster, &input.board, &mut reader).await? {
             continue;
         }
         let report = KeyRange::single(input.key(&KeyPart::Info));
-        let (records, _) = cluster.read_matching(report, revision, |_| true).await?;
+        let records = reader.read(report, |_| true).await?;
         rows.extend(records.into_iter().map(key_row));
     }
 
-    let watch = cluster.watch_after(all_keys, revision)?;
+    let watch = reader.watch()?;
     Ok(KeySnapshot { rows, watch })
 }
 
@@ -115,10 +110,10 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
 async fn has_orphaned_reports(
     cluster: &Cluster,
     board: &str,
-    revision: Revision,
+    reader: &mut KeyReader,
 ) -> Result<bool, Error> {
     let list_key = KeyRange::single(BoardList::key(board));
-    let (rows, _) = cluster.read_matching(list_key, revision, |_| true).await?;
+    let rows = reader.read(list_key, |_| true).await?;
     let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else {
         return Ok(false);
     };

@@ -24,15 +24,17 @@ use futures_lite::future::or;
 use smol::channel::Receiver;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::time_slice::TimeSlice;
-use solder_base::types::{AlarmKind, Error, KeyRange, NodeId, Revision};
-use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
+use solder_base::types::{AlarmKind, Error, KeyRange, NodeId};
+use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, KeyRow, Report};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, WatchMessage, into_events};
+use solder_node::member::Cluster;
 
 use super::command::CommandLease;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
+use super::key_reader::KeyReader;
 use super::sync::key_row;
+use crate::key_limits::KeyProblem;
 
 /// The pause after the keys could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -88,7 +90,7 @@ impl ClusterFacts {
 /// A reason to update the cached registry.
 enum CacheUpdate {
     /// The watch has delivered changed keys.
-    Keys(WatchMessage),
+    Keys(Vec<KeyRow>),
     /// The agent, the cluster or the subscribers have changed. These are the agent's reports.
     Refresh(BTreeMap<String, Report>),
 }
@@ -138,8 +140,23 @@ impl View {
         &self.0.history
     }
 
+    /// Returns this board's own devices, without their labels. It needs neither the store nor the
+    /// cluster.
+    pub async fn read_own(&self) -> DeviceRegistry {
+        let Some(agent) = self.agent() else { return DeviceRegistry::default() };
+        agent.call(|agent, now| agent.controller.own_registry(now)).await.unwrap_or_default()
+    }
+
     /// Reads the devices from this server's own store, which may be out of date.
     pub async fn read_stale(&self) -> Result<DeviceRegistry, Error> {
+        let (registry, _) = self.read_stale_with_problems().await?;
+        Ok(registry)
+    }
+
+    /// Like `read_stale`, but also returns the keys that cannot be used.
+    pub async fn read_stale_with_problems(
+        &self,
+    ) -> Result<(DeviceRegistry, Vec<KeyProblem>), Error> {
         self.read_local(self.0.cluster.is_current()).await
     }
 
@@ -169,8 +186,7 @@ impl View {
         let is_of_board =
             |key: &[u8]| key == list_key.as_bytes() || key.starts_with(device_prefix.as_bytes());
 
-        let (rows, _) = self.cluster().read_matching(range, Revision(0), is_of_board).await?;
-        Ok(rows)
+        KeyReader::new(self.cluster()).read(range, is_of_board).await
     }
 
     /// Reads the devices linearizably, so the result includes every change that was acknowledged
@@ -182,13 +198,18 @@ impl View {
         let cluster = &self.0.cluster;
         let is_current = cluster.is_current()
             && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
-        self.read_local(is_current).await
+        let (registry, _) = self.read_local(is_current).await?;
+        Ok(registry)
     }
 
-    async fn read_local(&self, is_current: bool) -> Result<DeviceRegistry, Error> {
-        let (rows, _) = self.0.cluster.read_local(KeyRange::prefix(DEVICES.as_bytes())).await?;
+    async fn read_local(
+        &self,
+        is_current: bool,
+    ) -> Result<(DeviceRegistry, Vec<KeyProblem>), Error> {
+        let mut reader = KeyReader::new(self.cluster());
+        let rows = reader.read_all(|_| true).await?;
         let cached = self.0.registry.borrow().clone();
-        Ok(self.build_registry(rows, cached, is_current).await)
+        Ok((self.build_registry(rows, cached, is_current).await, reader.problems()))
     }
 
     /// Builds a registry from the keys and this board's agent. `cached` is the cached registry,
@@ -280,7 +301,9 @@ impl View {
             Some(agent) => Some(agent.subscribe().await),
             None => None,
         };
-        let (rows, mut watch) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
+        let mut reader = KeyReader::new(cluster);
+        let rows = reader.read_all(|_| true).await?;
+        let mut watch = reader.watch()?;
         let mut facts = self.load_cache(rows).await;
 
         loop {
@@ -291,7 +314,10 @@ impl View {
             );
             let message = or(keys_changed, returning(needs_refresh, None)).await;
             let update = match message {
-                Some(message) => CacheUpdate::Keys(message?),
+                Some(changes) => {
+                    let Some(rows) = changes? else { return Ok(()) };
+                    CacheUpdate::Keys(rows)
+                }
                 None => CacheUpdate::Refresh(self.local_reports().await),
             };
 
@@ -334,9 +360,9 @@ impl View {
         let registry = cache.as_mut()?;
 
         match update {
-            CacheUpdate::Keys(message) => {
-                for event in into_events(message.payload)? {
-                    registry.apply(&key_row(event.record.clone()));
+            CacheUpdate::Keys(rows) => {
+                for row in &rows {
+                    registry.apply(row);
                 }
             }
             CacheUpdate::Refresh(reports) => {

@@ -12,9 +12,11 @@ use futures_lite::future::{or, yield_now};
 use smol::lock::Mutex;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, KeyRange, Revision};
+use solder_core::store::RecordRef;
 use solder_node::member::{Cluster, Waiters, WatchStream, into_events};
 
 use super::entry::Board;
+use super::sources::Sources;
 use super::state::CatalogState;
 use crate::services::drain::DRAINS_PREFIX;
 use crate::services::names::{REGISTRATION_PREFIXES, SERVICES_PREFIX};
@@ -32,7 +34,7 @@ pub(super) type SharedState = Rc<RefCell<CatalogState>>;
 
 #[derive(Debug, thiserror::Error)]
 enum CacheError {
-    #[error("there are more than {INSTANCES_MAX} instances")]
+    #[error("there are more than {INSTANCES_MAX} instances, or they are too large")]
     TooManyInstances,
     #[error(transparent)]
     Store(#[from] Error),
@@ -134,12 +136,30 @@ impl Cache {
     }
 
     async fn read_store(&self, prefix: &str) -> Result<(SharedState, Revision), Error> {
-        let (rows, revision) = self.cluster.read_ranges(&ranges(prefix)).await?;
+        let (sources, revision) = loop {
+            match self.read_sources(prefix).await {
+                // The revision was compacted between two ranges.
+                Err(Error::Compacted(_)) => {}
+                result => break result?,
+            }
+        };
 
         let read_at = revision.0.unsigned_abs();
-        let state =
-            CatalogState::new(&rows, self.members(), read_at, read_at + self.index_offset.get());
+        let state = CatalogState::new(sources, read_at, read_at + self.index_offset.get());
         Ok((Rc::new(RefCell::new(state)), revision))
+    }
+
+    async fn read_sources(&self, prefix: &str) -> Result<(Sources, Revision), Error> {
+        let mut sources = Sources::new(self.members());
+        let mut apply = |record: RecordRef<'_>| {
+            sources.apply(&record.into());
+        };
+
+        let mut revision = Revision(0);
+        for range in ranges(prefix) {
+            revision = self.cluster.scan(range, revision, &mut apply).await?;
+        }
+        Ok((sources, revision))
     }
 
     /// Changes a state, and wakes the waiters if that has changed its index.
@@ -183,12 +203,12 @@ impl Cache {
         }
     }
 
-    /// Returns `Ok` if the watch has missed compacted changes.
+    /// Returns `Ok` if the keys must be read again, as after a compaction that the watch has missed.
     async fn load_and_watch(&self) -> Result<(), CacheError> {
         let (state, mut changes) = self.load().await?;
         let mut members_hash = self.cluster.members_hash();
 
-        while state.borrow().size() <= INSTANCES_MAX {
+        while state.borrow().size() <= INSTANCES_MAX && !state.borrow().sources().filter.is_full {
             let members_changed =
                 self.cluster.wait_on_ticks(|| self.cluster.members_hash() != members_hash);
             let other_work = or(self.wanted.notified(), members_changed);
@@ -202,6 +222,9 @@ impl Cache {
                 }
             }
 
+            if state.borrow().sources().filter.is_outdated {
+                return Ok(());
+            }
             if self.cluster.members_hash() != members_hash {
                 members_hash = self.cluster.members_hash();
                 self.refresh_members(&state);
@@ -235,7 +258,8 @@ impl Cache {
     }
 }
 
-/// The keys that describe the services whose names begin with `prefix`.
+/// The keys that describe the services whose names begin with `prefix`. Registrations come before
+/// instances, because they exempt an instance from the quotas.
 fn ranges(prefix: &str) -> Vec<KeyRange> {
     let mut ranges = vec![KeyRange::prefix(DRAINS_PREFIX.as_bytes())];
     for root in REGISTRATION_PREFIXES.into_iter().chain([SERVICES_PREFIX]) {

@@ -11,6 +11,7 @@
 
 mod cache;
 mod entry;
+mod key_filter;
 mod probes;
 mod sources;
 mod state;
@@ -29,6 +30,7 @@ use self::cache::{Cache, SharedState};
 pub use self::entry::{Board, Drain, Entry, Listing, Query};
 use self::probes::{PROBE_INTERVAL, Probes};
 use super::drain::{DrainError, REASON_BYTES_MAX};
+use crate::key_limits::KeyProblem;
 
 /// How often a waiter looks for changes while the cache is not loaded.
 const UNCACHED_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,12 +88,24 @@ impl Catalog {
         Ok(state.borrow().list(query))
     }
 
-    /// Lists all instances without starting a probe or a watch. A board that is cut off uses the
-    /// results of its latest probes.
-    pub async fn list_without_probing(&self) -> Result<Listing, Error> {
-        let state = self.cache.get_without_loading(ALL_SERVICES).await?;
-        self.apply_probes(&state);
-        Ok(state.borrow().list(&Query::default()))
+    /// Lists all instances, and the keys that cannot be used. Without `may_probe`, this starts neither
+    /// a probe nor a watch, and a board that is cut off uses the results of its latest probes.
+    pub async fn list_with_problems(
+        &self,
+        may_probe: bool,
+    ) -> Result<(Listing, Vec<KeyProblem>), Error> {
+        let query = Query::default();
+        let state;
+        if may_probe {
+            state = self.cache.get(ALL_SERVICES).await?;
+            self.probe_if_cut_off(&state, &query).await;
+        } else {
+            state = self.cache.get_without_loading(ALL_SERVICES).await?;
+            self.apply_probes(&state);
+        }
+
+        let state = state.borrow();
+        Ok((state.list(&query), state.sources().filter.problems.listed().to_vec()))
     }
 
     /// Returns the service with this name, or else the first service with this DNS label.

@@ -11,6 +11,7 @@ use solder_base::types::{Bytes, NodeId};
 use solder_core::store::RevRecord;
 
 use super::entry::{Board, Drain, Entry};
+use super::key_filter::KeyFilter;
 use super::probes::Endpoint;
 use crate::services::drain::{DrainError, DrainTable, DrainTarget};
 use crate::services::instance::{Instance, Status};
@@ -22,6 +23,7 @@ pub(super) struct Sources {
     published: BTreeMap<(InstanceId, Rc<str>), Rc<Entry>>,
     registered: BTreeMap<(InstanceId, NodeId), Registration>,
     drains: DrainTable,
+    pub(super) filter: KeyFilter,
     pub(super) members: Vec<Board>,
     pub(super) unreachable: BTreeSet<Endpoint>,
 }
@@ -41,6 +43,10 @@ pub(super) enum Affected {
 }
 
 impl Sources {
+    pub(super) fn new(members: Vec<Board>) -> Sources {
+        Sources { members, ..Sources::default() }
+    }
+
     /// Applies a changed key.
     pub(super) fn apply(&mut self, record: &RevRecord) -> Affected {
         if let Some((id, board)) = parse_instance_key(&record.key) {
@@ -52,14 +58,18 @@ impl Sources {
         } else if self.drains.apply(record) {
             Affected::Everything
         } else {
+            self.filter.check_unrelated(record);
             Affected::Nothing
         }
     }
 
-    /// A value that is not an instance counts as a deletion.
+    /// A key that the filter leaves out counts as a deletion.
     fn apply_instance(&mut self, id: &InstanceId, board: Rc<str>, record: &RevRecord) {
         let key = (id.clone(), board.clone());
-        let Some(instance) = Instance::parse(&record.value).filter(|_| !record.tombstone) else {
+        let is_registered = self
+            .member_id(&board)
+            .is_some_and(|member| self.registered.contains_key(&(id.clone(), member)));
+        let Some(instance) = self.filter.admit(record, &id.service, is_registered) else {
             self.published.remove(&key);
             return;
         };

@@ -46,19 +46,9 @@ pub(super) struct CatalogState {
 
 impl CatalogState {
     /// Builds the state from the keys at `revision`. All indexes start at `index`.
-    pub(super) fn new(
-        rows: &[RevRecord],
-        members: Vec<Board>,
-        revision: u64,
-        index: u64,
-    ) -> CatalogState {
-        let mut state = CatalogState::default();
-        state.sources.members = members;
-        for row in rows {
-            state.sources.apply(row);
-        }
-
-        state.all_stale_at = Some(index);
+    pub(super) fn new(sources: Sources, revision: u64, index: u64) -> CatalogState {
+        let mut state =
+            CatalogState { sources, all_stale_at: Some(index), ..CatalogState::default() };
         state.commit(revision);
         state.floor = index;
         state

@@ -3,6 +3,7 @@ use std::collections::BTreeSet;
 use solder_base::types::{KeyRev, LeaseId, NodeId, Revision};
 use solder_core::store::RevRecord;
 
+use super::sources::Sources;
 use super::state::{CatalogState, REMOVED_MAX};
 use super::{Board, Query};
 use crate::services::drain::{DrainError, DrainTarget};
@@ -47,7 +48,11 @@ fn example() -> CatalogState {
         "/_solder/instances/web/1/blue",
         "services/files/nas",
     ];
-    CatalogState::new(&keys.map(|key| record(2, key, ADDRESS)), one_member("hall"), 10, 10)
+    let mut sources = Sources::new(one_member("hall"));
+    for key in keys {
+        sources.apply(&record(2, key, ADDRESS));
+    }
+    CatalogState::new(sources, 10, 10)
 }
 
 fn web() -> Query {

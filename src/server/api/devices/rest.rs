@@ -2,6 +2,7 @@
 //!
 //! - `GET /devices` lists all devices and boards. Without a quorum, other boards show their last
 //!   known states.
+//! - `GET /devices?local` lists only this board, without labels. It does not need the store.
 //! - `GET /devices/kitchen/lamp` returns one device.
 //! - `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press` or `input pull-up`
 //!   sends a command, and responds when the device has executed it.
@@ -15,15 +16,17 @@
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
 
+use serde::Serialize;
 use serde_json::json;
 use solder_base::input;
+use solder_base::signal::within;
 use solder_control::device::{Action, Feature, Level};
 use solder_edge::devices::{Command, IfOffline, sensor_names};
 
-use super::target::{CommandTarget, resolve_name};
+use super::target::{CommandTarget, DETAILS_TIMEOUT, resolve_name};
 use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request,
-    client, overview, send_command, withdraw,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, ReadScope,
+    bad_request, client, hide_unreadable, overview, send_command, view, withdraw,
 };
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::send_error;
@@ -42,7 +45,8 @@ pub(crate) async fn handle(
 ) -> Result<(), Closed> {
     let name = path.trim_matches('/');
     let result = match exchange.method() {
-        "GET" | "HEAD" => api.pacer.run(get(api, caller, name, exchange)).await,
+        "GET" | "HEAD" if name.is_empty() => list(api, caller, exchange).await,
+        "GET" | "HEAD" => get(api, caller, name, exchange).await,
         "PUT" | "POST" if !name.is_empty() => put(api, caller, name, exchange).await,
         "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
         _ => return text::method_not_allowed(exchange, ALLOW).await,
@@ -55,30 +59,56 @@ pub(crate) async fn handle(
     }
 }
 
-/// Sends one device, or all devices and boards if `name` is empty.
-async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    query::parse_strict(exchange.query(), &[])?;
+/// Sends all devices and boards, or with `?local` only this board.
+async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["local"])?;
+    if !query.flag("local")? {
+        return api.pacer.run(list_all(api, caller, exchange)).await;
+    }
+
+    let readable = ReadScope::for_caller(api, caller).await?;
+    let mut overview = view(api)?.read_own().await.overview();
+    hide_unreadable(api, &readable, &mut overview);
+    send_json(exchange, to_json(&overview)).await
+}
+
+async fn list_all(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let is_linearizable = true;
     let mut overview = overview(api, caller, is_linearizable).await?;
 
-    let json = if name.is_empty() {
-        // A 1-Wire sensor may have been connected since the start.
-        if let Some(this_board) = overview.boards.get_mut(&api.member.name()) {
-            this_board.sensors = smol::unblock(sensor_names).await;
+    // A 1-Wire sensor may have been connected since the start.
+    if let Some(this_board) = overview.boards.get_mut(&api.member.name()) {
+        this_board.sensors = smol::unblock(sensor_names).await;
+    }
+    send_json(exchange, to_json(&overview)).await
+}
+
+/// Sends one device. A device of this board lacks only its label while the store is unavailable.
+async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    query::parse_strict(exchange.query(), &[])?;
+    let name = decode_name(name)?;
+
+    let is_linearizable = true;
+    let read_all = api.pacer.run(overview(api, caller, is_linearizable));
+    let overview = match CommandTarget::find_own(api, caller, &name).await? {
+        Some(own) => {
+            within(DETAILS_TIMEOUT, read_all).await.and_then(Result::ok).unwrap_or(own.overview)
         }
-        serde_json::to_string(&overview)
-    } else {
-        // The name may also resolve to a free line: a GPIO line that is not in use as a device, and
-        // so has no state.
-        let device = resolve_name(&decode_name(name)?, &overview)?;
-        let Some(state) = overview.devices.get(&device.to_string()) else {
-            let reason = format!("{device} is a free line, not a device");
-            return Err(ApiError::new(Code::NotFound, reason).into());
-        };
-        serde_json::to_string(state)
+        None => read_all.await?,
     };
 
-    send_json(exchange, json.expect("device states can be serialized")).await
+    // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so
+    // has no state.
+    let device = resolve_name(&name, &overview)?;
+    let Some(state) = overview.devices.get(&device.to_string()) else {
+        let reason = format!("{device} is a free line, not a device");
+        return Err(ApiError::new(Code::NotFound, reason).into());
+    };
+    send_json(exchange, to_json(state)).await
+}
+
+fn to_json(devices: &impl Serialize) -> String {
+    serde_json::to_string(devices).expect("device states can be serialized")
 }
 
 /// Sends a command and waits for its result. A client that needs no credential may name itself with
@@ -98,10 +128,11 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let sender = client(api, caller, exchange, client_name);
     let command = Command::parse(&text).map_err(bad_request)?;
 
+    let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
+
+    // The notes read the store, which must not delay the command.
     let mut notes = target.dangling_notes(api, caller).await?;
     notes.extend(old_board_note(&target, &command));
-
-    let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
     let mut response = json!({
         "device": target.device.to_string(),
         "state": reply.state.to_string(),

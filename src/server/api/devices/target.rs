@@ -2,16 +2,23 @@
 //!
 //! Reading the devices of a hundred boards costs ten times as much as the command itself. So the
 //! usual command, for an output whose board is named exactly, reads only the keys of that board.
+//! A command for an output of this board reads no keys, so it works whatever happens to the store.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use solder_base::signal::within;
 use solder_control::device::{DeviceKind, DeviceName, DeviceRegistry, DeviceState, Overview};
 use solder_edge::devices::{dangling, parse_device_name, resolve_device};
+use solder_node::member::Cluster;
 
 use super::{
     Api, ApiError, ApiResult, Caller, Code, HandlerResult, NOTES_MAX, ReadScope, devices_by_board,
     hide_unreadable, view,
 };
+
+/// How long a response waits for the store if it needs only details, such as a label or a note.
+pub(super) const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CommandTarget {
     pub(super) device: DeviceName,
@@ -28,6 +35,12 @@ impl CommandTarget {
         let readable = ReadScope::for_caller(api, caller).await?;
         let view = view(api)?;
 
+        if let Some(target) = Self::find_own(api, caller, name).await?
+            && target.state().is_none_or(|state| state.kind == DeviceKind::Output)
+        {
+            return Ok(target);
+        }
+
         if let Ok(typed) = parse_device_name(name) {
             let registry = view.read_boards([typed.board.as_str()]).await?;
             // A wire is stored with its output, so the wires of an input may be on any board.
@@ -41,6 +54,22 @@ impl CommandTarget {
 
         let registry = view.read_stale().await?;
         Ok(Self::resolve(api, &readable, name, &registry)?)
+    }
+
+    /// Looks among this board's own devices and lines, without the store.
+    pub(super) async fn find_own(
+        api: &Api,
+        caller: &Caller,
+        name: &str,
+    ) -> ApiResult<Option<Self>> {
+        let readable = ReadScope::for_caller(api, caller).await?;
+        let view = view(api)?;
+
+        let Ok(typed) = parse_device_name(name) else { return Ok(None) };
+        if names_other_board(view.cluster(), &typed.board) {
+            return Ok(None);
+        }
+        Ok(Self::resolve(api, &readable, name, &view.read_own().await).ok())
     }
 
     fn resolve(
@@ -62,25 +91,41 @@ impl CommandTarget {
         self.overview.devices.get(&self.device.to_string())
     }
 
-    /// Describes the wires between this device and a renamed or removed device.
+    /// Describes the wires between this device and a renamed or removed device. Returns nothing if
+    /// the store is unavailable.
     pub(super) async fn dangling_notes(
         &self,
         api: &Api,
         caller: &Caller,
-    ) -> HandlerResult<Vec<String>> {
+    ) -> ApiResult<Vec<String>> {
         if self.wires.is_empty() || !matches!(caller, Caller::Trusted) {
             return Ok(Vec::new());
         }
 
         let ends = self.wires.iter().flat_map(|(output, input)| [output, input]);
         let boards: BTreeSet<&str> = ends.map(|device| device.board.as_str()).collect();
-        let registry = view(api)?.read_boards(boards).await?;
+        let Some(Ok(registry)) = within(DETAILS_TIMEOUT, view(api)?.read_boards(boards)).await
+        else {
+            return Ok(Vec::new());
+        };
 
         let wires = self.wires.iter().map(|(output, input)| (output, input));
         let mut notes = dangling::wires(wires, &devices_by_board(&registry));
         notes.truncate(NOTES_MAX);
         Ok(notes)
     }
+}
+
+/// Another member's name takes precedence over this board's hostname, and over its name in another
+/// letter case.
+fn names_other_board(cluster: &Cluster, typed: &str) -> bool {
+    if typed == cluster.name() {
+        return false;
+    }
+
+    let mut others = cluster.named_members();
+    others.remove(&cluster.id());
+    others.values().any(|name| name.to_lowercase() == typed.to_lowercase())
 }
 
 pub(super) fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {

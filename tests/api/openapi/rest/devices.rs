@@ -30,7 +30,10 @@ fn operation_with_json_errors(id: &str, summary: &str) -> Operation {
 }
 
 fn list_devices() -> Value {
+    let local = query_flag("local")
+        .doc("Lists only this board, without labels. This works while the store is unavailable.");
     operation_with_json_errors("Devices_List", "Lists all devices and boards")
+        .parameters([local])
         .returns_json(schema_ref("DeviceList"))
         .build()
 }

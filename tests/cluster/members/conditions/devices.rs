@@ -31,18 +31,16 @@ fn reports_an_unreachable_mqtt_broker() {
 }
 
 #[test]
-fn reports_device_keys_that_are_too_large_to_load() {
-    let expected = Expected { code: "devices-not-running", subject: "m2" };
+fn reports_an_oversized_key_of_a_device() {
+    let expected = Expected { code: "key-invalid", subject: "m2/lamp" };
     let Some(mut fixture) = ConditionFixture::start(expected) else { return };
 
-    // Together, these 9 MB exceed what a board reads when it starts its devices.
-    for number in 0..7 {
-        fixture.cluster.put("m0", &format!("devices/x/d{number}/set"), &"v".repeat(1_300_000));
-    }
-    fixture.restart_with_config("m2", "gpio = 'simulated'");
+    fixture.cluster.put("m0", "devices/m2/lamp/label", &"v".repeat(100_000));
+    let lamp = "[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'";
+    fixture.restart_with_config("m2", &format!("gpio = 'simulated'\n{lamp}"));
     fixture.wait_until_in_status_and_metrics();
 
-    fixture.cluster.cli("m0").retry("del --prefix devices/x/");
+    fixture.cluster.cli("m0").retry("del devices/m2/lamp/label");
     fixture.wait_until_cleared();
 }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use solder_control::device::{DeviceName, DeviceState, Health};
 
-use super::{lookup, numeric_value, requests, with_unit};
+use super::{lookup, numeric_value, own_board, with_unit};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 /// A device's entry in `gpio list`, with its name and its state as a number.
@@ -30,7 +30,7 @@ impl Report for DeviceReport<'_> {
 }
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
-    let overview = &requests::overview(session).await?;
+    let overview = &own_board::read_for(&[name], session).await?.overview;
     let device = lookup(name, overview)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
         return Err(CliError::other(format!("{device} is a free line, not a device"))

@@ -21,6 +21,7 @@ mod history;
 mod limit;
 mod list;
 mod output_key;
+mod own_board;
 mod requests;
 mod response;
 mod rule;

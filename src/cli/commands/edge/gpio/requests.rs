@@ -79,18 +79,22 @@ fn lacks_timed_commands(error: &ClientError) -> bool {
 }
 
 /// Whether the server has rejected a command without understanding it.
-fn is_not_understood(error: &ClientError) -> bool {
+pub(super) fn is_not_understood(error: &ClientError) -> bool {
     lacks_device_api(error) || store::has_code(error, INVALID_ARGUMENT)
 }
 
 pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
     match session.client.page_of_led("GET", "/devices", timeout).await {
-        Ok(body) => serde_json::from_str(&body)
-            .map_err(|error| CliError::other(format!("the server's response is invalid: {error}"))),
+        Ok(body) => parse_overview(&body),
         Err(error) if lacks_device_api(&error) => compat::overview(session).await,
         Err(error) => Err(CliError::from(error).of_read()),
     }
+}
+
+pub(super) fn parse_overview(body: &str) -> CliResult<Overview> {
+    serde_json::from_str(body)
+        .map_err(|error| CliError::other(format!("the server's response is invalid: {error}")))
 }
 
 pub(super) async fn device_state(session: &Session, device: &DeviceName) -> CliResult<DeviceState> {

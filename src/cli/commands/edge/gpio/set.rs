@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use solder_control::device::{Action, Level};
 
-use super::lookup;
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;
+use super::{lookup, own_board};
 use crate::{CliError, CliResult, ErrorCode, Session, values};
 
 #[derive(Args)]
@@ -33,6 +34,16 @@ pub(crate) struct SetArgs {
 }
 
 impl SetArgs {
+    pub(super) fn switches_off(&self) -> bool {
+        let action = self.more_devices_and_value.last().map(|value| Action::parse(value));
+        matches!(
+            action,
+            Some(Ok(Action::Level(Level::OFF)
+                | Action::Keep(Level::OFF)
+                | Action::Timed(Level::OFF, _)))
+        )
+    }
+
     pub(super) fn devices_mut(&mut self) -> Vec<&mut String> {
         let mut names = vec![&mut self.device];
         names.extend(&mut self.more_devices_and_value);
@@ -76,7 +87,7 @@ async fn set_several(
     when_back: bool,
     session: &Session,
 ) -> CliResult {
-    let overview = requests::overview(session).await?;
+    let overview = own_board::read_for(names, session).await?.overview;
     let mut outputs = Vec::new();
     for name in names {
         // Two names for one output must not toggle it twice.

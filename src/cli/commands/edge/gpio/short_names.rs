@@ -2,6 +2,9 @@
 //!
 //! The device must be on the server's own board, and no other device may have its name. A command
 //! that is typed on the wrong board then fails, instead of switching another device.
+//!
+//! Reading a device and switching it off must work without the store. So those commands skip the
+//! check of the other boards if the server cannot list them.
 
 use solder_base::input;
 use solder_control::device::{DeviceName, Overview};
@@ -9,19 +12,30 @@ use solder_control::device::{DeviceName, Overview};
 use super::automations::{
     COMBINE_SOURCE, LIMIT_SOURCE, NewRule, RulesCommand, SCHEDULE_SOURCE, WiresCommand,
 };
-use super::{GpioCommand, requests};
+use super::{GpioCommand, own_board, requests};
 use crate::{CliError, CliResult, Session};
 
 pub(super) async fn expand(command: &mut GpioCommand, session: &Session) -> CliResult {
+    let is_harmless = is_harmless(command);
     let mut names = device_arguments(command);
     names.retain(|name| !name.contains('/'));
     if names.iter().all(|name| is_keyword(name)) {
         return Ok(());
     }
 
-    let overview = requests::overview(session).await?;
-    // If the server does not report its name, the user gets a suggestion instead.
-    let own_board = session.client.page("GET", "/self/board").await.unwrap_or_default();
+    let own = own_board::read_own(session).await?;
+    let own_board = match own.boards.keys().next() {
+        Some(board) => board.clone(),
+        // If the server does not report its name, the user gets a suggestion instead.
+        None => session.client.page("GET", "/self/board").await.unwrap_or_default(),
+    };
+
+    let are_all_own = names.iter().all(|name| !devices_named(name, &own).is_empty());
+    let overview = if is_harmless && are_all_own {
+        own_board::add_other_boards(own, session).await.overview
+    } else {
+        requests::overview(session).await?
+    };
 
     for name in names {
         match devices_named(name, &overview).as_slice() {
@@ -37,6 +51,14 @@ pub(super) async fn expand(command: &mut GpioCommand, session: &Session) -> CliR
         }
     }
     Ok(())
+}
+
+fn is_harmless(command: &GpioCommand) -> bool {
+    match command {
+        GpioCommand::Get { .. } | GpioCommand::Why { .. } => true,
+        GpioCommand::Set(args) => args.switches_off(),
+        _ => false,
+    }
 }
 
 /// These words can stand in the place of a wire's input, so they are never short names.

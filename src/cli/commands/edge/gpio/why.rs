@@ -25,7 +25,8 @@ use solder_control::device::{
 use super::automations::{SCHEDULE_SOURCE, describe_progress};
 use super::get::DeviceReport;
 use super::list::describe_cause;
-use super::{limit, lookup, output_state, requests, require_current_server, with_unit};
+use super::own_board::{self, KnownDevices};
+use super::{limit, lookup, output_state, require_current_server, with_unit};
 use crate::{CliResult, Format, Output, Report, Session};
 
 const PRIORITIES: [(Priority, &str); 5] = [
@@ -37,13 +38,14 @@ const PRIORITIES: [(Priority, &str); 5] = [
 ];
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
-    let overview = &requests::overview(session).await?;
+    let KnownDevices { ref overview, has_all_boards } =
+        own_board::read_for(&[name], session).await?;
     require_current_server(overview, "`gpio why`")?;
 
     let output = &lookup(name, overview)?;
     let state = output_state(output, overview)?;
     let control = control_of(output, state, overview);
-    session.printer().print(&Explanation { output, state, control, overview })
+    session.printer().print(&Explanation { output, state, control, overview, has_all_boards })
 }
 
 /// Returns `None` if the board is offline, or too old to report its decision.
@@ -78,6 +80,7 @@ struct Explanation<'a> {
     /// `None` if the board's decision is unknown. The table then shows only what is stored.
     control: Option<Control>,
     overview: &'a Overview,
+    has_all_boards: bool,
 }
 
 /// The JSON is that of `gpio get`, which includes the board's decision and the stored rules.
@@ -228,6 +231,11 @@ impl Explanation<'_> {
             notes.push(format!("'{}' was requested: {}", wanted.level, wanted.why));
         }
         notes.extend(self.unknown_inputs());
+        if !self.has_all_boards {
+            notes.push(
+                "the store is unavailable, so other boards' readings are not shown".to_owned(),
+            );
+        }
 
         let Some(control) = &self.control else { return notes };
         if control.needs_clock {
@@ -253,6 +261,7 @@ impl Explanation<'_> {
         let mut notes = Vec::new();
         for input in inputs {
             let reason = match self.overview.devices.get(&input) {
+                None if !self.has_all_boards => continue,
                 None => "it does not exist, or you may not read it",
                 Some(state) if state.health == Health::Healthy => continue,
                 Some(state) if state.reason.is_empty() => "its board has not read it yet",
