@@ -148,7 +148,7 @@ impl DeviceTasks {
             let pins = if let Some(board) = board
                 && *board != cluster.name()
             {
-                let remote = RemoteBoard::new(cluster.clone(), board);
+                let remote = RemoteBoard::new(self.view.clone(), board);
                 self.tasks.push(self.executor.spawn(remote.clone().follow()));
                 PinBackend::Remote(remote)
             } else if let Some(agent) = self.view.agent() {

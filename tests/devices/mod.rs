@@ -11,6 +11,7 @@ mod editing;
 mod exits;
 pub(crate) mod fixture;
 mod full_store;
+mod gateway;
 mod guards;
 mod invalid_keys;
 mod json_output;

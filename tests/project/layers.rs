@@ -78,6 +78,7 @@ const LAYERS: &[LayeredDir] = &[
                 "Api",
                 "routes",
                 "key_rules",
+                "key_writes",
                 "peers",
                 "CLUSTER_VERSION",
                 "SERVER_VERSION",

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use solder_base::input::{self, DurationError};
 
-use super::{Action, ActionError, KeyPart};
+use super::{Action, ActionError, KeyPart, Level};
 
 /// How long `press` holds a button by default.
 const PRESS_DEFAULT: Duration = Duration::from_millis(200);
@@ -63,6 +63,13 @@ impl Command {
         }
     }
 
+    /// Tells whether the command switches an output off, or puts it at its safe level. Such a
+    /// command never waits for other commands, and is not dropped because of its age.
+    pub fn makes_safe(self, safe_level: Level) -> bool {
+        let Command::Action(action) = self else { return false };
+        action.is_safe(Level::OFF) || action.is_safe(safe_level)
+    }
+
     /// Returns the key that a client must be allowed to write in order to send this command.
     pub fn key_part(self) -> KeyPart {
         match self {
@@ -83,10 +90,13 @@ impl fmt::Display for Command {
     }
 }
 
-/// The value of the key `set`. A toggle is resolved to a level before it is stored.
+/// The value of the key `set`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum StoredCommand {
     Action(Action),
+    /// The output's board resolves it to a level. Boards before version 0.4.0 reject it.
+    #[display("toggle")]
+    Toggle,
     /// Makes a free line an input.
     #[display("{}", _0.as_command())]
     Input(Bias),
@@ -94,9 +104,23 @@ pub enum StoredCommand {
 
 impl StoredCommand {
     pub fn parse(raw: &str) -> Result<StoredCommand, ActionError> {
+        if input::unquote(raw).eq_ignore_ascii_case("toggle") {
+            return Ok(StoredCommand::Toggle);
+        }
+
         match Bias::from_command(raw) {
             Some(bias) => Ok(StoredCommand::Input(bias)),
             None => Action::parse(raw).map(StoredCommand::Action),
+        }
+    }
+}
+
+impl From<StoredCommand> for Command {
+    fn from(stored: StoredCommand) -> Command {
+        match stored {
+            StoredCommand::Action(action) => Command::Action(action),
+            StoredCommand::Toggle => Command::Toggle,
+            StoredCommand::Input(bias) => Command::Input(bias),
         }
     }
 }
@@ -140,7 +164,6 @@ impl Bias {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::device::Level;
 
     #[test]
     fn parses_commands_and_their_text_form() {

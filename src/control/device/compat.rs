@@ -33,6 +33,9 @@ pub enum Feature {
     OutputWires,
     #[display("--set")]
     SetWires,
+    /// The output's board resolves a toggle.
+    #[display("toggle")]
+    Toggles,
 }
 
 impl Feature {
@@ -47,6 +50,7 @@ impl Feature {
             | Feature::Conditions
             | Feature::OutputWires
             | Feature::SetWires => 4,
+            Feature::Toggles => 5,
         }
     }
 }

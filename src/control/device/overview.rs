@@ -9,7 +9,7 @@ use super::report::is_zero;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
     Action, Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    KeyPart, Limit, ListedLine, WiringError, feedback,
+    KeyPart, Limit, ListedLine, PendingLevel, WiringError, feedback,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -26,6 +26,10 @@ pub struct Overview {
     pub protocol: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<Orphan>,
+    /// Since 0.4.0: all commands that wait for their board, by `board/name`. The name need not be
+    /// in `devices`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waiting: BTreeMap<String, PendingLevel>,
 }
 
 /// A rule or limit whose output does not exist. It applies to the next output that gets the name.
@@ -73,6 +77,10 @@ impl DeviceRegistry {
             notes: Vec::new(),
             protocol: BoardList::PROTOCOL,
             orphans: self.orphans(),
+            waiting: self
+                .waiting_commands()
+                .map(|(name, command)| (name.to_string(), command))
+                .collect(),
         }
     }
 }

@@ -134,7 +134,8 @@ impl BoardList {
     /// 3. It lists safe levels, and reports its outputs while the store is full.
     /// 4. It supports limits, `combine`, `keep`, `auto`, all conditions, set wires and wires from
     ///    outputs.
-    pub const PROTOCOL: u64 = 4;
+    /// 5. It resolves `toggle` in the key `set`.
+    pub const PROTOCOL: u64 = 5;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
         serde_json::from_slice(value).ok()

@@ -32,7 +32,7 @@ use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_node::member::Cluster;
 
 use super::clock::ClockMonitor;
-use super::command_result::{CommandError, CommandReply, Rejection, ReplyState};
+use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
 use super::guard_file::GuardFile;
 use super::handle::{
     AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
@@ -60,7 +60,7 @@ const PENDING_COMMANDS_MAX: usize = 1024;
 /// edges are processed.
 const EDGES_MAX: usize = 64;
 
-type ReplySender = Sender<Result<CommandReply, CommandError>>;
+pub(super) type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
 /// Runs until it is dropped. Outputs keep their levels until then.
 pub async fn run(
@@ -500,41 +500,54 @@ impl DeviceAgent {
         name: &str,
         command: LocalCommand,
         by: &CommandSender,
-        reply: ReplySender,
-    ) {
-        if let Err(rejection) = self.check_admission(name, by) {
-            let _ = reply.try_send(Err(rejection.into()));
-            return;
-        }
-
-        let action = match command {
-            LocalCommand::Action(action) => action,
-            LocalCommand::Toggle => self.controller.toggle_action(name),
-            LocalCommand::Press(is_on) => {
-                let result = self.press(name, is_on.into());
-                let _ = reply.try_send(result.map_err(CommandError::Rejected));
-                return;
-            }
-        };
+        reply: &ReplySender,
+    ) -> Result<(), Rejection> {
+        self.admit(name, command, by)?;
 
         let id = self.waiters.last_id + 1;
-        if let Err(failure) = self.controller.command(now, name, action, &by.name, id) {
-            let _ = reply.try_send(Err(Rejection::Device(failure).into()));
-            return;
+        match command {
+            LocalCommand::Action(action) => {
+                self.controller.command(now, name, action, &by.name, id)?
+            }
+            LocalCommand::Toggle => {
+                let action = self.controller.toggle_action(name);
+                self.controller.command(now, name, action, &by.name, id)?;
+            }
+            LocalCommand::PinLevel(level) => {
+                self.controller.write_pin(now, name, level, &by.name, id)?
+            }
+            LocalCommand::Press(is_on) => {
+                let _ = reply.try_send(Ok(self.press(name, is_on.into())?));
+                return Ok(());
+            }
         }
 
         // The controller responds later, with `Effect::Reply`.
         self.waiters.last_id = id;
-        self.waiters.commands.insert(id, reply);
+        self.waiters.commands.insert(id, reply.clone());
+        Ok(())
     }
 
-    /// Checks that the device can accept a command from this sender now.
-    fn check_admission(&self, name: &str, by: &CommandSender) -> Result<(), Rejection> {
+    /// Checks that the device can accept a command from this sender now. If too many clients wait,
+    /// "off" takes the place of the client that has waited longest.
+    fn admit(
+        &mut self,
+        name: &str,
+        command: LocalCommand,
+        by: &CommandSender,
+    ) -> Result<(), Rejection> {
         if !by.is_local && self.controller.is_wires_only(name) {
             return Err(Rejection::WiresOnly);
         }
-        if self.waiters.commands.len() >= PENDING_COMMANDS_MAX {
+        if self.waiters.commands.len() < PENDING_COMMANDS_MAX {
+            return Ok(());
+        }
+
+        if !command.makes_safe(&self.controller, name) {
             return Err(Rejection::Busy);
+        }
+        if let Some((_, oldest)) = self.waiters.commands.pop_first() {
+            let _ = oldest.try_send(Err(Uncertainty::Device(Failure::StillWaiting).into()));
         }
         Ok(())
     }

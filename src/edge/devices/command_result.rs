@@ -69,7 +69,7 @@ pub enum Rejection {
          switch the device"
     )]
     WiresOnly,
-    #[error("too many commands are waiting. Try again later")]
+    #[error("other commands are still waiting. Try again later")]
     Busy,
     #[error("this cluster has no board {board}")]
     NoSuchBoard { board: String },

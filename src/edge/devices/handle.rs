@@ -9,14 +9,16 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
-use solder_control::device::{Action, Bias, Failure, Level, Report};
+use solder_control::device::controller::Controller;
+use solder_control::device::{Action, Bias, Command, Failure, Level, Report};
 
-use super::agent::DeviceAgent;
-use super::command_result::{CommandError, CommandReply, Uncertainty};
+use super::agent::{DeviceAgent, ReplySender};
+use super::command_result::{CommandError, CommandReply, Rejection, Uncertainty};
+use super::gateway::CommandRequest;
 
 /// The capacity of the request queue. Each client waits for its response, so this counts concurrent
 /// clients.
@@ -37,6 +39,13 @@ pub struct CommandSender {
     pub is_local: bool,
 }
 
+impl CommandSender {
+    /// Any pigpio client. It may run on another machine.
+    pub(crate) fn pigpio() -> CommandSender {
+        CommandSender { name: "a program, by pigpio's protocol".to_owned(), is_local: false }
+    }
+}
+
 /// One step of a command, as this board's agent executes it. A press has two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LocalCommand {
@@ -44,6 +53,21 @@ pub(super) enum LocalCommand {
     Toggle,
     /// Presses (`true`) or releases (`false`) a simulated input.
     Press(bool),
+    /// A pigpio client's write. It is saved only once the client pauses.
+    PinLevel(Level),
+}
+
+impl LocalCommand {
+    /// See `Command::makes_safe`. Releasing a simulated input also counts.
+    pub(super) fn makes_safe(self, controller: &Controller, name: &str) -> bool {
+        let action = match self {
+            LocalCommand::Action(action) => action,
+            LocalCommand::Toggle => controller.toggle_action(name),
+            LocalCommand::Press(is_on) => return !is_on,
+            LocalCommand::PinLevel(level) => Action::Level(level),
+        };
+        Command::Action(action).makes_safe(controller.safe_level(name))
+    }
 }
 
 /// An operation of a pigpio client on a line. Lines are given by number, so 17 means `GPIO17`.
@@ -79,8 +103,8 @@ pub enum PinCall {
 pub enum PinError {
     /// The board has no such line.
     NoSuchLine,
-    /// Another program holds the line, the config or a limit forbids the operation, or the line can
-    /// only be on or off.
+    /// Another program holds the line, the line can only be on or off, or the command has failed,
+    /// for example because of a limit or an offline board.
     NotPermitted,
     /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,
@@ -145,14 +169,26 @@ impl AgentHandle {
     /// the hardware has the level, and the command would survive a power cut.
     pub(super) async fn execute(
         &self,
-        name: &str,
+        request: &CommandRequest,
         command: LocalCommand,
-        by: &CommandSender,
     ) -> Result<CommandReply, CommandError> {
-        let name = name.to_owned();
-        let by = by.clone();
-        let start = move |agent: &mut DeviceAgent, now, reply| {
-            agent.start_command(now, &name, command, &by, reply);
+        let name = request.device.name.clone();
+        let by = request.sender.clone();
+        let expires_at = request.expires_at();
+
+        let start = move |agent: &mut DeviceAgent, now, reply: ReplySender| {
+            // A request waits for as long as the agent takes to start.
+            let is_late =
+                Instant::now() >= expires_at && !command.makes_safe(&agent.controller, &name);
+            let started = if is_late {
+                Err(Rejection::Late)
+            } else {
+                agent.start_command(now, &name, command, &by, &reply)
+            };
+
+            if let Err(rejection) = started {
+                let _ = reply.try_send(Err(rejection.into()));
+            }
         };
 
         let reply = self.call_with_channel(1, start).await;
@@ -188,10 +224,18 @@ impl AgentHandle {
         self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
     }
 
-    /// Executes a call of a pigpio client. A call that has no result returns 0.
+    /// Executes a call of a pigpio client. A call that has no result returns 0. A call that sets a
+    /// level succeeds once the hardware has that level.
     pub async fn pin_call(&self, call: PinCall) -> Result<u32, PinError> {
-        let response = self.call(move |agent, now| agent.pin_call(now, call)).await;
-        response.unwrap_or(Err(PinError::NotPermitted))
+        let (reply, outcome) = bounded(1);
+        let response = self.call(move |agent, now| agent.pin_call(now, call, &reply)).await;
+        let value = response.unwrap_or(Err(PinError::NotPermitted))?;
+
+        // The channel closes without an outcome if the call has started no command.
+        match outcome.recv().await {
+            Ok(Err(_)) => Err(PinError::NotPermitted),
+            Ok(Ok(_)) | Err(_) => Ok(value),
+        }
     }
 
     /// Returns a channel with the current levels and all later changes. A slow receiver loses the

@@ -9,16 +9,16 @@
 //! The *agent* is the task that runs this board's devices. The *controller* is the state machine
 //! that tells the agent what to do. The [`View`] has the state of the devices of all boards.
 //!
-//! [`View::command`] is the entry point for commands, whichever board the device is on.
+//! The [`Gateway`] is the entry point for commands, whichever board the device is on.
 
 mod agent;
 mod check;
 mod cleanup;
 mod clock;
-mod command;
 mod command_result;
 pub mod dangling;
 mod fail_safe;
+mod gateway;
 mod guard_file;
 mod handle;
 mod hardware;
@@ -46,11 +46,11 @@ pub use solder_control::device::{Bias, Command};
 pub use self::agent::run;
 pub use self::check::{HardwareProblem, check_hardware};
 pub use self::cleanup::delete_published_keys;
-pub use self::command::IfOffline;
 pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
 pub use self::fail_safe::{drive_named_to_safe_levels, drive_to_safe_levels, retire_programs};
+pub use self::gateway::{CommandRequest, Gateway, IfOffline};
 pub use self::guard_file::{GuardFile, GuardFileError};
 pub use self::handle::{
     AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use solder_control::device::Level;
 
-use super::agent::DeviceAgent;
-use super::handle::{LevelMask, PinCall, PinError};
+use super::agent::{DeviceAgent, ReplySender};
+use super::handle::{CommandSender, LevelMask, LocalCommand, PinCall, PinError};
 use super::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The response to a successful call that has no result.
@@ -25,9 +25,14 @@ impl DeviceAgent {
     }
 
     /// Executes a call. Listeners receive all earlier edges before it returns, so a client can
-    /// distinguish them from later edges.
-    pub(super) fn pin_call(&mut self, now: Duration, call: PinCall) -> Result<u32, PinError> {
-        let result = self.dispatch_call(now, call);
+    /// distinguish them from later edges. If the call sets a level, `reply` receives the outcome.
+    pub(super) fn pin_call(
+        &mut self,
+        now: Duration,
+        call: PinCall,
+        reply: &ReplySender,
+    ) -> Result<u32, PinError> {
+        let result = self.dispatch_call(now, call, reply);
         self.run_controller();
         self.notify_listeners();
 
@@ -36,11 +41,16 @@ impl DeviceAgent {
         result
     }
 
-    fn dispatch_call(&mut self, now: Duration, call: PinCall) -> Result<u32, PinError> {
+    fn dispatch_call(
+        &mut self,
+        now: Duration,
+        call: PinCall,
+        reply: &ReplySender,
+    ) -> Result<u32, PinError> {
         match call {
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::MakeInput(line) => {
-                self.make_input(now, line)?;
+                self.make_input(now, line, reply)?;
                 Ok(self.is_output(line).into())
             }
             PinCall::MakeOutput(line) => {
@@ -58,22 +68,22 @@ impl DeviceAgent {
             PinCall::Read(line) => Ok(self.read_line(line)?.into()),
             PinCall::Write(line, level) => {
                 let name = self.require_output(line)?;
-                self.write_level(now, &name, level)?;
+                self.write_level(now, &name, level, reply)?;
                 self.end_pulses(now, line)?;
                 Ok(NO_RESULT)
             }
             PinCall::LevelMask => Ok(self.level_mask()),
             PinCall::SetDutyCycle(line, duty_cycle) => {
-                self.set_duty_cycle(now, line, duty_cycle)?;
+                self.set_duty_cycle(now, line, duty_cycle, reply)?;
                 Ok(NO_RESULT)
             }
             PinCall::DutyCycle(line) => self.duty_cycle(line),
             PinCall::SetServo(line, pulse) => {
-                self.set_servo(now, line, pulse)?;
+                self.set_servo(now, line, pulse, reply)?;
                 Ok(NO_RESULT)
             }
             PinCall::Servo(line) => self.servo(line),
-            PinCall::SetFrequency(line, hertz) => self.set_frequency(now, line, hertz),
+            PinCall::SetFrequency(line, hertz) => self.set_frequency(now, line, hertz, reply),
             PinCall::Frequency(line) => Ok(self.frequency(line)),
         }
     }
@@ -82,7 +92,12 @@ impl DeviceAgent {
         self.device_on_line(line).is_some_and(|name| self.devices[&name].is_output())
     }
 
-    fn make_input(&mut self, now: Duration, line: u32) -> Result<(), PinError> {
+    fn make_input(
+        &mut self,
+        now: Duration,
+        line: u32,
+        reply: &ReplySender,
+    ) -> Result<(), PinError> {
         // Scripts rely on this call to switch a free line off when they exit. A guarded line (with
         // a limit, `off --for` or `off --keep`) stays an output, so it is switched off here.
         if let Some(name) = self.device_on_line(line)
@@ -90,7 +105,7 @@ impl DeviceAgent {
             && self.controller.is_guarded(&name)
             && self.controller.level(&name).is_some_and(Level::is_on)
         {
-            self.write_level(now, &name, Level::OFF)?;
+            self.write_level(now, &name, Level::OFF, reply)?;
         }
 
         self.configure_line(line, |device| {
@@ -130,9 +145,7 @@ impl DeviceAgent {
         self.make_output(line)?;
         let name = self.device_on_line(line).ok_or(PinError::NoSuchLine)?;
 
-        // The client may run on another machine, so it cannot switch an output that only wires may
-        // switch while the board is cut off.
-        if !self.devices[&name].is_output() || self.controller.is_wires_only(&name) {
+        if !self.devices[&name].is_output() {
             return Err(PinError::NotPermitted);
         }
         Ok(name)
@@ -144,8 +157,16 @@ impl DeviceAgent {
         now: Duration,
         name: &str,
         level: Level,
+        reply: &ReplySender,
     ) -> Result<(), PinError> {
-        self.controller.write_pin(now, name, level).map_err(|_| PinError::NotPermitted)?;
+        self.start_command(
+            now,
+            name,
+            LocalCommand::PinLevel(level),
+            &CommandSender::pigpio(),
+            reply,
+        )
+        .map_err(|_| PinError::NotPermitted)?;
         self.run_controller();
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use solder_control::device::controller::Dimming;
 use solder_control::device::{EffectError, Level};
 
-use super::agent::DeviceAgent;
+use super::agent::{DeviceAgent, ReplySender};
 use super::handle::PinError;
 use super::hardware::HardwareError;
 use super::settings::{DeviceConfig, HardwareKind, Pwm, PwmTarget};
@@ -92,6 +92,7 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         duty: Level,
+        reply: &ReplySender,
     ) -> Result<(), PinError> {
         let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
         // A servo's level is a position within its pulse range, so convert through the pulse width.
@@ -105,7 +106,7 @@ impl DeviceAgent {
             None => return Err(PinError::NotPermitted),
         };
 
-        self.start_pulses(now, line, config, level)
+        self.start_pulses(now, line, config, level, reply)
     }
 
     /// Returns the duty cycle in millionths.
@@ -128,10 +129,11 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         pulse: Duration,
+        reply: &ReplySender,
     ) -> Result<(), PinError> {
         let config = PulseConfig { mode: PulseMode::Servo, ..self.pulse_config(line) };
         let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
-        self.start_pulses(now, line, config, channel.level(pulse))
+        self.start_pulses(now, line, config, channel.level(pulse), reply)
     }
 
     /// Returns the servo pulse width in microseconds.
@@ -148,6 +150,7 @@ impl DeviceAgent {
         now: Duration,
         line: u32,
         hertz: u32,
+        reply: &ReplySender,
     ) -> Result<u32, PinError> {
         let hertz = hertz.clamp(FREQUENCY_MIN_HZ, FREQUENCY_MAX_HZ);
         let config = PulseConfig { period: Some(period(hertz)), ..self.pulse_config(line) };
@@ -165,7 +168,7 @@ impl DeviceAgent {
         if let Ok(duty) = duty
             && self.duty_cycle(line)? != duty
         {
-            self.set_duty_cycle(now, line, Level::from_millionths(duty))?;
+            self.set_duty_cycle(now, line, Level::from_millionths(duty), reply)?;
         }
 
         Ok(self.frequency(line))
@@ -220,13 +223,14 @@ impl DeviceAgent {
         line: u32,
         config: PulseConfig,
         level: Level,
+        reply: &ReplySender,
     ) -> Result<(), PinError> {
         let name = self.require_output(line)?;
         self.set_simulated_dimming(&name, Dimming::Supported);
 
         // Set the level before the period. A servo rests while its pulse is too short, but would
         // turn if it were too long.
-        self.write_level(now, &name, level)?;
+        self.write_level(now, &name, level, reply)?;
         self.set_pulse_config(now, line, config)
     }
 

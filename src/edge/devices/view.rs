@@ -29,7 +29,7 @@ use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, KeyRow, Report}
 use solder_core::store::RevRecord;
 use solder_node::member::Cluster;
 
-use super::command::CommandLease;
+use super::gateway::CommandLease;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
 use super::key_reader::KeyReader;
@@ -174,7 +174,7 @@ impl View {
     }
 
     /// Reads a board's list, and the keys of its devices, from this server's own store.
-    pub(super) async fn read_board_keys(&self, board: &str) -> Result<Vec<RevRecord>, Error> {
+    async fn read_board_keys(&self, board: &str) -> Result<Vec<RevRecord>, Error> {
         let list_key = format!("{DEVICES}{board}");
         let device_prefix = format!("{list_key}/");
 

@@ -1,79 +1,192 @@
-//! Executes commands from the broker in background tasks, because some take seconds and must not
-//! block the session.
+//! Passes commands from the broker to the gateway in background tasks, because some take seconds
+//! and must not block the session.
+//!
+//! A *safe* command switches a known output off, or to its safe level. It starts immediately, and
+//! other commands cannot crowd it out.
+//!
+//! The commands for one device keep their order. A command replaces the earlier commands that have
+//! not been sent yet. But it first lets a safe command finish, and a toggle lets them all finish.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use smol::channel::{Receiver, bounded};
 use smol::lock::Semaphore;
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
-use solder_control::device::{Action, DeviceName};
+use solder_control::device::{DeviceName, DeviceRegistry, StoredCommand};
 
-use crate::devices::{Command, CommandSender, IfOffline, View};
+use super::session::IncomingMessage;
+use crate::devices::{Command, CommandRequest, CommandSender, View};
 
-/// The maximum number of devices with an unfinished command.
-const DEVICES_MAX: usize = 256;
+/// The maximum number of unfinished commands that are not safe.
+const UNFINISHED_MAX: usize = 256;
 
-/// The maximum number of commands that run concurrently.
+/// The maximum number of those commands that run concurrently.
 const RUNNING_MAX: usize = 16;
 
-/// How long a command may wait for its turn. After that it is dropped, because switching so late
-/// would surprise people.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of unfinished safe commands for one output.
+const SAFE_PER_OUTPUT_MAX: usize = 4;
+
+/// A command that may be older than this when it arrives is dropped. It includes the two seconds
+/// between pings.
+const ARRIVAL_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// How long a command waits for earlier commands for its device. A program can take much longer,
+/// but has received its command by then.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The client name that appears in `DeviceState::by`.
 const CLIENT_NAME: &str = "MQTT";
 
-/// The unfinished commands, at most one for each device.
 pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
-    /// Dropping a task cancels its command, but does not withdraw a command that was already sent.
-    tasks: BTreeMap<DeviceName, Task<()>>,
-    /// A command holds a permit while it runs.
+    /// In the order of arrival. A task runs to its end, so that it can withdraw its command.
+    tasks: Vec<(QueuedCommand, Task<()>)>,
+    /// A command that is not safe holds a permit while it runs.
     permits: Rc<Semaphore>,
+}
+
+#[derive(Clone)]
+struct QueuedCommand {
+    request: Rc<CommandRequest>,
+    is_safe: bool,
+    /// Closes when the command has finished.
+    finished: Receiver<()>,
 }
 
 impl CommandTasks {
     pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> CommandTasks {
-        CommandTasks {
-            view,
-            executor,
-            tasks: BTreeMap::new(),
-            permits: Rc::new(Semaphore::new(RUNNING_MAX)),
-        }
+        let permits = Rc::new(Semaphore::new(RUNNING_MAX));
+        CommandTasks { view, executor, tasks: Vec::new(), permits }
     }
 
-    /// Starts a command. Failures are only logged, because MQTT has no response to a command.
-    pub(super) fn spawn(&mut self, device: DeviceName, action: Action) {
-        self.tasks.retain(|_, task| !task.is_finished());
-        // The newest command for a device wins, so cancel the previous command.
-        self.tasks.remove(&device);
+    /// Starts the command in a message. Failures are only logged, because MQTT has no response to a
+    /// command.
+    pub(super) fn receive(
+        &mut self,
+        device: DeviceName,
+        message: &IncomingMessage,
+        registry: Option<&DeviceRegistry>,
+    ) {
+        let Some(request) = parse_request(device, message) else { return };
+        let device = &request.device;
+        let is_safe = registry.is_some_and(|registry| {
+            request.command.makes_safe(registry.safe_level(device))
+                && registry.state(device).is_some()
+        });
 
-        if self.tasks.len() >= DEVICES_MAX {
+        self.tasks.retain(|(_, task)| !task.is_finished());
+        if is_safe {
+            self.limit_safe_commands(device);
+        } else if self.tasks.iter().filter(|(queued, _)| !queued.is_safe).count() >= UNFINISHED_MAX
+        {
             log::warn!(
-                "dropping an MQTT command for {device}: {DEVICES_MAX} other commands are still in \
-                 progress"
+                "dropping an MQTT command for {device}: {UNFINISHED_MAX} other commands are still \
+                 in progress"
             );
             return;
         }
 
-        let command = run_command(self.view.clone(), self.permits.clone(), device.clone(), action);
-        let task = self.executor.spawn(command);
-        self.tasks.insert(device, task);
+        self.spawn(request, is_safe);
+    }
+
+    /// Frees a place for a safe command. The oldest commands continue, so that they can succeed.
+    fn limit_safe_commands(&mut self, device: &DeviceName) {
+        let mut count = 0;
+        self.tasks.retain(|(queued, _)| {
+            if !queued.is_safe || queued.request.device != *device {
+                return true;
+            }
+            count += 1;
+            count < SAFE_PER_OUTPUT_MAX
+        });
+    }
+
+    fn spawn(&mut self, request: CommandRequest, is_safe: bool) {
+        let mut awaited = Vec::new();
+        for (earlier, _) in &self.tasks {
+            if earlier.request.device != request.device {
+                continue;
+            }
+            if earlier.is_safe || request.command == Command::Toggle {
+                awaited.push(earlier.clone());
+            } else {
+                earlier.request.is_replaced.set(true);
+            }
+        }
+
+        let request = Rc::new(request);
+        let (running, finished) = bounded(1);
+        let queued = QueuedCommand { request: request.clone(), is_safe, finished };
+
+        let view = self.view.clone();
+        let permits = self.permits.clone();
+        let task = self.executor.spawn(async move {
+            if is_safe {
+                execute(&view, &request).await;
+            } else {
+                wait_for_earlier(awaited, &request).await;
+                let _permit = permits.acquire().await;
+                execute(&view, &request).await;
+            }
+            drop(running);
+        });
+        self.tasks.push((queued, task));
     }
 }
 
-async fn run_command(view: View, permits: Rc<Semaphore>, device: DeviceName, action: Action) {
-    let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
-        log::warn!("dropping an MQTT command for {device}: other commands took too long");
-        return;
+/// Returns `None` if the command is invalid or may be too old.
+fn parse_request(device: DeviceName, message: &IncomingMessage) -> Option<CommandRequest> {
+    // A retained command may be arbitrarily old.
+    if message.is_retained {
+        return None;
+    }
+
+    let given_at = message.not_before;
+    let problem = match StoredCommand::parse(&String::from_utf8_lossy(&message.payload)) {
+        Err(error) => error.to_string(),
+        Ok(StoredCommand::Input(_)) => "MQTT cannot make a line an input".to_owned(),
+        Ok(_) if given_at.elapsed() > ARRIVAL_AGE_MAX => {
+            format!("the connection to the broker stalled for {} s", given_at.elapsed().as_secs())
+        }
+        Ok(command) => {
+            let sender = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
+            let request = CommandRequest::new(device, command.into(), sender);
+            return Some(CommandRequest { given_at, ..request });
+        }
     };
 
-    let sender = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
-    let result = view.command(&device, &Command::Action(action), &sender, IfOffline::Fail).await;
-    if let Err(failure) = result {
-        log::warn!("an MQTT command for {device} failed: {failure}");
+    log::warn!("dropping an MQTT command for {device}: {problem}");
+    None
+}
+
+/// Waits for the earlier commands, and replaces those that take too long. A toggle replaces none,
+/// because it depends on them.
+async fn wait_for_earlier(earlier: Vec<QueuedCommand>, request: &CommandRequest) {
+    let all_finished = async {
+        for command in &earlier {
+            let _ = command.finished.recv().await;
+        }
+    };
+
+    if request.command == Command::Toggle {
+        all_finished.await;
+    } else if within(ORDER_TIMEOUT, all_finished).await.is_none() {
+        for command in &earlier {
+            command.request.is_replaced.set(true);
+        }
+    }
+}
+
+/// The gateway drops a command that has waited too long.
+async fn execute(view: &View, request: &CommandRequest) {
+    // Boxed, so that a command needs little memory while it waits.
+    match Box::pin(view.gateway().execute(request)).await {
+        Err(error) if !request.is_replaced.get() => {
+            log::warn!("an MQTT command for {} failed: {error}", request.device);
+        }
+        _ => {}
     }
 }

@@ -4,7 +4,7 @@
 //! ```text
 //!   devices::View --DeviceRegistry--> Reconciler --messages that differ--> Session --> broker
 //!                                         ^---------retained messages-----    |
-//!   devices::View <-------- CommandTasks <---------------commands-------------'
+//!   devices::Gateway <----- CommandTasks <---------------commands-------------'
 //! ```
 //!
 //! A *retained* message is stored by the broker, and sent to every later subscriber of its topic.

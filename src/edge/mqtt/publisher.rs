@@ -23,7 +23,7 @@ use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
-use solder_control::device::{Action, ChangeSet, DeviceName};
+use solder_control::device::ChangeSet;
 use solder_node::member::Cluster;
 
 use super::Broker;
@@ -45,12 +45,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The topic on which Home Assistant announces that it has started.
 const BIRTH_TOPIC: &str = "homeassistant/status";
-
-/// The maximum number of commands that are queued while retained messages are read.
-const COMMANDS_MAX: usize = 256;
-
-/// A command that may be older than this is dropped. It includes the two seconds between pings.
-const COMMAND_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The pause between attempts to reach a quorum.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -242,7 +236,7 @@ impl MqttPublisher {
         Err(SessionError::LoginRejected)
     }
 
-    /// Reads all retained messages. Commands that arrive in the meantime are handled afterwards.
+    /// Reads all retained messages. Commands that arrive in the meantime do not wait for that.
     async fn read_retained(
         &mut self,
         session: &mut BrokerSession,
@@ -253,10 +247,19 @@ impl MqttPublisher {
         filters.push(CONFIG_FILTER.to_owned());
         self.reconciler.clear_retained();
 
-        let mut deferred = Vec::new();
+        let mut is_prefix_taken = false;
         let on_message = |message: IncomingMessage| {
-            if is_command_or_owner(&topics, &message.topic) && deferred.len() < COMMANDS_MAX {
-                deferred.push(message);
+            if message.topic == topics.owner() {
+                is_prefix_taken |= claim.is_other_owner(&message.payload);
+            } else if let Some(Topic::Device(device, TopicPart::Set)) = topics.parse(&message.topic)
+            {
+                if !is_prefix_taken {
+                    self.commands.receive(
+                        device,
+                        &message,
+                        self.subscription.registry().as_deref(),
+                    );
+                }
             } else if message.is_retained {
                 self.reconciler.record_retained(&message.topic, &message.payload);
             } else {
@@ -270,8 +273,8 @@ impl MqttPublisher {
         // The broker would send back every message of this board.
         session.unsubscribe(&filters).await?;
 
-        for message in &deferred {
-            self.handle_message(claim, message)?;
+        if is_prefix_taken {
+            return Err(SessionError::PrefixTaken { prefix: claim.prefix.clone() });
         }
         Ok(())
     }
@@ -367,17 +370,14 @@ impl MqttPublisher {
         claim: &PrefixClaim,
         message: &IncomingMessage,
     ) -> Result<FollowUp, SessionError> {
-        let IncomingMessage { topic, payload, is_retained, not_before } = message;
+        let IncomingMessage { topic, payload, is_retained, .. } = message;
         let topics = self.reconciler.topics();
         if *topic == topics.owner() && claim.is_other_owner(payload) {
             return Err(SessionError::PrefixTaken { prefix: claim.prefix.clone() });
         }
 
         if let Some(Topic::Device(device, TopicPart::Set)) = topics.parse(topic) {
-            // Ignore a retained command, because it may be arbitrarily old.
-            if !is_retained {
-                self.spawn_command(device, payload, not_before.elapsed());
-            }
+            self.commands.receive(device, message, self.subscription.registry().as_deref());
             return Ok(FollowUp::Nothing);
         }
 
@@ -395,29 +395,6 @@ impl MqttPublisher {
         }
 
         Ok(FollowUp::Nothing)
-    }
-
-    /// Starts a command, unless it is invalid or may be too old. `age_max` is an upper bound on its
-    /// age.
-    fn spawn_command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
-        match Action::parse(&String::from_utf8_lossy(text)) {
-            Ok(_) if age_max > COMMAND_AGE_MAX => {
-                log::warn!(
-                    "dropping an MQTT command for {device}: the connection to the broker stalled \
-                     for {} s",
-                    age_max.as_secs()
-                );
-            }
-            Ok(action) => self.commands.spawn(device, action),
-            Err(error) => log::warn!("dropping an MQTT command for {device}: {error}"),
-        }
-    }
-}
-
-fn is_command_or_owner(topics: &Topics, topic: &str) -> bool {
-    match topics.parse(topic) {
-        Some(parsed) => matches!(parsed, Topic::Device(_, TopicPart::Set)),
-        None => topic == topics.owner(),
     }
 }
 

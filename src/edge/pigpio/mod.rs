@@ -3,14 +3,14 @@
 //!
 //! ```text
 //!   TCP --PigpioRequest--> Session --PinCall--> PinBackend --+--> Local:  this board's devices
-//!                             ^                     | levels '--> Remote: another board's keys
+//!                             ^                     | levels '--> Remote: the gateway
 //!                             |                     v
 //!                             '---Notification-- Notifier
 //! ```
 //!
-//! - For this board's lines, writes take effect immediately, and a later read returns the written
-//!   level. The level is published to the cluster after two seconds without a write. For another
-//!   board's lines, each write is a command that goes through the cluster.
+//! - A write succeeds once the hardware has the level. For this board's lines, the level is
+//!   published to the cluster after two seconds without a write. For another board's lines, each
+//!   write is a command that goes through the gateway.
 //! - A command number outside pigpio's range closes the connection. This keeps a web page from
 //!   smuggling a command inside another protocol, such as HTTP.
 //! - pigpiod's file and shell commands are never served.

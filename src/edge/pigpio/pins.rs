@@ -12,7 +12,7 @@ use crate::devices::{AgentHandle, LevelMask, PinCall, PinError};
 pub enum PinBackend {
     /// This board's lines, reached through the agent: the task that drives the board's devices.
     Local(AgentHandle),
-    /// Another board's lines, reached through the keys of its devices.
+    /// Another board's lines, reached through the gateway.
     Remote(Rc<RemoteBoard>),
 }
 

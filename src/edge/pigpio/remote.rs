@@ -1,43 +1,39 @@
-//! Executes pigpio calls on another board, through the keys of that board's devices.
+//! Executes pigpio calls on another board.
 //!
 //! A *free line* is a GPIO line that no device in the board's config uses. It is addressed as a
 //! device named `GPIO<number>`. To *claim* it is to send it a command that makes it an input or
 //! output.
 //!
-//! A command is a write to the device's `set` key. The other board publishes a
-//! *report* with the device's state and the revision of the last command that it has processed.
-//! Reads are served from a cache of those reports.
+//! Commands go through the gateway. Reads are served from a cache of the *reports* in which the
+//! other board publishes the states of its devices.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::signal::within;
-use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
-use solder_control::device::txn::put;
-use solder_control::device::{
-    Action, BoardList, DEVICES, DeviceName, KeyPart, Level, Priority, Report, StoredCommand,
-    parse_level,
-};
+use solder_base::logging::RateLimit;
+use solder_base::signal::Signal;
+use solder_base::types::{Error, KeyRange, Revision};
+use solder_control::device::{Action, DEVICES, DeviceName, KeyPart, Level, Report, parse_level};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, into_events};
+use solder_node::member::into_events;
 
 use super::notifier::CHANGES_MAX;
-use crate::devices::{Bias, LevelMask, PinCall, PinError};
+use crate::devices::{
+    Bias, Command, CommandError, CommandRequest, CommandSender, LevelMask, PinCall, PinError,
+    Rejection, View,
+};
 
 /// The commands that give a free line its direction.
-const MAKE_INPUT: StoredCommand = StoredCommand::Input(Bias::AsIs);
-const MAKE_OUTPUT: StoredCommand = StoredCommand::Action(Action::Level(Level::OFF));
+const MAKE_INPUT: Command = Command::Input(Bias::AsIs);
+const MAKE_OUTPUT: Command = Command::Action(Action::Level(Level::OFF));
 
 /// The frequency in hertz that pigpio reports for lines without PWM.
 const DEFAULT_FREQUENCY_HZ: u32 = 800;
-
-/// How long another board may take to turn a free line into a device.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before an output becomes an input. Within this time, a client can cancel the change by
 /// requesting an output again.
@@ -46,37 +42,19 @@ const INPUT_DELAY: Duration = Duration::from_secs(2);
 /// The pause before a watch that has ended is started again.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Both ends of a channel.
-struct Channel<T> {
-    sender: Sender<T>,
-    receiver: Receiver<T>,
-}
-
-impl<T> Channel<T> {
-    fn new(capacity: usize) -> Channel<T> {
-        let (sender, receiver) = bounded(capacity);
-        Channel { sender, receiver }
-    }
-}
-
-/// A proxy for the lines of another board. It caches that board's reports, and sends commands
-/// through the cluster.
+/// A proxy for the lines of another board.
 pub struct RemoteBoard {
-    cluster: Cluster,
+    view: View,
     board: String,
     /// The cached state of each line, by line number.
     lines: RefCell<BTreeMap<u32, RemoteLine>>,
-    /// Lines that the board does not have, or does not allow clients to use.
-    unavailable: RefCell<BTreeSet<u32>>,
-    /// Calls wait on this channel for the next report. Each report closes the channel and replaces
-    /// it.
-    next_change: RefCell<Channel<()>>,
     /// Carries the levels of all lines to the notifier, which sends them to pigpio clients.
-    changes: Channel<LevelMask>,
-    /// Free lines that are outputs, and that clients have asked to become inputs.
-    pending_inputs: RefCell<BTreeSet<u32>>,
-    /// The lines of `pending_inputs`, queued in the order of the calls.
-    input_queue: Channel<u32>,
+    change_sender: Sender<LevelMask>,
+    changes: Receiver<LevelMask>,
+    /// Free lines that are outputs, each with the time when a client asked to make it an input.
+    pending_inputs: RefCell<BTreeMap<u32, Instant>>,
+    input_added: Signal,
+    log_limit: RefCell<RateLimit<String>>,
 }
 
 /// The cached state of one line of the other board.
@@ -85,12 +63,8 @@ struct RemoteLine {
     name: String,
     is_output: bool,
     is_on: bool,
-    /// A limit keeps the output off, so the board would reject any other level.
-    is_limited: bool,
-    /// The revision of the newest command that the board has processed.
+    /// The revision of the report that this state comes from.
     revision: Revision,
-    /// This state comes from a write on this server, and the board has not reported it yet.
-    is_unconfirmed: bool,
 }
 
 impl RemoteLine {
@@ -110,22 +84,23 @@ fn parse_line_name(name: &str) -> Option<u32> {
 }
 
 impl RemoteBoard {
-    pub fn new(cluster: Cluster, board: &str) -> Rc<RemoteBoard> {
+    pub fn new(view: View, board: &str) -> Rc<RemoteBoard> {
+        let (change_sender, changes) = bounded(CHANGES_MAX);
         Rc::new(RemoteBoard {
-            cluster,
+            view,
             board: board.to_owned(),
             lines: RefCell::default(),
-            unavailable: RefCell::default(),
-            next_change: RefCell::new(Channel::new(1)),
-            changes: Channel::new(CHANGES_MAX),
+            change_sender,
+            changes,
             pending_inputs: RefCell::default(),
-            input_queue: Channel::new(CHANGES_MAX),
+            input_added: Signal::new(),
+            log_limit: RefCell::new(RateLimit::backing_off()),
         })
     }
 
     /// Returns a channel that receives the levels of all lines whenever they may have changed.
     pub(super) fn subscribe(&self) -> Receiver<LevelMask> {
-        self.changes.receiver.clone()
+        self.changes.clone()
     }
 
     /// Executes a call. Calls that only change something return 0.
@@ -162,7 +137,7 @@ impl RemoteBoard {
     /// Returns true if the line is an output that is not about to become an input.
     fn is_output(&self, line: u32) -> bool {
         let is_output = self.cached(line).is_some_and(|cached| cached.is_output);
-        is_output && !self.pending_inputs.borrow().contains(&line)
+        is_output && !self.pending_inputs.borrow().contains_key(&line)
     }
 
     async fn read(&self, line: u32) -> Result<u32, PinError> {
@@ -175,26 +150,11 @@ impl RemoteBoard {
     }
 
     async fn write(&self, line: u32, level: Level) -> Result<u32, PinError> {
-        let is_limited = self.cached(line).is_some_and(|cached| cached.is_limited);
-        if is_limited && level.is_on() {
-            return Err(PinError::NotPermitted);
-        }
-
-        let name = match self.cached(line) {
-            Some(cached) => cached.name,
-            None => self.device_on_line(line).await.ok_or(PinError::NoSuchLine)?,
-        };
-        let command = StoredCommand::Action(Action::Level(level));
-        let revision = self.send_command(&name, command).await?;
-
-        // Cache the state that the board is about to report.
-        let is_on = level.is_on();
-        let written =
-            RemoteLine { name, is_output: true, is_on, is_limited, revision, is_unconfirmed: true };
-        self.lines.borrow_mut().insert(line, written);
         self.pending_inputs.borrow_mut().remove(&line);
 
-        self.notify_levels();
+        let name = self.device_on_line(line).await?;
+        let request = self.request(&name, Command::Action(Action::Level(level)));
+        self.execute(&request).await.map_err(|_| PinError::NotPermitted)?;
         Ok(0)
     }
 
@@ -202,9 +162,11 @@ impl RemoteBoard {
     async fn make_input(&self, line: u32) -> Result<u32, PinError> {
         match self.cached(line) {
             Some(cached) if cached.is_output && cached.is_free(line) => {
-                self.pending_inputs.borrow_mut().insert(line);
-                // If the queue is full, the line stays an output until the next such call.
-                let _ = self.input_queue.sender.try_send(line);
+                let request = self.request(&cached.name, MAKE_INPUT);
+                self.view.gateway().check(&request).await.map_err(|_| PinError::NotPermitted)?;
+
+                self.pending_inputs.borrow_mut().entry(line).or_insert_with(Instant::now);
+                self.input_added.notify();
                 Ok(0)
             }
             Some(cached) => Ok(cached.is_output.into()),
@@ -230,73 +192,83 @@ impl RemoteBoard {
         }
 
         match bias {
-            Bias::PullUp | Bias::PullDown => self.claim(line, StoredCommand::Input(bias)).await,
+            Bias::PullUp | Bias::PullDown => self.claim(line, Command::Input(bias)).await,
             // gpiozero removes a line's pull before it sets a new one, and the floating input would
             // look pressed in between.
             Bias::None | Bias::AsIs => Ok(0),
         }
     }
 
-    /// Returns the device that uses the line according to the board's list, or else the name of the
-    /// free line. Returns `None` if the board has published no list.
-    async fn device_on_line(&self, line: u32) -> Option<String> {
-        let key = KeyRange::single(BoardList::key(&self.board));
-        let (rows, _) = self.cluster.read_local(key).await.ok()?;
-        let list = BoardList::parse(&rows.first()?.value)?;
-
+    /// Returns the name of the device that uses the line, or else the name of the free line.
+    async fn device_on_line(&self, line: u32) -> Result<String, PinError> {
+        let registry = self
+            .view
+            .read_boards([self.board.as_str()])
+            .await
+            .map_err(|_| PinError::NotPermitted)?;
         let line = line_name(line);
-        for (name, device) in list.devices.unwrap_or_default() {
-            if device.line == line {
-                return Some(name);
+
+        for (device, state) in registry.devices() {
+            if device.board == self.board && state.line == line {
+                return Ok(device.name);
             }
         }
-        Some(line)
+
+        let list = registry.list(&self.board).ok_or(PinError::NoSuchLine)?;
+        let exists = list.lines.iter().any(|listed| listed.name == line);
+        if exists { Ok(line) } else { Err(PinError::NoSuchLine) }
     }
 
-    /// Asks the board to make a free line an input or output. Waits for the result, because clients
-    /// usually read the line next.
-    async fn claim(&self, line: u32, command: StoredCommand) -> Result<u32, PinError> {
-        self.unavailable.borrow_mut().remove(&line);
+    /// Asks the board to make a free line an input or output.
+    async fn claim(&self, line: u32, command: Command) -> Result<u32, PinError> {
+        let name = self.device_on_line(line).await?;
+        let request = self.request(&name, command);
 
-        let revision = match self.device_on_line(line).await {
-            Some(name) if name == line_name(line) => self.send_command(&name, command).await?,
-            // The line may belong to a configured device that has not been reported yet. The board
-            // would reject a command for it.
-            _ => Revision(0),
-        };
+        // A configured device keeps its direction. Its report may not be in the cache yet.
+        if name != line_name(line) {
+            self.read_report(&request.device).await;
+            return self.cached(line).map(|_| 0).ok_or(PinError::NoSuchLine);
+        }
 
-        // With revision 0, no command was sent, and any report of the line ends the wait.
-        within(CLAIM_TIMEOUT, self.wait_for_report(line, revision)).await;
-
-        if self.lines.borrow().contains_key(&line) { Ok(0) } else { Err(PinError::NoSuchLine) }
-    }
-
-    /// Waits until the board has processed the command at `revision`, or has rejected the line.
-    async fn wait_for_report(&self, line: u32, revision: Revision) {
-        loop {
-            let is_processed =
-                self.lines.borrow().get(&line).is_some_and(|cached| cached.revision >= revision);
-            if is_processed || self.unavailable.borrow().contains(&line) {
-                return;
-            }
-
-            let changed = self.next_change.borrow().receiver.clone();
-            let _ = changed.recv().await;
+        match self.execute(&request).await {
+            Ok(()) => Ok(0),
+            Err(CommandError::Rejected(Rejection::Device(_))) => Err(PinError::NoSuchLine),
+            Err(_) => Err(PinError::NotPermitted),
         }
     }
 
-    /// Writes a command to a device's `set` key, and returns the revision of that write.
-    async fn send_command(&self, name: &str, command: StoredCommand) -> Result<Revision, PinError> {
-        let device = DeviceName::new(&self.board, name);
-        let value = command.to_string();
-        let success = vec![put(device.key(&KeyPart::Set), value.as_str(), LeaseId::NONE)];
+    fn request(&self, name: &str, command: Command) -> CommandRequest {
+        CommandRequest::new(DeviceName::new(&self.board, name), command, CommandSender::pigpio())
+    }
 
-        match self.cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await {
-            Ok(committed) => Ok(committed.revision),
-            Err(error) => {
-                log::warn!("cannot switch {device}: {error}");
-                Err(PinError::NotPermitted)
+    /// Executes a command. The cache then has its result, because clients often read the line next.
+    async fn execute(&self, request: &CommandRequest) -> Result<(), CommandError> {
+        // Boxed, so that each connection does not hold the memory for a command.
+        if let Err(error) = Box::pin(self.view.gateway().execute(request)).await {
+            // pigpio's error codes cannot carry the reason.
+            if self
+                .log_limit
+                .borrow_mut()
+                .try_acquire_for(error.to_string(), Instant::now())
+                .is_some()
+            {
+                log::warn!("a pigpio command for {} failed: {error}", request.device);
             }
+            return Err(error);
+        }
+
+        self.read_report(&request.device).await;
+        Ok(())
+    }
+
+    /// Caches a device's report without waiting for the watch.
+    async fn read_report(&self, device: &DeviceName) {
+        let key = KeyRange::single(device.key(&KeyPart::Info));
+        if let Ok((rows, _)) = self.view.cluster().read_local(key).await
+            && let Some(row) = rows.first()
+        {
+            self.apply_record(row);
+            self.notify_levels();
         }
     }
 
@@ -313,19 +285,26 @@ impl RemoteBoard {
     fn notify_levels(&self) {
         // The notifier listens for as long as `self` exists. If the queue is full, the oldest
         // change is dropped.
-        let _ = self.changes.sender.force_send(self.levels());
+        let _ = self.change_sender.force_send(self.levels());
     }
 
     /// Turns outputs into inputs after a delay, if clients still want that. gpiozero first makes
     /// every line an input, even a line that drives a lamp that is on.
     async fn apply_pending_inputs(&self) {
-        while let Ok(line) = self.input_queue.receiver.recv().await {
-            Timer::after(INPUT_DELAY).await;
+        loop {
+            let oldest = self.pending_inputs.borrow().iter().map(|(&line, &at)| (at, line)).min();
+            let Some((given_at, line)) = oldest else {
+                self.input_added.notified().await;
+                continue;
+            };
+            Timer::at(given_at + INPUT_DELAY).await;
 
-            if self.pending_inputs.borrow().contains(&line) {
-                // The error is already logged, and the client sees that the line is still an
-                // output.
-                let _ = self.claim(line, MAKE_INPUT).await;
+            let is_still_wanted = self.pending_inputs.borrow().get(&line) == Some(&given_at);
+            if is_still_wanted {
+                // After an error, the client sees that the line is still an output.
+                let request =
+                    CommandRequest { given_at, ..self.request(&line_name(line), MAKE_INPUT) };
+                let _ = self.execute(&request).await;
                 self.pending_inputs.borrow_mut().remove(&line);
             }
         }
@@ -347,7 +326,7 @@ impl RemoteBoard {
 
     async fn watch(&self) -> Result<(), Error> {
         let range = KeyRange::prefix(format!("{DEVICES}{}/", self.board).as_bytes());
-        let (rows, mut stream) = self.cluster.follow(range).await?;
+        let (rows, mut stream) = self.view.cluster().follow(range).await?;
         for row in &rows {
             self.apply_record(row);
         }
@@ -362,46 +341,22 @@ impl RemoteBoard {
         Ok(())
     }
 
-    /// Applies a changed device key to the cache, and wakes the calls that wait for a report.
+    /// Applies a changed device key to the cache.
     fn apply_record(&self, record: &RevRecord) {
         let Some((device, KeyPart::Info)) = DeviceName::from_key(&record.key) else { return };
         // An offline board keeps its last known levels.
         let Some(report) = Report::parse(&record.value) else { return };
+        let Some(line) = parse_line_name(&report.device.line) else { return };
+        let Ok(level) = parse_level(&report.state) else { return };
 
-        if let Some(line) = parse_line_name(&report.device.line)
-            && let Ok(level) = parse_level(&report.state)
-        {
-            let limit = report.control.as_ref().and_then(|control| control.row(Priority::Limit));
-            let reported = RemoteLine {
-                name: device.name,
-                is_output: report.device.is_output(),
-                is_on: level.is_on(),
-                is_limited: limit.is_some_and(|limit| !limit.level.is_empty()),
-                revision: Revision(i64::try_from(report.set).unwrap_or_default()),
-                is_unconfirmed: false,
-            };
-            self.cache_report(line, reported);
-        } else if report.device.line.is_empty()
-            && let Some(line) = parse_line_name(&device.name)
-        {
-            // The device is named after a free line, but the board could not provide that line.
-            self.unavailable.borrow_mut().insert(line);
+        // `read_report` can be ahead of the watch.
+        let revision = record.rev.main;
+        if self.cached(line).is_some_and(|cached| cached.revision > revision) {
+            return;
         }
 
-        // Dropping the old sender closes its channel, which wakes the waiting calls.
-        self.next_change.replace(Channel::new(1));
-    }
-
-    /// Caches a line's reported state. Ignores a report that is older than the newest write,
-    /// because it would briefly undo that write.
-    fn cache_report(&self, line: u32, reported: RemoteLine) {
-        let mut lines = self.lines.borrow_mut();
-        let is_stale = lines
-            .get(&line)
-            .is_some_and(|cached| cached.is_unconfirmed && cached.revision > reported.revision);
-
-        if !is_stale {
-            lines.insert(line, reported);
-        }
+        let is_output = report.device.is_output();
+        let reported = RemoteLine { name: device.name, is_output, is_on: level.is_on(), revision };
+        self.lines.borrow_mut().insert(line, reported);
     }
 }

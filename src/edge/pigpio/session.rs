@@ -369,12 +369,17 @@ impl PigpioServer {
         Ok(levels)
     }
 
-    /// Writes `level` to each line in the bit mask `lines`.
+    /// Writes `level` to each line in the bit mask `lines`. A line that fails does not keep the
+    /// other lines from being switched off.
     async fn write_bank(&self, lines: u32, level: Level, session: &mut Session) -> CommandResult {
+        let mut result = Ok(0);
         for line in (0..USER_LINES).filter(|&line| has_line(lines, line)) {
-            self.write(line, level, session).await?;
+            result = result.and(self.write(line, level, session).await);
+            if result.is_err() && level.is_on() {
+                break;
+            }
         }
-        Ok(0)
+        result
     }
 
     /// Returns a line's duty cycle, scaled to its PWM range and rounded to the nearest step.

@@ -1,5 +1,5 @@
-//! The extension point for keys with a special meaning. The KV handlers and the authorization code
-//! treat all keys alike, and call this module to add permissions to a request or to rewrite it.
+//! The permissions for keys with a special meaning. The authorization code treats all keys alike,
+//! and calls this module. `key_writes` carries out a write once it is authorized.
 //!
 //! Only the keys under `devices/` have such rules. The rules also apply in builds without the
 //! `gpio` feature, because other boards of the cluster may have devices.
@@ -16,19 +16,16 @@
 //! without the root role. The quota reserve is the last tenth of the store's quota, which limited
 //! access tokens may not fill.
 
-use solder_base::types::{
-    AuthError, Bytes, Command, KeyRange, PutRequest, Revision, TxnOp, TxnRequest,
-};
+use solder_base::types::{AuthError, Bytes, KeyRange, Revision};
 use solder_client::rpc::WireEnds;
 use solder_control::device::{
-    DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write, txn,
+    DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write,
 };
 use solder_node::auth::Need;
 
 use super::Api;
 use super::auth::{Caller, Needs, describe_range};
-use super::codec::{ApiError, ApiResult, Code};
-pub(super) use super::devices::put_without_quorum;
+use super::codec::{ApiError, ApiResult};
 
 /// The maximum length of a device command or a `combine` mode.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
@@ -36,18 +33,8 @@ pub(super) const COMMAND_BYTES_MAX: usize = 256;
 /// The maximum length of a wire or a schedule, which can list many conditions and times.
 const AUTOMATION_BYTES_MAX: usize = 1024;
 
-/// Returns the permission that a put to `key` needs in addition to writing the key.
-pub(super) fn extra_need(key: &[u8]) -> Option<Need> {
-    match DeviceName::from_key(key)? {
-        // A wire reveals the input's state through the output.
-        (_, KeyPart::Wire(input)) => Some(read_state(&input)),
-        _ => None,
-    }
-}
-
-/// Returns the needs of a put that depend on its value. Only device commands may use the quota
-/// reserve.
-pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
+/// Returns what a put needs. Only device commands may use the quota reserve.
+pub(super) fn put_needs(key: &[u8], value: &[u8]) -> Needs {
     let part = DeviceName::from_key(key).map(|(_, part)| part);
     let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
     let bytes_max = match &part {
@@ -56,12 +43,13 @@ pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
         _ => usize::MAX,
     };
 
-    // A condition also reveals its device's state through the output.
+    // A wire's input and a condition's device reveal their states through the output.
     let inputs = match &part {
         Some(part) if part.is_automation() => inputs_of(part, &String::from_utf8_lossy(value)),
         _ => Vec::new(),
     };
-    let needs = inputs.iter().map(read_state).collect();
+    let mut needs = vec![Need::Write(KeyRange::single(key))];
+    needs.extend(inputs.iter().map(read_state));
 
     Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
 }
@@ -77,37 +65,6 @@ pub(super) fn explain_oversized(name: &str) -> String {
         "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
          {AUTOMATION_BYTES_MAX} bytes to a schedule or a wire"
     )
-}
-
-/// Rejects a write that attaches a lease to a limit, whoever sends it. The limit would disappear
-/// with the lease, and the output would come on.
-///
-/// The state machine must not make this check, because older members apply such a write.
-pub(super) fn check_leases(command: &Command) -> ApiResult {
-    let has_leased_limit = match command {
-        Command::Put(put) => is_leased_limit(put),
-        Command::Txn(txn) => contains_leased_limit(txn),
-        _ => false,
-    };
-
-    if has_leased_limit {
-        let reason = "a limit cannot have a lease, because it must not expire. Write the key \
-                      without a lease or TTL";
-        return Err(ApiError::new(Code::InvalidArgument, reason));
-    }
-    Ok(())
-}
-
-fn contains_leased_limit(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match op {
-        TxnOp::Put(put) => is_leased_limit(put),
-        TxnOp::Txn(nested) => contains_leased_limit(nested),
-        TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
-    })
-}
-
-fn is_leased_limit(put: &PutRequest) -> bool {
-    !put.lease.is_none() && is_limit_key(&put.key)
 }
 
 fn is_limit_key(key: &[u8]) -> bool {
@@ -159,25 +116,8 @@ async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
     }
 }
 
-/// Returns an operation to run in the same transaction as `put`. For a device command from an
-/// authenticated client, it records the client's name, for messages such as "off since 07:30, by
-/// access phone".
-pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Option<TxnOp> {
-    if matches!(caller, Caller::Trusted | Caller::Unauthenticated(_)) {
-        return None;
-    }
-
-    let (device, part) = DeviceName::from_key(&put.key)?;
-    if part != KeyPart::Set {
-        return None;
-    }
-
-    let client = client_name(api, caller, "");
-    Some(txn::put(device.key(&KeyPart::Asked), client.as_str(), put.lease))
-}
-
 /// Returns the key that a client must be allowed to write in order to use a lease that holds `key`.
-/// `companion_op` attaches a device's `asked` key to the lease of the client's own command.
+/// `key_writes` attaches a device's `asked` key to the lease of the client's own command.
 pub(super) fn governing_key(key: Bytes) -> Bytes {
     match DeviceName::from_key(&key) {
         Some((device, KeyPart::Asked)) => device.key(&KeyPart::Set),

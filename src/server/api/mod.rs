@@ -21,7 +21,7 @@
 //!   peers: polls the other boards, and sends requests to their client URLs
 //!   pacer: keeps expensive requests from delaying the others
 //!   request_class: which requests an overloaded server still serves
-//!   key_rules: the permissions and rewriting for keys with a special meaning
+//!   key_rules, key_writes: the permissions and the hook for keys with a special meaning
 //! ```
 //!
 //! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths,
@@ -43,6 +43,7 @@ mod board_call_handlers;
 mod board_calls;
 mod calls;
 mod codec;
+mod command_author;
 mod consul;
 #[cfg(feature = "gpio")]
 mod devices;
@@ -51,6 +52,7 @@ mod frontend;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod key_rules;
+mod key_writes;
 mod monitoring;
 // The two stubs are always compiled, so that every build checks them.
 #[allow(dead_code)]
@@ -475,14 +477,15 @@ impl Api {
         Ok(lease)
     }
 
-    /// Checks a command, and proposes it. If a put that commands a device fails with `NoSpace`, it
-    /// is retried from a reserve beyond the store's quota, and then has the outcome of a
-    /// transaction.
+    /// Checks a command, and proposes it. If a client has chosen a key to put, use [`Api::write`].
     async fn propose(&self, command: Command) -> ApiResult<Applied> {
-        store::check(&command)?;
-        calls::check_size(&command, self.options.request_bytes_max)?;
-        key_rules::check_leases(&command)?;
-        devices::propose(self, command).await.map_err(ApiError::from_write)
+        self.check_command(&command)?;
+        self.member.propose(command).await.map_err(ApiError::from_write)
+    }
+
+    fn check_command(&self, command: &Command) -> ApiResult {
+        store::check(command)?;
+        Ok(calls::check_size(command, self.options.request_bytes_max)?)
     }
 
     /// Like [`Api::propose`], for a transaction.

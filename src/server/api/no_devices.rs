@@ -2,13 +2,14 @@
 //! paths do not exist.
 
 use serde_json::Value;
-use solder_base::types::{Command, Error};
+use solder_base::types::{Command, Error, TxnRequest};
 use solder_control::device::ChangeSet;
 use solder_edge::key_limits::KeyProblem;
 use solder_node::member::Applied;
 
 use super::codec::HandlerResult;
 use super::codec::prometheus::MetricsWriter;
+use super::key_writes::DeviceWrites;
 use super::{Api, ApiError, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
@@ -43,18 +44,22 @@ pub(super) async fn own_history(_: &Api, _: &str, _: u32) -> ApiResult<Value> {
     Err(ApiError::not_found())
 }
 
-pub(crate) async fn put_without_quorum(
+pub(crate) async fn execute_if_cut_off(
     _: &Api,
     _: &Caller,
-    _: &[u8],
-    _: &[u8],
-    _: &mut Exchange<'_>,
+    _: &DeviceWrites,
+    _: &Exchange<'_>,
 ) -> HandlerResult<bool> {
     Ok(false)
 }
 
-pub(super) async fn propose(api: &Api, command: Command) -> Result<Applied, Error> {
-    api.member.propose(command).await
+pub(super) async fn propose_commands(
+    api: &Api,
+    _: &Caller,
+    txn: TxnRequest,
+    _: &DeviceWrites,
+) -> ApiResult<Applied> {
+    api.propose(Command::Txn(txn)).await
 }
 
 pub(super) async fn list_json(_: &Api, _: &Caller) -> Result<(Value, Vec<KeyProblem>), Error> {

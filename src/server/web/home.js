@@ -91,6 +91,17 @@ function simulatorButtons(board) {
   return el("div", { class: "more" }, buttonRow(button("Simulated lamp", "on", "GPIO17"), button("Simulated button", "input", "GPIO27")), message);
 }
 
+/** A waiting command that no output shows, with a button to cancel it. */
+function strayCommand({ id, board, name, level, why }) {
+  const message = errorLine();
+  const onclick = async () => {
+    const response = await apiPost("device", { board, name, value: "cancel" }).catch((error) => ({ error: error.message }));
+    setContent(message, response.error);
+  };
+  const cancel = el("button", { "aria-label": `Cancel ${level}: ${id}`, disabled: session.limits.readOnly, onclick }, "Cancel");
+  return el("div", {}, mutedLine(bidi`The command “${level}” is waiting for ${id}: ${why}`), buttonRow(cancel), message);
+}
+
 /** Shown while the cluster has no devices. */
 function gettingStarted() {
   const step = (title, text, ...more) => el("li", {}, el("h3", {}, title), el("p", {}, text), more);
@@ -133,7 +144,8 @@ export const homeSection = {
     this.rooms = el("div", { class: "rooms" });
     this.hint = el("p", { class: "muted hint" }, "Tap a device’s name to rename it, move it to a room or make it a favourite.");
     this.empty = el("div");
-    return [el("h2", { class: "hidden" }, "Home"), this.filter.element, this.tiles, this.rooms, this.hint, this.empty];
+    this.commands = el("div");
+    return [el("h2", { class: "hidden" }, "Home"), this.filter.element, this.tiles, this.rooms, this.commands, this.hint, this.empty];
   },
 
   render() {
@@ -145,6 +157,9 @@ export const homeSection = {
     const isEmpty = !all.length && !simulators.length;
     this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || readOnly;
     syncChildren(this.empty, isEmpty && this.cached("empty", [allBoards().length, session.board, canAddBoard()], gettingStarted));
+    const commands = [...model.strayCommands.values()];
+    syncChildren(this.commands, commands.map((command) => this.cached(`command ${command.id}`, [command, readOnly], () => strayCommand(command))));
+    this.commands.hidden = !commands.length;
     const found = this.filter.apply(all, DEVICES_EXPANDED_MAX, ({ id, name, room, line }) => [id, name, room, line]);
     // On a phone, favourites appear above the rooms. A room that has only favourites is left out.
     const pinned = isWideScreen() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));

@@ -12,6 +12,8 @@ export const model = {
   devices: new Map(),
   /** The conditions of outputs that have rules but do not exist, by `board/name`. */
   missingOutputs: new Map(),
+  /** The waiting commands that no output shows, such as those for free lines or unknown devices, by `board/name`. */
+  strayCommands: new Map(),
   /** The simulated lines of each board. */
   lines: new Map(),
   /** By service, then by `board/id`. */
@@ -42,13 +44,16 @@ const EVENT_HANDLERS = {
     if (all) {
       model.devices.clear();
       model.missingOutputs.clear();
+      model.strayCommands.clear();
       model.lines.clear();
       delete model.denied.devices;
     }
-    for (const { board, name, device, lines, isOldBoard, conditions } of items) {
+    for (const { board, name, device, lines, isOldBoard, conditions, waiting } of items) {
       const id = `${board}/${name}`;
       if (!device && conditions?.length) model.missingOutputs.set(id, conditions);
       else model.missingOutputs.delete(id);
+      if (waiting && device?.kind !== "output") model.strayCommands.set(id, { id, board, name, ...waiting });
+      else model.strayCommands.delete(id);
       if (lines) model.lines.set(board, lines);
       else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, conditions }));
       else model.devices.delete(id);

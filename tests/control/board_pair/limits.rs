@@ -78,8 +78,10 @@ fn pigpio_write_trips_a_remote_limit_immediately() {
     pair.wait(secs(5));
 
     // A client of the pigpio protocol writes to the pin without a command.
-    pair.with_controller(HALL, |controller, now| controller.write_pin(now, "heater", Level::ON))
-        .unwrap();
+    pair.with_controller(HALL, |controller, now| {
+        controller.write_pin(now, "heater", Level::ON, "pigpio", 0)
+    })
+    .unwrap();
 
     assert!(!pair.is_on("fan"));
 }

@@ -113,3 +113,17 @@ fn retries_a_failed_off_but_not_a_failed_on() {
         assert_eq!(hall.get("hall/lamp"), "off", "{command}");
     }
 }
+
+#[test]
+fn a_toggle_runs_once_and_leaves_a_level_in_its_key() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+
+    for level in ["on", "off", "on"] {
+        hall.put("hall/lamp/set", "toggle");
+        assert_eq!(hall.take_calls(), format!("lamp {level}"));
+        assert_eq!(hall.get("hall/lamp/set"), level);
+    }
+
+    hall.start();
+    assert_eq!(hall.take_calls(), "lamp on");
+}

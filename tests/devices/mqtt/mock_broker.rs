@@ -20,8 +20,8 @@ use crate::devices::fixture::wait_until_equal;
 const BAD_PASSWORD: u8 = 4;
 
 #[derive(Clone)]
-pub(super) struct MockBroker {
-    pub(super) address: SocketAddr,
+pub(crate) struct MockBroker {
+    pub(crate) address: SocketAddr,
     state: Arc<Mutex<State>>,
 }
 
@@ -46,7 +46,7 @@ struct Session {
 
 /// Controlling and inspecting the broker.
 impl MockBroker {
-    pub(super) fn start() -> MockBroker {
+    pub(crate) fn start() -> MockBroker {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let broker = MockBroker { address: listener.local_addr().unwrap(), state: Arc::default() };
 
@@ -55,50 +55,50 @@ impl MockBroker {
         broker
     }
 
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("mqtt://{}", self.address)
     }
 
-    pub(super) fn require_password(&self, password: &str) {
+    pub(crate) fn require_password(&self, password: &str) {
         self.state().password = Some(password.to_owned());
     }
 
-    pub(super) fn publish(&self, topic: &str, payload: &str) {
+    pub(crate) fn publish(&self, topic: &str, payload: &str) {
         self.state().publish(&Message::new(topic, payload));
     }
 
-    pub(super) fn publish_retained(&self, topic: &str, payload: &str) {
+    pub(crate) fn publish_retained(&self, topic: &str, payload: &str) {
         self.state().publish(&Message::retained(topic, payload));
     }
 
     /// Returns the retained payload of a topic, or "".
-    pub(super) fn retained(&self, topic: &str) -> String {
+    pub(crate) fn retained(&self, topic: &str) -> String {
         self.state().retained.get(topic).cloned().unwrap_or_default()
     }
 
     /// Returns the retained JSON of a topic, or null.
-    pub(super) fn retained_json(&self, topic: &str) -> Value {
+    pub(crate) fn retained_json(&self, topic: &str) -> Value {
         serde_json::from_str(&self.retained(topic)).unwrap_or_default()
     }
 
     #[track_caller]
-    pub(super) fn wait_for_retained(&self, topic: &str, payload: &str) {
+    pub(crate) fn wait_for_retained(&self, topic: &str, payload: &str) {
         wait_until_equal(topic, payload, || self.retained(topic));
     }
 
     /// Returns the topics with this prefix that have a retained message.
-    pub(super) fn topics(&self, prefix: &str) -> Vec<String> {
+    pub(crate) fn topics(&self, prefix: &str) -> Vec<String> {
         self.state().retained.keys().filter(|topic| topic.starts_with(prefix)).cloned().collect()
     }
 
     /// Counts the clients that are subscribed to commands for devices.
-    pub(super) fn command_subscriber_count(&self) -> usize {
+    pub(crate) fn command_subscriber_count(&self) -> usize {
         let gets_commands =
             |session: &&Session| session.filters.iter().any(|filter| filter.ends_with("/set"));
         self.state().sessions.values().filter(gets_commands).count()
     }
 
-    pub(super) fn publisher_ids(&self) -> BTreeSet<String> {
+    pub(crate) fn publisher_ids(&self) -> BTreeSet<String> {
         self.state().publisher_ids.clone()
     }
 

@@ -14,7 +14,7 @@
 //! so on. Their lines are simulated, and an unused line becomes a device with its first command.
 
 mod home_assistant;
-mod mock_broker;
+pub(super) mod mock_broker;
 pub(super) mod packet;
 mod shared_broker;
 mod tls;

@@ -30,6 +30,8 @@ const WAITERS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiter {
     Local(u64),
+    /// A pigpio client of this board. It waits for the hardware, but not until the level is saved.
+    Pin(u64),
     /// The command of this revision of `set`.
     Remote(Revision),
 }

@@ -152,6 +152,8 @@ pub(super) struct Mailbox {
 pub(super) struct PendingClaim {
     pub(super) revision: Revision,
     pub(super) action: Action,
+    /// `action` is only a prediction, because the output may change before the command starts.
+    pub(super) is_toggle: bool,
     pub(super) cause: Cause,
     pub(super) received_at: Duration,
     /// Identical commands that this one has overwritten. They share its result.

@@ -14,6 +14,8 @@
 //! and the next report writes it in revision 8. `resolve_claim` then finds `claimed: 7` in `saved`,
 //! and starts the pulse.
 //!
+//! A toggle is always claimed, and inverts the level that the output has when the claim succeeds.
+//!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
 //! has an unknown age.
 //!
@@ -84,16 +86,22 @@ impl Controller {
         let mailbox = &mut self.devices.get_mut(name)?.mailbox;
         let claim = mailbox.claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
 
-        let PendingClaim { revision, action, cause, received_at, duplicates } = claim;
+        let PendingClaim { revision, action, is_toggle, cause, received_at, duplicates } = claim;
         let mut revisions = duplicates;
         revisions.push(revision);
 
         let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
         let is_repeated = keys.has_new_command() && keys.action() == Some(action);
-        let is_level = matches!(action, Action::Level(_));
+        let is_level = !is_toggle && matches!(action, Action::Level(_));
         if !is_claimed && is_repeated && is_level && revisions.len() <= DUPLICATES_MAX {
             return Some(revisions);
         }
+
+        let action = if is_toggle {
+            self.devices[name].interpret(self.toggle_action(name)).unwrap_or(action)
+        } else {
+            action
+        };
 
         let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
         let may_switch_on =
@@ -126,6 +134,8 @@ impl Controller {
     ) -> Option<Outcome> {
         let parsed = match self.keys.device(name).command.clone()? {
             Ok(StoredCommand::Action(action)) => Ok(action),
+            Ok(StoredCommand::Toggle) if timing == Timing::Late => return Some(Outcome::Late),
+            Ok(StoredCommand::Toggle) => Ok(self.toggle_action(name)),
             Ok(StoredCommand::Input(bias)) => {
                 return Some(self.make_input(now, name, bias).into());
             }
@@ -206,7 +216,8 @@ impl Controller {
             Action::Level(level) => !level.is_on() || self.resumes_level(name),
             Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => false,
         };
-        let needs_claim = !is_repeatable || keys.is_leased();
+        let is_toggle = keys.command == Some(Ok(StoredCommand::Toggle));
+        let needs_claim = is_toggle || !is_repeatable || keys.is_leased();
 
         if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
             for &revision in duplicates.iter().chain([&revision]) {
@@ -215,8 +226,14 @@ impl Controller {
             }
         } else if let Some(device) = self.devices.get_mut(name) {
             let duplicates = duplicates.to_vec();
-            device.mailbox.claim =
-                Some(PendingClaim { revision, action, cause, received_at: now, duplicates });
+            device.mailbox.claim = Some(PendingClaim {
+                revision,
+                action,
+                is_toggle,
+                cause,
+                received_at: now,
+                duplicates,
+            });
             device.mark_changed(Urgency::Immediate);
         }
         Ok(())

@@ -98,6 +98,7 @@ impl Controller {
             for (waiter, outcome) in results {
                 match waiter {
                     Waiter::Local(id) => local_results.push((id, outcome)),
+                    Waiter::Pin(id) => self.effects.push(device.unsaved_reply(id, outcome)),
                     Waiter::Remote(revision) => device.record_outcome(revision, outcome),
                 }
             }
@@ -107,27 +108,17 @@ impl Controller {
                 device.set_error(&outcome);
                 device.mark_changed(Urgency::Immediate);
 
-                let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
-                let control = device.status.control.clone();
                 if outcome == Outcome::Done {
-                    let version = device.saved.version;
-                    let reply = PendingReply {
+                    self.pending_replies.push(PendingReply {
                         id,
                         name: name.clone(),
-                        state,
-                        control,
-                        version,
+                        state: device.level_text(),
+                        control: device.status.control.clone(),
+                        version: device.saved.version,
                         since: now,
-                    };
-                    self.pending_replies.push(reply);
-                } else {
-                    self.effects.push(Effect::Reply {
-                        id,
-                        outcome,
-                        state,
-                        control,
-                        is_replicated: false,
                     });
+                } else {
+                    self.effects.push(device.unsaved_reply(id, outcome));
                 }
             }
         }
@@ -166,6 +157,16 @@ impl Controller {
 }
 
 impl Device {
+    fn level_text(&self) -> String {
+        self.status.level.map(|level| level.to_string()).unwrap_or_default()
+    }
+
+    /// Answers a local command without waiting for the cluster or the durable file.
+    fn unsaved_reply(&self, id: u64, outcome: Outcome) -> Effect {
+        let control = self.status.control.clone();
+        Effect::Reply { id, outcome, state: self.level_text(), control, is_replicated: false }
+    }
+
     /// Takes the results of commands. They wait until the guard file has the start or the end of
     /// `off for` and `off keep`. If that write fails, a success becomes an unknown outcome.
     fn take_results(

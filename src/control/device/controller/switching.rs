@@ -52,6 +52,11 @@ impl Controller {
         Action::Level(Level::from(!is_on))
     }
 
+    /// Returns an output's `failsafe` level, or else "off".
+    pub fn safe_level(&self, name: &str) -> Level {
+        self.output(name).map_or(Level::OFF, |output| output.rules.safe_level())
+    }
+
     /// Starts a command that was given on this board. [`Effect::Reply`] answers it, unless it is
     /// rejected here.
     pub fn command(
@@ -67,14 +72,21 @@ impl Controller {
         self.start_command(now, name, action, cause, Some(Waiter::Local(id)))
     }
 
-    /// Sets a level for a pigpio client, which does not wait for the result.
-    pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), Failure> {
+    /// Like `command`, for a pigpio client. The reply does not wait until the level is saved.
+    pub fn write_pin(
+        &mut self,
+        now: Duration,
+        name: &str,
+        level: Level,
+        by: &str,
+        id: u64,
+    ) -> Result<(), Failure> {
         let is_read_remotely = self.keys.urgency_of(name) == Urgency::Control;
         let quiet_until = if is_read_remotely { now } else { now + BLINK_QUIET };
 
         let action = self.prepare_local(now, name, Action::Level(level), quiet_until)?;
-        let cause = Cause::Command("a program, by pigpio's protocol".into(), None);
-        self.start_command(now, name, action, cause, None)
+        let cause = Cause::Command(by.to_owned(), None);
+        self.start_command(now, name, action, cause, Some(Waiter::Pin(id)))
     }
 
     /// Interprets a local command, and holds back the device's reports until `until`.

@@ -1,21 +1,19 @@
 //! The values of one device's keys.
-//!
-//! Clients write commands to `set`, and the board acknowledges them in `reason`. A command is
-//! pending until a report or `reason` has caught up with the revision of `set`.
 
 use std::collections::BTreeMap;
 
 use solder_base::types::Revision;
 
-use crate::device::{Action, KeyPart, Label, Report};
+use crate::device::{KeyPart, Label, Report, StoredCommand};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeviceEntry {
     pub report: Option<Report>,
     /// The newest report. It is kept after its key has been deleted.
     pub last_report: Option<Report>,
-    /// The revision and the value of the key `set`, if it holds a valid action.
-    pub set: Option<(Revision, Action)>,
+    /// The revision of the key `set`, and its command if that is valid.
+    pub set: Option<(Revision, Option<StoredCommand>)>,
+    pub is_set_leased: bool,
     /// The revision of the key `asked`, and the client that wrote `set` in that revision.
     pub asked: Option<(Revision, String)>,
     /// The revision in which the key `reason` was last written or deleted.
@@ -37,8 +35,7 @@ impl DeviceEntry {
         match part {
             KeyPart::Info => self.set_report(value.and_then(Report::parse)),
             KeyPart::Set => {
-                let action = text.and_then(|text| Action::parse(&text).ok());
-                self.set = action.map(|action| (revision, action));
+                self.set = text.map(|text| (revision, StoredCommand::parse(&text).ok()));
             }
             KeyPart::Asked => self.asked = text.map(|text| (revision, text.into())),
             KeyPart::Reason => {
@@ -94,29 +91,5 @@ impl DeviceEntry {
             self.last_report.clone_from(&report);
         }
         self.report = report;
-    }
-
-    /// Returns the command that the board has not processed yet, and its client. `acknowledges`
-    /// says whether the board writes `reason` for each command.
-    pub(super) fn pending_command(&self, acknowledges: bool) -> Option<(Action, String)> {
-        let (revision, action) = self.set?;
-        if self.reason >= revision {
-            return None;
-        }
-
-        let is_pending = match &self.last_report {
-            Some(report) => Revision(i64::try_from(report.set).unwrap_or(i64::MAX)) < revision,
-            // Without reports or acknowledgements, nothing shows that the command is still waiting.
-            None => acknowledges,
-        };
-        if !is_pending {
-            return None;
-        }
-
-        let client = match &self.asked {
-            Some((asked_revision, client)) if *asked_revision == revision => client.clone(),
-            _ => String::new(),
-        };
-        Some((action, client))
     }
 }

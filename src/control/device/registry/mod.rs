@@ -12,6 +12,7 @@ mod problems;
 mod queries;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,8 +115,12 @@ impl DeviceRegistry {
         let value = row.live_value();
         if let Some((device, part)) = DeviceName::from_key(&row.key) {
             let is_limit = part == KeyPart::Limit;
+            let is_set = part == KeyPart::Set;
             self.apply_key(&device, row.rev.main, part, value);
 
+            if is_set && let Some(entry) = self.entry_mut(&device) {
+                entry.is_set_leased = row.lease != LeaseId::NONE;
+            }
             if is_limit && let Some(entry) = self.entry_mut(&device) {
                 entry.is_limit_leased = row.lease != LeaseId::NONE;
             }

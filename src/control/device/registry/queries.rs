@@ -5,9 +5,7 @@ use solder_base::types::AlarmKind;
 use super::DeviceRegistry;
 use super::board::BoardEntry;
 use super::device::DeviceEntry;
-use crate::device::{
-    BoardList, DeviceKind, DeviceName, DeviceState, Feature, Health, Level, PendingLevel,
-};
+use crate::device::{BoardList, DeviceKind, DeviceName, DeviceState, Feature, Health, Level};
 
 /// What keeps a board from updating a report.
 #[derive(derive_more::Display)]
@@ -105,21 +103,13 @@ impl DeviceRegistry {
             state.control = None;
         }
 
-        if let Some((level, by)) = device.pending_command(self.acknowledges(&name.board)) {
-            let why = match state.health {
-                Health::Away => state.reason.clone(),
-                _ => format!("{} has not responded yet", name.board),
-            };
-            state.wanted = Some(PendingLevel { level: level.to_string(), by, why, waits: true });
+        if let Some(mut waiting) = self.waiting_command(name) {
+            if state.health == Health::Away {
+                waiting.why = state.reason.clone();
+            }
+            state.wanted = Some(waiting);
         }
         Some(state)
-    }
-
-    /// Tells whether a command waits for its board. The command may be for a free line, which has
-    /// no state.
-    pub fn has_pending_command(&self, name: &DeviceName) -> bool {
-        let acknowledges = self.acknowledges(&name.board);
-        self.entry(name).is_some_and(|device| device.pending_command(acknowledges).is_some())
     }
 
     /// Explains why the state of another board's device may be out of date. `None`: it is current.
@@ -176,7 +166,7 @@ impl DeviceRegistry {
         self.boards.get(name).filter(|board| self.is_member(name, board))
     }
 
-    pub(super) fn list(&self, board: &str) -> Option<&BoardList> {
+    pub fn list(&self, board: &str) -> Option<&BoardList> {
         self.boards.get(board)?.list.as_ref()
     }
 

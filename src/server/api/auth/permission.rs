@@ -133,7 +133,7 @@ impl Api {
         key: &[u8],
         value: &[u8],
     ) -> ApiResult {
-        let needs = Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value));
+        let needs = key_rules::put_needs(key, value);
         self.authorize(caller, needs).await
     }
 

@@ -6,8 +6,6 @@ use std::fmt;
 use solder_base::types::{Bytes, KeyRange, LeaseId};
 use solder_node::auth::Need;
 
-use crate::api::key_rules;
-
 /// All permissions that one request needs.
 #[derive(Debug, Default)]
 pub(crate) struct Needs {
@@ -67,15 +65,6 @@ impl Needs {
 
     pub(crate) fn read(key: &Bytes, range_end: &Bytes) -> Needs {
         Needs::of(Need::Read(KeyRange { key: key.clone(), range_end: range_end.clone() }))
-    }
-
-    /// What a put to this key needs, whatever its value is. See also `key_rules::value_needs`.
-    pub(crate) fn for_put(key: &Bytes) -> Needs {
-        let needs = Needs::of(Need::Write(KeyRange::single(key.clone())));
-        match key_rules::extra_need(key) {
-            Some(extra) => needs.and(extra),
-            None => needs,
-        }
     }
 
     pub(crate) fn and(mut self, need: Need) -> Needs {

@@ -4,12 +4,10 @@
 //! rows in slices and send each slice as it arrives.
 //!
 //! The server checks a handler's `needs`, the permissions for the request, before it calls `serve`.
-//! `Api::propose` replicates a write through Raft, and returns once it is applied. Any later error
+//! `Api::write` replicates a write through Raft, and returns once it is applied. Any later error
 //! goes through `after_write`, so that the client does not repeat the write.
 
-use solder_base::types::{
-    Command, Error, KeyRange, OpOutcome, Outcome, PutOutcome, Revision, TxnOp, TxnRequest,
-};
+use solder_base::types::{Command, Error, KeyRange, OpOutcome, Outcome, PutOutcome, Revision};
 use solder_client::rpc::{self, RequestOp};
 use solder_core::store;
 
@@ -49,9 +47,8 @@ impl RawUnaryHandler for rpc::RangeRequest {
 
 impl RawUnaryHandler for rpc::PutRequest {
     fn needs(&self) -> Needs {
-        let needs = Needs::for_put(&self.key)
-            .with_lease(self.lease, LeaseAccess::Write)
-            .merge(key_rules::value_needs(&self.key, &self.value));
+        let needs =
+            key_rules::put_needs(&self.key, &self.value).with_lease(self.lease, LeaseAccess::Write);
 
         if self.prev_kv { needs.and(Need::Read(KeyRange::single(self.key.clone()))) } else { needs }
     }
@@ -62,18 +59,7 @@ impl RawUnaryHandler for rpc::PutRequest {
         caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
-        // Devices such as GPIO pins are switched by a put to their command key. For such a key, a
-        // companion operation records who sent the command, in the same transaction.
-        let put = convert::put(self);
-        let command = match key_rules::companion_op(api, caller, &put) {
-            None => Command::Put(put),
-            Some(op) => Command::Txn(TxnRequest {
-                success: vec![op, TxnOp::Put(put)],
-                ..TxnRequest::default()
-            }),
-        };
-
-        let applied = api.propose(command).await?;
+        let applied = api.write(caller, Command::Put(convert::put(self))).await?;
         let Some(put) = put_outcome(&applied.outcome) else {
             panic!("unexpected result of a put: {:?}", applied.outcome)
         };
@@ -90,7 +76,7 @@ impl RawUnaryHandler for rpc::PutRequest {
     }
 }
 
-/// Returns the outcome of a put that was applied alone, or as the last operation of a transaction.
+/// Returns the outcome of a put that was applied alone, or as a transaction for a device.
 fn put_outcome(outcome: &Outcome) -> Option<&PutOutcome> {
     match outcome {
         Outcome::Put(put) => Some(put),
@@ -145,13 +131,13 @@ impl RawUnaryHandler for rpc::TxnRequest {
     async fn serve(
         self,
         api: &Api,
-        _: &Caller,
+        caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
         let txn = convert::txn(self, api.options.txn_ops_max)?;
         let has_write = txn.has_write();
 
-        let applied = api.propose(Command::Txn(txn)).await?;
+        let applied = api.write(caller, Command::Txn(txn)).await?;
         let Outcome::Txn(txn) = &applied.outcome else {
             panic!("unexpected result of a txn: {:?}", applied.outcome)
         };

@@ -2,14 +2,13 @@
 //! feature use `no_devices` instead. The permissions for device keys are in `key_rules`.
 //!
 //! ```text
-//!   rest      /devices                              --.
-//!   web_ui    /page/device, and the event stream    --+--> send_command --> View::command
-//!   (here)    PUT /kv/.. without a quorum           --'
-//!   reserve   puts to `set` while the store is full
-//!   history   /page/past
-//!   metrics   the device metrics of /metrics
-//!   status    a device and its problems, for /page/overview and the event stream
-//!   target    the device that a command to /devices names
+//!   rest          /devices                              --.
+//!   web_ui        /page/device, and the event stream    --+--> Gateway
+//!   raw_commands  puts that the store rejects           --'
+//!   history       /page/past
+//!   metrics       the device metrics of /metrics
+//!   status        a device and its problems, for /page/overview and the event stream
+//!   target        the device that a command to /devices names
 //! ```
 //!
 //! This file holds what those endpoints share: sending commands, and `ReadScope`, which
@@ -18,7 +17,7 @@
 
 mod history;
 mod metrics;
-mod reserve;
+mod raw_commands;
 mod rest;
 mod status;
 mod target;
@@ -32,18 +31,19 @@ use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
 use solder_base::types::{Bytes, Error, KeyRange};
 use solder_control::device::{
-    Action, BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
+    BoardOverview, ChangeSet, DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview,
 };
 pub(super) use solder_edge::devices::View;
 use solder_edge::devices::{
-    Command, CommandError, CommandReply, CommandSender, IfOffline, dangling,
+    Command, CommandError, CommandReply, CommandRequest, CommandSender, IfOffline, dangling,
+    parse_device_name,
 };
 use solder_edge::key_limits::KeyProblem;
 use solder_node::auth::Need;
 
 pub(super) use self::history::{handle_history, own_history};
 pub(super) use self::metrics::write_metrics;
-pub(super) use self::reserve::propose;
+pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};
 pub(super) use self::rest::handle;
 use self::status::device_json;
 #[cfg(feature = "page")]
@@ -68,12 +68,23 @@ impl Api {
     }
 }
 
+/// Returns the device with exactly this name if a command waits for it. It need not exist.
+async fn waiting_device(
+    api: &Api,
+    caller: &Caller,
+    name: &str,
+) -> HandlerResult<Option<DeviceName>> {
+    let is_linearizable = true;
+    let waiting = overview(api, caller, is_linearizable).await?.waiting;
+    Ok(parse_device_name(name).ok().filter(|device| waiting.contains_key(&device.to_string())))
+}
+
 /// Withdraws a command that the device's board has not seen yet.
 async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerResult {
     api.require(caller, Need::Delete(KeyRange::single(device.key(&KeyPart::Set)))).await?;
 
     let was_pending =
-        view(api)?.cancel(device).await.map_err(|error| to_api_error(device, error))?;
+        view(api)?.gateway().cancel(device).await.map_err(|error| to_api_error(device, error))?;
     if !was_pending {
         let reason = format!("no command is pending for {device}");
         return Err(ApiError::new(Code::NotFound, reason).into());
@@ -93,7 +104,9 @@ async fn send_command(
     let key = device.key(&command.key_part());
     api.require(caller, Need::Write(KeyRange::single(key))).await?;
 
-    let result = view(api)?.command(device, command, sender, when).await;
+    let request = CommandRequest::new(device.clone(), *command, sender.clone());
+    let request = CommandRequest { if_offline: when, ..request };
+    let result = view(api)?.gateway().execute(&request).await;
     result.map_err(|error| to_api_error(device, error).into())
 }
 
@@ -118,31 +131,6 @@ fn view(api: &Api) -> ApiResult<&View> {
     api.devices
         .as_ref()
         .ok_or_else(|| ApiError::new(Code::Unimplemented, "this server has no devices"))
-}
-
-/// Executes a put as a command if `key` is the `set` key of one of this board's outputs, and this
-/// board is cut off from the cluster and cannot write the key. Returns false for any other put.
-pub(crate) async fn put_without_quorum(
-    api: &Api,
-    caller: &Caller,
-    key: &[u8],
-    value: &[u8],
-    exchange: &mut Exchange<'_>,
-) -> HandlerResult<bool> {
-    let Some((device, KeyPart::Set)) = DeviceName::from_key(key) else { return Ok(false) };
-
-    // The agent is the task that drives this board's own devices. A current member receives the
-    // cluster's changes.
-    let has_outputs = api.devices.as_ref().and_then(View::agent).is_some();
-    if !has_outputs || api.member.health().is_current() || device.board != api.member.name() {
-        return Ok(false);
-    }
-
-    let action = Action::parse(&String::from_utf8_lossy(value)).map_err(bad_request)?;
-    let command = Command::Action(action);
-    let sender = client(api, caller, exchange, "a client");
-    send_command(api, caller, &device, &command, &sender, IfOffline::Fail).await?;
-    Ok(true)
 }
 
 /// Returns the devices that the client may read, for `/page/overview`, and the keys that cannot be
@@ -195,6 +183,7 @@ async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerR
 /// some of them, the board keeps only its protocol version and whether it has a location.
 fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
     overview.devices.retain(|name, _| readable.contains(api, name));
+    overview.waiting.retain(|name, _| readable.contains(api, name));
     overview.orphans.retain(|orphan| readable.contains(api, &orphan.output));
 
     overview.boards.retain(|name, board| {

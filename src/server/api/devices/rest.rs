@@ -26,7 +26,7 @@ use solder_edge::devices::{Command, IfOffline, sensor_names};
 use super::target::{CommandTarget, DETAILS_TIMEOUT, resolve_name};
 use super::{
     Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, ReadScope,
-    bad_request, client, hide_unreadable, overview, send_command, view, withdraw,
+    bad_request, client, hide_unreadable, overview, send_command, view, waiting_device, withdraw,
 };
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::send_error;
@@ -208,7 +208,11 @@ async fn cancel(
 ) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
 
-    let device = CommandTarget::find(api, caller, &decode_name(name)?).await?.device;
+    let name = decode_name(name)?;
+    let device = match waiting_device(api, caller, &name).await? {
+        Some(device) => device,
+        None => CommandTarget::find(api, caller, &name).await?.device,
+    };
     withdraw(api, caller, &device).await?;
     send_json(exchange, json!({ "device": device.to_string() })).await
 }

@@ -179,6 +179,7 @@ impl DeviceFeed {
         if let Some(registry) = subscription.registry() {
             // Include removed outputs that still have rules or a limit.
             add_orphans(&mut all, &registry);
+            all.devices.extend(registry.waiting_commands().map(|(name, _)| name));
         }
         let source = self.source.insert(FeedSource { subscription, readable });
 
@@ -220,6 +221,9 @@ impl FeedSource {
                 // The web UI hides the controls that an older board would reject.
                 let mut item = device_json(device, &registry);
                 item["isOldBoard"] = json!(!registry.supports(&device.board, Feature::Overrides));
+                if let Some(waiting) = registry.waiting_command(device) {
+                    item["waiting"] = json!(waiting);
+                }
                 items.push(item);
             }
         }

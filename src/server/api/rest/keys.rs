@@ -8,7 +8,7 @@
 //!   order of keys.
 //! - `GET /kv/a?watch` and `?watch&prefix` stream server-sent events (see `events`).
 //! - `PUT /kv/a` stores the body. `ETag` is its revision. Without a quorum, the status is 202 if
-//!   the key commands one of this board's outputs and was applied locally (see `key_rules`).
+//!   the key commands one of this board's outputs and was applied locally (see `key_writes`).
 //! - `PUT /kv/a?ttl=10s` stores the body until that time has passed.
 //! - `DELETE /kv/a` deletes the key, or returns 404 if there was none.
 //! - `DELETE /kv/a/?prefix` returns the number of keys, as in `{"deleted":3}`.
@@ -35,12 +35,13 @@ use solder_base::types::{
 use solder_core::store::{self, RecordRef};
 use solder_node::auth::Need;
 
-use crate::api::auth::{Caller, Needs};
+use crate::api::auth::Caller;
 use crate::api::codec::text::{self, NO_SNIFF, bad_request, text_head};
 use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, query, status};
+use crate::api::key_writes::{DeviceWrites, execute_if_cut_off};
 use crate::api::rest::precondition::{Precondition, etag, matches_etag};
 use crate::api::rest::{events, ndjson};
-use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
+use crate::api::{Api, LARGE_VALUE_BYTES};
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 
 /// The number of bytes of a listing to buffer before sending.
@@ -222,22 +223,23 @@ async fn finish_listing(exchange: &mut Exchange<'_>, rest: &[u8]) -> Result<(), 
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["ttl"])?;
     let key = decode_key(path)?;
-    api.authorize(caller, Needs::for_put(&key)).await?;
+    api.require(caller, Need::Write(KeyRange::single(key.clone()))).await?;
 
     let ttl_s = query.first("ttl").map(parse_ttl).transpose()?;
     let condition = Precondition::from_request(exchange)?;
     let value = exchange.body(api.options.request_bytes_max).await?;
     api.authorize_put(caller, &key, &value).await?;
 
+    let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     if condition == Precondition::Always && ttl_s.is_none() {
-        let is_applied = key_rules::put_without_quorum(api, caller, &key, &value, exchange).await?;
+        let is_applied =
+            execute_if_cut_off(api, caller, &DeviceWrites::of_put(&put), exchange).await?;
         if is_applied {
             let text = b"Applied locally. It will sync when the cluster is back\n";
             return Ok(exchange.reply(text_head(status::ACCEPTED), text).await?);
         }
     }
 
-    let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     let Some(revision) = propose_put(api, caller, put, ttl_s, &condition).await? else {
         return precondition_failed(exchange).await;
     };
@@ -265,13 +267,8 @@ async fn propose_put(
     };
     put.lease = lease;
 
-    // For a device command, an extra put records which client sent the command.
     let range = KeyRange::single(put.key.clone());
-    let ops = match key_rules::companion_op(api, caller, &put) {
-        Some(companion) => vec![companion, TxnOp::Put(put)],
-        None => vec![TxnOp::Put(put)],
-    };
-    let result = propose(api, condition, range, ops).await;
+    let result = propose(api, caller, condition, range, vec![TxnOp::Put(put)]).await;
 
     if !may_be_stored(&result) && !lease.is_none() {
         // No key uses the lease. If it cannot be revoked now, it expires.
@@ -310,7 +307,7 @@ async fn delete(
 
     let condition = Precondition::from_request(exchange)?;
     let op = TxnOp::DeleteRange(DeleteRangeRequest { range: range.clone(), prev_kv: false });
-    let deleted = match propose(api, &condition, range, vec![op]).await? {
+    let deleted = match propose(api, caller, &condition, range, vec![op]).await? {
         Some(OpOutcome::Delete(delete)) => delete.deleted,
         Some(outcome) => panic!("unexpected result of a delete: {outcome:?}"),
         None => return precondition_failed(exchange).await,
@@ -332,12 +329,13 @@ async fn delete(
 /// returns `None`.
 async fn propose(
     api: &Api,
+    caller: &Caller,
     condition: &Precondition,
     range: KeyRange,
     success: Vec<TxnOp>,
 ) -> ApiResult<Option<OpOutcome>> {
     let Precondition::OneOf(revisions) = condition else {
-        return propose_once(api, condition.compares(range), success).await;
+        return propose_once(api, caller, condition.compares(range), success).await;
     };
 
     // A comparison takes only one revision, so use the key's current revision if it is in the list.
@@ -350,7 +348,7 @@ async fn propose(
         }
 
         let compare = Precondition::Revision(current).compares(range.clone());
-        let outcome = propose_once(api, compare, success.clone()).await?;
+        let outcome = propose_once(api, caller, compare, success.clone()).await?;
         if outcome.is_some() {
             return Ok(outcome);
         }
@@ -371,11 +369,12 @@ async fn mod_revision(api: &Api, range: &KeyRange) -> ApiResult<Option<Revision>
 /// Returns the outcome of the last operation, or `None` if a comparison has failed.
 async fn propose_once(
     api: &Api,
+    caller: &Caller,
     compare: Vec<Compare>,
     success: Vec<TxnOp>,
 ) -> ApiResult<Option<OpOutcome>> {
     let txn = TxnRequest { compare, success, failure: Vec::new() };
-    let mut outcome = api.propose_txn(txn).await?;
+    let mut outcome = api.write_txn(caller, txn).await?;
     Ok(outcome.parts.pop())
 }
 

@@ -167,7 +167,7 @@ pub(super) async fn change(
     let ignore_lease = shown > Revision(0);
     let put =
         PutRequest { key: key.clone(), value: value.into(), ignore_lease, ..PutRequest::default() };
-    write_if_unchanged(api, key, shown, TxnOp::Put(put), exchange).await
+    write_if_unchanged(api, caller, key, shown, TxnOp::Put(put), exchange).await
 }
 
 pub(super) async fn delete(
@@ -179,18 +179,19 @@ pub(super) async fn delete(
     let range = KeyRange::single(key.clone());
     api.require(caller, Need::Delete(range.clone())).await?;
 
-    write_if_unchanged(api, key, shown, txn::delete(range), exchange).await
+    write_if_unchanged(api, caller, key, shown, txn::delete(range), exchange).await
 }
 
 /// Runs `op` if the key still has the revision `shown`, and responds with the new revision.
 async fn write_if_unchanged(
     api: &Api,
+    caller: &Caller,
     key: Bytes,
     shown: Revision,
     op: TxnOp,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let outcome = api.propose_txn(txn::if_unchanged(key, shown, vec![op])).await?;
+    let outcome = api.write_txn(caller, txn::if_unchanged(key, shown, vec![op])).await?;
     if outcome.succeeded {
         return send_json(exchange, json!({ "revision": outcome.revision.0 })).await;
     }

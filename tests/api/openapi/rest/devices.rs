@@ -191,6 +191,8 @@ pub(super) fn device_list_schema() -> Value {
         "protocol": integer().doc("The version of the responding board's device protocol."),
         "orphans": array_of(object(orphan).required(&["output", "source", "value"]))
             .doc("The rules and limits of removed outputs."),
+        "waiting": map_of(wanted_level_schema())
+            .doc("The waiting commands by `BOARD/NAME`. The device may not exist."),
         "devices": map_of(schema_ref("Device")).doc("The devices by `BOARD/NAME`."),
         "boards": map_of(object(board).required(&["lines", "protocol"])).doc("The boards by name."),
         "notes": notes_schema(),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use solder_base::input::natural_order;
 use solder_control::device::controller::STARTUP_CAUSE;
 use solder_control::device::{
-    BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview,
+    BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
 };
 
 use crate::commands::edge::board_order;
@@ -37,6 +37,16 @@ impl Report for DeviceList {
         for (board, info) in sorted_boards(overview).filter(|(_, info)| !info.sensors.is_empty()) {
             let sensors = info.sensors.join(", ");
             output.single_line(format_args!("Sensors found on {board}: {sensors}"));
+        }
+        // The row of a device already shows its command.
+        for (name, command) in &overview.waiting {
+            if !overview.devices.contains_key(name) {
+                output.single_line(format_args!(
+                    "{name}: {}: {}",
+                    describe_wanted(command),
+                    command.why
+                ));
+            }
         }
         for note in &overview.notes {
             output.single_line(format_args!("Note: {note}"));
@@ -88,6 +98,7 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
         |device: &str| device.split_once('/').is_some_and(|(board, _)| is_selected(board));
 
     overview.devices.retain(|name, _| is_on_board(name));
+    overview.waiting.retain(|name, _| is_on_board(name));
     overview.orphans.retain(|orphan| is_on_board(&orphan.output));
     overview.boards.retain(|name, _| is_selected(name));
     overview
@@ -189,24 +200,25 @@ fn user_column(state: &DeviceState) -> String {
         notes.push("throttled: it changes too often".to_owned());
     }
 
-    // `wanted` is a requested level that the output does not have yet. It `waits` if the board has
-    // not seen the command.
     if let Some(wanted) = &state.wanted {
-        let by = if wanted.by.is_empty() {
-            String::new()
-        } else {
-            format!(" by {}", describe_cause(&wanted.by))
-        };
-        let text = if wanted.waits {
-            format!("'{}'{by} is pending", wanted.level)
-        } else {
-            format!("'{}' was requested", wanted.level)
-        };
-
+        let text = describe_wanted(wanted);
         let is_repeated =
             wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
         notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });
     }
 
     if notes.is_empty() { "solder".to_owned() } else { format!("solder: {}", notes.join("; ")) }
+}
+
+/// Describes a requested level that the output does not have yet. It `waits` if the board has not
+/// seen the command.
+fn describe_wanted(wanted: &PendingLevel) -> String {
+    let level = &wanted.level;
+    if !wanted.waits {
+        format!("'{level}' was requested")
+    } else if wanted.by.is_empty() {
+        format!("'{level}' is pending")
+    } else {
+        format!("'{level}' by {} is pending", describe_cause(&wanted.by))
+    }
 }

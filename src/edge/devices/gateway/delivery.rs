@@ -12,18 +12,21 @@
 use std::future::pending;
 use std::time::{Duration, Instant};
 
-use solder_base::signal::within;
+use futures_lite::future::or;
+use solder_base::signal::{returning, sleep_until, within};
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
 use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_control::device::txn::put;
+use solder_control::device::txn::{if_unchanged, put};
 use solder_control::device::{
-    Action, Command, DeviceName, DeviceRegistry, KeyPart, Level, Outcome, Report, StoredCommand,
+    Action, Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
 };
 use solder_node::member::{WatchStream, into_events};
 
-use super::IfOffline;
-use super::withdraw::{withdraw_command, withdraw_press};
-use crate::devices::{CommandError, CommandReply, OfflineError, ReplyState, Uncertainty, View};
+use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
+use super::{CommandRequest, CommandResult, Gateway, IfOffline};
+use crate::devices::{
+    CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
+};
 
 /// If its server dies, a command expires after between half of this time and all of it.
 const LEASE_TTL: Duration = Duration::from_secs(20);
@@ -36,12 +39,15 @@ pub(in crate::devices) struct CommandLease {
 }
 
 /// A command that is about to be written to the keys of another board's device.
+#[derive(Clone, Copy)]
 pub(super) struct OutgoingCommand<'a> {
-    pub(super) device: &'a DeviceName,
+    pub(super) request: &'a CommandRequest,
     pub(super) payload: Payload,
-    /// The client's name.
-    pub(super) by: &'a str,
     pub(super) delivery: Delivery,
+    /// The write fails with `Rejection::Busy` unless `set` still has this revision.
+    pub(super) follows: Option<Revision>,
+    /// The command must be in the store by this time. `None`: it may arrive late.
+    pub(super) expires_at: Option<Instant>,
 }
 
 /// The key that a command is written to, and its value.
@@ -68,18 +74,14 @@ pub(super) enum Delivery {
 
 impl Delivery {
     /// Chooses the best delivery that the board's version supports.
-    pub(super) fn choose(
-        registry: &DeviceRegistry,
-        board: &str,
-        command: &Command,
-        if_offline: IfOffline,
-    ) -> Delivery {
-        let may_lease = !matches!(command, Command::Input(_));
+    pub(super) fn choose(registry: &DeviceRegistry, request: &CommandRequest) -> Delivery {
+        let board = &request.device.board;
+        let may_lease = !matches!(request.command, Command::Input(_));
         if may_lease && registry.claims_commands(board) {
             return Delivery::Claimed;
         }
 
-        match if_offline {
+        match request.if_offline {
             // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
             // its command expires.
             IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
@@ -89,7 +91,33 @@ impl Delivery {
     }
 }
 
-impl OutgoingCommand<'_> {
+impl<'a> OutgoingCommand<'a> {
+    pub(super) fn new(
+        registry: &DeviceRegistry,
+        request: &'a CommandRequest,
+        payload: Payload,
+        delivery: Delivery,
+    ) -> Self {
+        let CommandRequest { device, command, if_offline, .. } = request;
+        let follows = (*command == Command::Toggle).then(|| registry.command_revision(device));
+
+        let may_be_late =
+            *if_offline == IfOffline::Wait || command.makes_safe(registry.safe_level(device));
+        let expires_at = if may_be_late { None } else { Some(request.expires_at()) };
+        OutgoingCommand { request, payload, delivery, follows, expires_at }
+    }
+
+    /// Checks that the command is still wanted, because each step before its write can stall.
+    fn check_still_valid(&self) -> Result<(), Rejection> {
+        if self.request.is_replaced.get() {
+            return Err(Failure::Replaced.into());
+        }
+        if self.expires_at.is_some_and(|at| Instant::now() >= at) {
+            return Err(Rejection::Late);
+        }
+        Ok(())
+    }
+
     /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
     /// the reported state.
     fn confirmation(&self) -> Confirmation {
@@ -104,32 +132,35 @@ impl OutgoingCommand<'_> {
     }
 
     /// Returns the transaction that writes the command.
-    fn request(&self, lease: LeaseId) -> TxnRequest {
-        let put_part = |part, value: &str| put(self.device.key(&part), value, lease);
+    fn txn(&self, lease: LeaseId) -> TxnRequest {
+        let CommandRequest { device, sender, .. } = self.request;
+        let put_part = |part, value: &str| put(device.key(&part), value, lease);
         let success = match self.payload {
             Payload::Set(command) => {
                 vec![
-                    put_part(KeyPart::Asked, self.by),
+                    put_part(KeyPart::Asked, &sender.name),
                     put_part(KeyPart::Set, &command.to_string()),
                 ]
             }
             Payload::Press(level) => vec![put_part(KeyPart::Press, &level.to_string())],
         };
-        TxnRequest { success, ..TxnRequest::default() }
+
+        match self.follows {
+            Some(revision) => if_unchanged(device.key(&KeyPart::Set), revision, success),
+            None => TxnRequest { success, ..TxnRequest::default() },
+        }
     }
 }
 
-impl View {
+impl Gateway<'_> {
     /// Writes a command and waits for its result.
-    pub(super) async fn send(
-        &self,
-        outgoing: &OutgoingCommand<'_>,
-    ) -> Result<CommandReply, CommandError> {
-        let mut result = self.try_send(outgoing).await;
+    pub(super) async fn send(&self, outgoing: OutgoingCommand<'_>) -> CommandResult {
+        let mut result = self.try_send(&outgoing).await;
         // `Late` means that the board has dropped the command as possibly too old, for example
-        // just after an outage. It has not executed the command, so a second attempt is safe.
+        // just after an outage. It has not executed the command, so a second attempt is safe unless
+        // the command has expired.
         if matches!(result, Ok((Outcome::Late, _))) {
-            result = self.try_send(outgoing).await;
+            result = self.try_send(&outgoing).await;
         }
 
         let (outcome, reply) = result?;
@@ -142,7 +173,8 @@ impl View {
         &self,
         outgoing: &OutgoingCommand<'_>,
     ) -> Result<(Outcome, CommandReply), CommandError> {
-        let OutgoingCommand { device, payload, delivery, .. } = *outgoing;
+        let OutgoingCommand { request, payload, delivery, .. } = *outgoing;
+        let device = &request.device;
         let board = device.board.clone();
         let revision = self.write_command(outgoing).await?;
 
@@ -188,20 +220,35 @@ impl View {
             Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_) => LeaseId::NONE,
         };
 
-        let request = outgoing.request(lease);
-        let result = match outgoing.delivery {
-            Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(request, purpose).await,
-            _ => self.cluster().txn(request).await,
-        };
+        outgoing.check_still_valid()?;
 
-        match result {
-            Ok(committed) => Ok(committed.revision),
+        let txn = outgoing.txn(lease);
+        let write = async {
+            match outgoing.delivery {
+                Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(txn, purpose).await,
+                _ => self.cluster().txn(txn).await,
+            }
+        };
+        let expired = returning(sleep_until(outgoing.expires_at), Err(Error::Timeout));
+
+        match or(write, expired).await {
+            Ok(committed) if committed.succeeded => Ok(committed.revision),
+            Ok(_) => Err(Rejection::Busy.into()),
             Err(
                 error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
-            ) => Err(Uncertainty::UnconfirmedWrite(error).into()),
+            ) => {
+                if let Payload::Set(command) = outgoing.payload
+                    && outgoing.delivery == Delivery::Claimed
+                    && outgoing.expires_at.is_some()
+                {
+                    withdraw_unconfirmed(self.cluster(), &outgoing.request.device, command, lease)
+                        .await;
+                }
+                Err(Uncertainty::UnconfirmedWrite(error).into())
+            }
             Err(error) => {
                 // The lease may be the cause, so the next command gets a new lease.
-                self.0.command_lease.set(None);
+                self.view.0.command_lease.set(None);
                 Err(error.into())
             }
         }
@@ -210,14 +257,14 @@ impl View {
     /// Commands that follow each other share a lease, because granting one is a write on every
     /// board.
     async fn shared_lease(&self) -> Result<LeaseId, Error> {
-        if let Some(lease) = self.0.command_lease.get()
+        if let Some(lease) = self.view.0.command_lease.get()
             && lease.granted_at.elapsed() < LEASE_TTL / 2
         {
             return Ok(lease.id);
         }
 
         let id = self.cluster().ensure_lease(None, LEASE_TTL).await?;
-        self.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
+        self.view.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
         Ok(id)
     }
 }

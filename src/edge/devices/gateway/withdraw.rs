@@ -8,15 +8,27 @@
 
 use std::collections::BTreeMap;
 
-use solder_base::types::{Bytes, Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
+use solder_base::types::{
+    Bytes, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, ReservePurpose,
+    Revision, TxnOp, TxnRequest,
+};
 use solder_control::device::remote::Withdrawal;
 use solder_control::device::txn::{delete, if_unchanged, put};
-use solder_control::device::{DeviceName, KeyPart};
+use solder_control::device::{DeviceName, KeyPart, StoredCommand};
 use solder_core::store::RevRecord;
 use solder_node::member::Cluster;
 
 /// The maximum number of earlier commands that are examined to find one without a lease.
 const LOOKBACK_MAX: usize = 8;
+
+/// Which earlier command a withdrawal may restore.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Previous {
+    /// A command that was waiting for the board waits again.
+    Any,
+    /// No command waits afterwards.
+    Acknowledged,
+}
 
 /// Withdraws the command of this revision, and tells whether the board may have claimed it first.
 pub(super) async fn withdraw_command(
@@ -24,7 +36,7 @@ pub(super) async fn withdraw_command(
     device: &DeviceName,
     revision: Revision,
 ) -> Result<Withdrawal, Error> {
-    let is_restored = restore_previous(cluster, device, revision).await?;
+    let is_restored = restore_previous(cluster, device, revision, Previous::Any).await?;
     if is_restored {
         return Ok(Withdrawal::Unclaimed);
     }
@@ -33,6 +45,29 @@ pub(super) async fn withdraw_command(
     let (reason, _) = cluster.read_local(KeyRange::single(device.key(&KeyPart::Reason))).await?;
     let is_claimed = reason.iter().any(|row| row.rev.main > revision);
     Ok(if is_claimed { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
+}
+
+/// Withdraws a command whose write has timed out, and so has no known revision.
+///
+/// A stalled disk can commit that write much later. The board can claim the command only after
+/// that, so this transaction gets into the Raft log before the claim, even if it times out too.
+pub(super) async fn withdraw_unconfirmed(
+    cluster: &Cluster,
+    device: &DeviceName,
+    command: StoredCommand,
+    lease: LeaseId,
+) {
+    let set = KeyRange::single(device.key(&KeyPart::Set));
+    let set_has = |value| Compare { range: set.clone(), result: CompareResult::Equal, value };
+    let compare = vec![
+        set_has(CompareValue::Lease(lease)),
+        set_has(CompareValue::Value(command.to_string().as_str().into())),
+    ];
+
+    let request = TxnRequest { compare, success: vec![delete(set)], failure: Vec::new() };
+    if let Err(error) = cluster.txn(request).await {
+        log::debug!("the withdrawal of a command for {device} was not confirmed: {error}");
+    }
 }
 
 /// Withdraws the press of a simulated input. A press has its own key, and is never claimed.
@@ -53,8 +88,9 @@ pub(super) async fn restore_previous(
     cluster: &Cluster,
     device: &DeviceName,
     revision: Revision,
+    which: Previous,
 ) -> Result<bool, Error> {
-    let previous = previous_command(cluster, device, revision).await?;
+    let previous = previous_command(cluster, device, revision, which).await?;
 
     // `reason` is written too, and first, so that the board does not mistake an executed command
     // for a new one.
@@ -79,6 +115,7 @@ async fn previous_command(
     cluster: &Cluster,
     device: &DeviceName,
     mut revision: Revision,
+    which: Previous,
 ) -> Result<BTreeMap<KeyPart, Bytes>, Error> {
     // The key of the state is `devices/<board>/<name>`. The device's other keys are below it.
     let prefix = [&device.key(&KeyPart::State)[..], b"/"].concat();
@@ -93,8 +130,10 @@ async fn previous_command(
         };
 
         let Some(set) = rows.iter().find(|row| row.key == set_key) else { break };
-        if set.lease.is_none() {
-            return Ok(values_since(&rows, set.rev.main));
+        let values = values_since(&rows, set.rev.main);
+        let is_acknowledged = values.contains_key(&KeyPart::Reason);
+        if set.lease.is_none() && (is_acknowledged || which == Previous::Any) {
+            return Ok(values);
         }
         revision = set.rev.main;
     }
