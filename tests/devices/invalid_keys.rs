@@ -127,7 +127,8 @@ fn invalid_keys_of_a_service_do_not_affect_other_services() {
     put_many(&board, "services/many/board#", 11, &padded);
 
     board.restart();
-    assert!(board.http("GET", "/v1/catalog/services", "").text().contains("web"));
+    let services = board.http("GET", "/v1/catalog/services", "");
+    assert!(services.text().contains("web"), "{}", services.text());
     wait_for_status(&board, "the key services/big/board0 has 1300000 bytes");
     wait_for_status(&board, "the key services/many/board");
 

@@ -13,7 +13,7 @@ use smol::lock::Mutex;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_core::store::RecordRef;
-use solder_node::member::{Cluster, Waiters, WatchStream, into_events};
+use solder_node::member::{Cluster, Waiters, WatchId, WatchStream, into_events};
 
 use super::entry::Board;
 use super::sources::Sources;
@@ -29,6 +29,9 @@ const RELOAD_DELAY: Duration = Duration::from_secs(30);
 
 /// How long a lookup waits for the cache to catch up. DNS clients wait longer than this.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The ID of progress notifications. The watches of the ranges count from zero.
+const PROGRESS_ID: WatchId = WatchId(-1);
 
 pub(super) type SharedState = Rc<RefCell<CatalogState>>;
 
@@ -232,6 +235,9 @@ impl Cache {
             if let Some(revision) = changes.synced() {
                 self.update(&state, |state| state.commit(revision.0.unsigned_abs()));
                 self.on_sync.wake_all();
+            } else {
+                // The history still to be read may have no event that wakes this loop.
+                changes.request_progress(PROGRESS_ID);
             }
             yield_now().await;
         }
