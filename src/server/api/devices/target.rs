@@ -69,7 +69,13 @@ impl CommandTarget {
         if names_other_board(view.cluster(), &typed.board) {
             return Ok(None);
         }
-        Ok(Self::resolve(api, &readable, name, &view.read_own().await).ok())
+
+        let registry = view.read_own().await;
+        match Self::resolve(api, &readable, name, &registry) {
+            // The store knows of no further devices on this board.
+            Err(error) if registry.is_local(&typed.board) => Err(error),
+            result => Ok(result.ok()),
+        }
     }
 
     fn resolve(
