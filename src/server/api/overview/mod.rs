@@ -126,8 +126,8 @@ async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) 
 async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
     api.member.wait_replayed().await;
 
-    let status = read_boards(api, polls_peers).await?;
-    let stored = read_stored_parts(api, caller, polls_peers).await?;
+    let status = Box::pin(read_boards(api, polls_peers)).await?;
+    let stored = Box::pin(read_stored_parts(api, caller, polls_peers)).await?;
     Ok(assemble(api, caller, &status, stored).await)
 }
 
