@@ -13,7 +13,7 @@ arm_target=arm-unknown-linux-musleabihf
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        readme | proxies | prometheus | render | archive) echo release ;;
+        readme | bad-links | proxies | prometheus | render | archive) echo release ;;
         clients | stress) echo release client-install ;;
         test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
@@ -47,7 +47,7 @@ part_setup() {
         # cargo test
         avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 mosquitto mount procps strace systemd util-linux
         # tests/system and tests/clients
-        bind9-dnsutils caddy dnsmasq-base haproxy nginx openssl prometheus
+        bind9-dnsutils caddy dnsmasq-base haproxy nftables nginx openssl prometheus
         # Packages, and the Debian machine that installs them
         binutils debootstrap dpkg-dev systemd-container xz-utils
         # Linters, and Python packages with C extensions
@@ -152,6 +152,7 @@ part_seeds() {
     step run_seeds 0..1500 server join_simulation::one_token_creates_at_most_one_cluster
     step run_seeds 500..4000 control invariants_hold_under_random_faults
     step run_seeds 1500..4000 control priorities::hardware_matches_the_model
+    step run_seeds 300..2000 control stale_data::no_output_is_on_because_of_stale_data
 }
 
 # System tests of the release binary
@@ -173,6 +174,8 @@ part_proxies() { step tests/system/proxies.sh "$release_binary"; }
 part_prometheus() { step tests/system/prometheus.sh "$release_binary"; }
 
 part_render() { step tests/system/render.sh "$release_binary"; }
+
+part_bad_links() { step tests/system/bad-links.sh "$release_binary"; }
 
 part_archive() {
     local status=0

@@ -8,6 +8,7 @@
 //! | this file | The safety invariants, in the fault simulator [`sim`] |
 //! | [`priorities`] | Random rules, limits and commands against a model, in the same simulator |
 //! | [`reloads`] | Config reloads, in the same simulator |
+//! | [`stale_data`] | Outputs that depend on other boards, in the same simulator |
 //! | [`year`] | Schedules and a thermostat against a model, for a whole year |
 //! | [`single_board`] | Commands, wires and keys on one board, step by step |
 //! | [`board_pair`] | Automations, limits and overrides on two boards, step by step |
@@ -30,6 +31,7 @@ mod priorities;
 mod reloads;
 mod sim;
 mod single_board;
+mod stale_data;
 mod store;
 mod syntax;
 mod time;
@@ -48,7 +50,7 @@ const SEEDS: Range<u64> = 0..500;
 
 /// A pass means little unless the seeds have produced each of these events often enough.
 /// The names are those that the simulator passes to `World::record_coverage`.
-const REQUIRED_EVENTS: [&str; 19] = [
+const REQUIRED_EVENTS: [&str; 21] = [
     // The store rejects writes: it is over its quota, is corrupt, or has no space for its WAL.
     "full stores",
     "corrupt alarms",
@@ -63,6 +65,9 @@ const REQUIRED_EVENTS: [&str; 19] = [
     // A partition cuts off one board. In an outage, the whole cluster has no quorum.
     "partitions",
     "outages",
+    // A board hears from the leader but gets no entries, or its writes are committed much later.
+    "lost entries",
+    "delayed writes",
     // A call to switch an output has failed, or a board could not write a file to its full disk.
     "failed drives",
     "failed saves",

@@ -178,10 +178,6 @@ impl SimStore {
         Ok(lease)
     }
 
-    pub(crate) fn is_lease_alive(&self, now: Duration, lease: LeaseId) -> bool {
-        self.leases.get(&lease).is_some_and(|lease| lease.expires_at > now)
-    }
-
     pub(crate) fn expire_leases(&mut self, now: Duration) {
         self.leases.retain(|_, lease| lease.expires_at > now);
         self.delete_keys_of_missing_leases();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use solder_control::device::controller::GracePeriods;
 use solder_control::device::{Calendar, Location};
 
 pub(crate) const HOUR: Duration = secs(3600);
@@ -28,3 +29,7 @@ pub(crate) fn unix_s(time: &str) -> i64 {
 pub(crate) fn calendar(zone: &str, location: &str) -> Calendar {
     Calendar { zone: TimeZone::posix(zone).unwrap(), location: Location::parse(location).ok() }
 }
+
+/// The grace periods of a cluster with the default election timeout.
+pub(crate) const GRACE: GracePeriods =
+    GracePeriods { check_interval: secs(1), overdue_after: secs(8), stale_after: secs(14) };

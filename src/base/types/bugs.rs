@@ -104,6 +104,14 @@ pub enum Bug {
     ReloadLosesCount,
     /// device: the report of a removed device stays if the first attempt to delete it fails.
     RemovedReportStays,
+    /// device: a value from another board is trusted until its lease expires.
+    RemoteValueNeverAges,
+    /// device: a board confirms a report although the device has changed since.
+    ConfirmsOutdatedReport,
+    /// device: only the input's board checks the age of a press.
+    OldPressCounts,
+    /// device: the fallback level of a virtual switch counts as known.
+    VirtualSwitchAlwaysKnown,
 }
 
 /// The bugs that are switched on: none, except in tests.

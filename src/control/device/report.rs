@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatus, Control, DEVICES, DeviceKind, Outcome};
+use super::{AutomationStatus, Control, DEVICES, DeviceKind, Outcome, Trust};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -31,6 +31,9 @@ pub struct Report {
     /// the output's program has failed since, or the report shows a press that has already ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub uncertain: bool,
+    /// Since 0.4.0: the trust in a virtual switch. See [`Report::shown_state`].
+    #[serde(skip_serializing_if = "is_zero")]
+    pub trust: Trust,
     #[serde(flatten)]
     pub device: ListedDevice,
     /// How often an input has come on since its board started. Since 0.3.0: also an output.
@@ -85,9 +88,33 @@ pub struct Report {
     /// When the report was made, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time: String,
+    /// Since 0.4.0: lets other boards tell how late the report has arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock: Option<ReportClock>,
+}
+
+/// The times of a report on its board's monotonic clock, which begins at zero with each start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ReportClock {
+    /// The number of the board's start.
+    pub start: u64,
+    /// When the device was last seen in the reported state.
+    pub state_ms: u64,
+    /// When the oldest press or release happened that this report adds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edge_ms: Option<u64>,
 }
 
 impl Report {
+    /// The state that users see, which is `unknown` for a virtual switch whose inputs are unknown.
+    ///
+    /// `state` still has the level to which its rules have fallen back. An output that follows the
+    /// switch needs that level in order to go off, also on a board with an older version.
+    pub fn shown_state(&self) -> &str {
+        if self.trust.is_known() { &self.state } else { UNKNOWN }
+    }
+
     /// Returns `None` if another program has written the key, or if it was deleted.
     pub fn parse(value: &[u8]) -> Option<Report> {
         serde_json::from_slice(value).ok()

@@ -195,8 +195,8 @@ impl DeviceState {
 
         DeviceState {
             throttled: report.throttled,
-            state: report.state.clone(),
-            health: if report.state == UNKNOWN { Health::Failed } else { Health::Healthy },
+            state: report.shown_state().to_owned(),
+            health: if report.shown_state() == UNKNOWN { Health::Failed } else { Health::Healthy },
             reason: reason.clone(),
             wanted,
             since: report.since.clone(),

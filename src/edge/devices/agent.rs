@@ -26,7 +26,7 @@ use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_control::device::controller::{
-    Config, Controller, Dimming, Effect, Guards, SavedOutputs,
+    Config, Controller, Dimming, Effect, Guards, ReportCheck, SavedOutputs,
 };
 use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_node::member::Cluster;
@@ -44,6 +44,7 @@ use super::key_reader::KeyWatch;
 use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
+use super::report_checks;
 use super::restore::{self, Restored};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
@@ -111,7 +112,8 @@ pub(super) struct DeviceAgent {
     /// changes.
     has_quorum: bool,
     pub(super) keys: KeyFeed,
-    /// At most one job of each kind runs for each device. Each returns the handler of its result.
+    /// At most one job of each kind runs for each device, and a few checks for each other board.
+    /// Each returns the handler of its result.
     jobs: Vec<Job<AgentRequest>>,
     waiters: Waiters,
     pub(super) pins: PigpioState,
@@ -210,6 +212,8 @@ impl DeviceAgent {
         self.controller.set_clock(unix_time_of_zero(self.now()));
         self.read_clock();
         self.read_alarm();
+        self.controller.set_grace_periods(report_checks::grace_periods(&self.cluster));
+        self.cluster.set_prompt_checks(self.controller.has_timed_failsafe());
 
         loop {
             let effects = self.controller.poll(self.now());
@@ -254,7 +258,7 @@ impl DeviceAgent {
             }
             Effect::Sync => self.start_sync(),
             Effect::Lease(lease) => self.renew_lease(lease),
-            Effect::CheckLease(lease) => self.check_lease(lease),
+            Effect::CheckReports(check) => self.check_reports(check),
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
             Effect::Save { all, durable } => self.save(all, durable),
             Effect::SaveGuards(guards) => self.save_guards(guards),
@@ -280,13 +284,11 @@ impl DeviceAgent {
         self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
     }
 
-    fn check_lease(&mut self, lease: LeaseId) {
+    fn check_reports(&mut self, check: ReportCheck) {
         let cluster = self.cluster.clone();
-        let check = async move { cluster.is_lease_alive(lease).await };
-
-        self.spawn(check, move |agent, now, result| match result {
-            Ok(is_alive) => agent.controller.lease_checked(now, lease, is_alive),
-            Err(error) => log::debug!("cannot check the lease of another board's reports: {error}"),
+        let checking = async move { (report_checks::run(&cluster, &check).await, check) };
+        self.spawn(checking, |agent, now, (result, check)| {
+            agent.controller.reports_checked(now, &check, &result);
         });
     }
 
@@ -425,8 +427,7 @@ impl DeviceAgent {
 
         // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
         let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
-            agent.has_quorum = !agent.has_quorum;
-            agent.controller.set_quorum(now, agent.has_quorum);
+            agent.quorum_changed(now);
         });
         let synced = handle_with(finished(&mut self.keys.syncing), Self::keys_synced);
         let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
@@ -451,6 +452,16 @@ impl DeviceAgent {
         let clock_check = if self.controller.has_schedules() { self.clock.check_at } else { None };
         let earliest = [self.controller.next_wakeup(), clock_check].into_iter().flatten().min()?;
         self.started.checked_add(earliest)
+    }
+
+    /// An outage counts from when Raft would have noticed a broken cable, however many short
+    /// contacts with the leader there have been since.
+    fn quorum_changed(&mut self, now: Duration) {
+        self.has_quorum = !self.has_quorum;
+
+        let noticeable_at = self.cluster.current_at() + self.cluster.liveness_times().detection;
+        let lost_at = noticeable_at.saturating_duration_since(self.started).min(now);
+        self.controller.set_quorum(if self.has_quorum { now } else { lost_at }, self.has_quorum);
     }
 
     fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
@@ -641,6 +652,7 @@ fn controller_config(
         allows_free_lines: settings.allows_free_lines,
         report_bytes_per_day: settings.report_bytes_per_day,
         lease_ttl: scaled_timeout(LEASE_TTL),
+        grace: report_checks::grace_periods(cluster),
         guards,
         bugs: Bugs::default(),
     }

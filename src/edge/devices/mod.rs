@@ -35,6 +35,7 @@ mod pigpio_pwm;
 mod program_file;
 mod reload;
 mod rename;
+mod report_checks;
 mod restore;
 mod settings;
 mod state_files;

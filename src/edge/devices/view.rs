@@ -33,6 +33,7 @@ use super::gateway::CommandLease;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
 use super::key_reader::KeyReader;
+use super::report_checks;
 use super::sync::key_row;
 use crate::key_limits::KeyProblem;
 
@@ -127,6 +128,7 @@ impl View {
 
     /// Sets the agent of this board's devices, for all clones. A server has at most one agent.
     pub fn set_agent(&self, agent: AgentHandle) {
+        report_checks::serve(self.cluster(), agent.clone());
         let is_first = self.0.agent.set(agent).is_ok();
         assert!(is_first, "the view already has an agent");
 

@@ -83,6 +83,11 @@ impl Engine {
         self.wakeups.on_input.wait_until(condition).await;
     }
 
+    /// Lets the callers of [Engine::wait_until] see a change that a background task has made.
+    pub(crate) fn wake_waiters(&self) {
+        self.wakeups.on_input.wake_all();
+    }
+
     /// Like [Engine::wait_until], but waits for at most `limit`. Returns whether the condition was
     /// met.
     pub(crate) async fn wait_with_timeout(

@@ -7,12 +7,13 @@
 //! `Health` only observes. It feeds the engine's events to one detector per file, and nothing in
 //! the engine depends on what they find.
 
+mod currency;
 mod disk;
+mod liveness_times;
 mod quorum_loss;
 mod reachability;
 mod rollback;
 mod split;
-mod stall;
 mod timeout_advice;
 
 use std::cell::RefCell;
@@ -28,12 +29,13 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{self, Code};
 use solder_core::replica::{PeerRequest, PeerResponse};
 
+use self::currency::Currency;
 use self::disk::DiskMonitor;
 pub use self::disk::DiskUsage;
+pub use self::liveness_times::LivenessTimes;
 use self::quorum_loss::LeaderOutage;
 use self::rollback::RollbackLog;
 use self::split::SplitDetector;
-use self::stall::StallDetector;
 use self::timeout_advice::TimeoutAdvisor;
 use crate::engine::{Engine, EngineEvent, MemberMetrics};
 use crate::peer::PeerMetrics;
@@ -62,8 +64,7 @@ pub struct Health {
     rollback: RefCell<RollbackLog>,
     /// Detects that a recovery or a restore has split the boards into two clusters.
     split: RefCell<SplitDetector>,
-    /// Detects that this member has a leader but does not apply the cluster's changes.
-    stall: RefCell<StallDetector>,
+    currency: RefCell<Currency>,
     timeouts: RefCell<TimeoutAdvisor>,
 }
 
@@ -77,7 +78,7 @@ impl Health {
             outage: RefCell::default(),
             rollback: RefCell::new(RollbackLog::new(now)),
             split: RefCell::default(),
-            stall: RefCell::default(),
+            currency: RefCell::default(),
             timeouts: RefCell::new(TimeoutAdvisor::new(now)),
         }
     }
@@ -106,30 +107,14 @@ impl Health {
     fn tick(&self, now: Instant) {
         self.rollback.borrow_mut().remind(&self.engine, now);
         self.disk.borrow_mut().log_paused_members(&self.engine);
-        self.stall.borrow_mut().check(&self.engine, now);
+        self.measure_stall(now);
         self.split.borrow_mut().forget_silent_boards(now);
         self.timeouts.borrow_mut().sample(&self.engine, now);
         self.warn_without_leader(now);
     }
 
-    /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is
-    /// not enough, because heartbeats also reach a member that gets no entries. Everything that
-    /// must not act on stale data uses this definition.
-    ///
-    /// A leader is always current. Any other member is current if it knows a leader, has disk
-    /// space, is not stalled, is not receiving a copy of the store (catching up), and has not lost
-    /// acknowledged writes (rolled back).
-    pub fn is_current(&self) -> bool {
-        if self.engine.is_leader() {
-            return true;
-        }
-
-        let node = self.engine.raft();
-        let is_stale = !self.engine.has_disk_space()
-            || self.stall.borrow().is_stalled()
-            || node.is_catching_up()
-            || node.is_rolled_back();
-        self.has_leader() && !is_stale
+    pub fn liveness_times(&self) -> LivenessTimes {
+        LivenessTimes::new(self.engine.election_timeout())
     }
 
     /// Adds a condition of this board, or replaces the one with the same code.
@@ -189,7 +174,7 @@ impl Health {
         let engine = &self.engine;
         let detected = [
             disk::full_condition(engine),
-            self.stall.borrow().condition(engine),
+            self.stall_condition(),
             self.disk.borrow().slow_disk_condition(),
             self.replay_status().map(|details| conditions::STARTING.with(details, "")),
             rollback::condition(engine),

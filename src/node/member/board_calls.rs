@@ -7,12 +7,23 @@
 //!
 //! This module does not interpret requests. The sender checks its client's permissions, and the
 //! target trusts the sender as it trusts every member.
+//!
+//! Other parts of a board can serve a *topic*. Versions before 0.4 pass such a request to their API
+//! server, which responds with an error instead of `response`.
+//!
+//! ```text
+//!   {"topic":"reports","request":...}  -->  {"response":...}
+//! ```
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use solder_base::signal::{Job, returning, within};
 use solder_base::types::NodeId;
 use solder_client::rpc::Condition;
@@ -36,9 +47,27 @@ type CallResult = Result<String, BoardCallError>;
 /// Returns the future that serves a request, or `None` once the API server has stopped.
 type Handler = Box<dyn Fn(String) -> Option<Job<String>>>;
 
-/// The function that serves the other boards' requests, once the API server has started.
+/// Like `Handler`, for a topic. It also returns `None` for an invalid request.
+type TopicHandler = Box<dyn Fn(Value) -> Option<Job<Option<String>>>>;
+
+/// The functions that serve the other boards' requests.
 #[derive(Default)]
-pub(super) struct BoardCallHandler(RefCell<Option<Handler>>);
+pub(super) struct BoardCallHandler {
+    /// Set once the API server has started.
+    api: RefCell<Option<Handler>>,
+    topics: RefCell<BTreeMap<&'static str, TopicHandler>>,
+}
+
+#[derive(Deserialize)]
+struct TopicRequest {
+    topic: String,
+    request: Value,
+}
+
+#[derive(Deserialize)]
+struct TopicResponse<T> {
+    response: T,
+}
 
 /// Requests to the API servers of other boards.
 #[derive(Clone, Copy)]
@@ -49,7 +78,43 @@ pub struct BoardCallHandle<'a> {
 impl BoardCallHandle<'_> {
     /// Serves the other boards' requests with `handler`, which must not own a `Member`.
     pub fn set_handler(self, handler: impl Fn(String) -> Option<Job<String>> + 'static) {
-        self.member.modules.board_calls.0.replace(Some(Box::new(handler)));
+        self.member.modules.board_calls.api.replace(Some(Box::new(handler)));
+    }
+
+    /// Serves a topic with `handler`, which must not own a `Member`. It returns `None` if it cannot
+    /// respond at present.
+    pub fn serve_topic<Request, Response, F>(
+        self,
+        topic: &'static str,
+        handler: impl Fn(Request) -> F + 'static,
+    ) where
+        Request: DeserializeOwned,
+        Response: Serialize,
+        F: Future<Output = Option<Response>> + 'static,
+    {
+        let serve: TopicHandler = Box::new(move |request| {
+            let pending = handler(serde_json::from_value(request).ok()?);
+            Some(Box::pin(async move {
+                let response = pending.await?;
+                Some(json!({ "response": response }).to_string())
+            }))
+        });
+        self.member.modules.board_calls.topics.borrow_mut().insert(topic, serve);
+    }
+
+    /// Like `call`, for a topic.
+    pub async fn call_topic<Response: DeserializeOwned>(
+        self,
+        target: NodeId,
+        topic: &str,
+        request: impl Serialize,
+        timeout: Duration,
+    ) -> Result<Response, BoardCallError> {
+        let body = json!({ "topic": topic, "request": request }).to_string();
+        match serde_json::from_str(&self.call(target, body, timeout).await?) {
+            Ok(TopicResponse { response }) => Ok(response),
+            Err(_) => Err(BoardCallError::Unsupported),
+        }
     }
 
     /// Sends a request to a member, which may be this board, and returns its response. The request
@@ -100,8 +165,13 @@ impl BoardCallHandle<'_> {
     }
 
     async fn serve(self, body: String) -> CallResult {
-        let handler = &self.member.modules.board_calls.0;
-        let job = handler.borrow().as_ref().and_then(|handler| handler(body));
+        let handlers = &self.member.modules.board_calls;
+        if let Ok(TopicRequest { topic, request }) = serde_json::from_str(&body) {
+            let job = handlers.topics.borrow().get(&*topic).and_then(|handler| handler(request));
+            return job.ok_or(BoardCallError::Unsupported)?.await.ok_or(BoardCallError::NotServing);
+        }
+
+        let job = handlers.api.borrow().as_ref().and_then(|handler| handler(body));
         Ok(job.ok_or(BoardCallError::NotServing)?.await)
     }
 

@@ -1,9 +1,9 @@
 //! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It
 //! covers keys, leases and the member list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{
     AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Outcome, ReservePurpose, Revision, TxnOp,
@@ -13,8 +13,9 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
 use solder_core::store::{RecordRef, RevRecord};
 
-use super::{Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
+use super::{BoardCallHandle, Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
 use crate::engine::internal_keys::expect_txn;
+use crate::health::LivenessTimes;
 
 /// The id of the single watch on a stream returned by `Cluster::follow`.
 const WATCH_ID: WatchId = WatchId(0);
@@ -189,6 +190,30 @@ impl Cluster {
     /// not enough.
     pub fn is_current(&self) -> bool {
         self.member.health().is_current()
+    }
+
+    pub fn current_at(&self) -> Instant {
+        self.member.health().current_at()
+    }
+
+    pub fn set_prompt_checks(&self, checks_promptly: bool) {
+        self.member.health().set_prompt_checks(checks_promptly);
+    }
+
+    pub fn liveness_times(&self) -> LivenessTimes {
+        self.member.health().liveness_times()
+    }
+
+    pub fn absent_for(&self, duration: Duration) -> BTreeSet<NodeId> {
+        self.member.absent_for(duration)
+    }
+
+    pub async fn refresh_absences(&self) -> bool {
+        self.member.refresh_absences().await
+    }
+
+    pub fn board_calls(&self) -> BoardCallHandle<'_> {
+        self.member.board_calls()
     }
 
     /// Waits until `is_current` returns `wanted`.

@@ -6,6 +6,7 @@
 //!
 //! Sockets, HTTP and permission checks live in other crates.
 
+mod absences;
 mod auto_compaction;
 mod board_calls;
 mod client_urls;
@@ -27,8 +28,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 pub use solder_base::types::ClusterRow as ClusterSettings;
+pub use solder_core::replica::BoardCallError;
 pub use solder_core::snapshot::SnapshotScope;
 
+use self::absences::Absences;
 pub use self::board_calls::BoardCallHandle;
 use self::board_calls::BoardCallHandler;
 pub use self::client_urls::client_urls;
@@ -73,6 +76,7 @@ struct Modules {
     joining: Rc<Joining>,
     access: Access,
     board_calls: BoardCallHandler,
+    absences: Rc<Absences>,
 }
 
 impl Member {

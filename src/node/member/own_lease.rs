@@ -1,7 +1,7 @@
 //! A lease that is kept alive while this process runs, so that its keys expire soon after the board
 //! goes offline.
 //!
-//! The TTL follows the cluster's election timeout, which is longer for slow boards and networks.
+//! The TTL is the grace period of a silent board (see `LivenessTimes`).
 //! With the default timeout it is 6 s, and the lease is renewed every second. So the keys expire
 //! 5 to 6 s after a failure, and a Wi-Fi gap of 3 s leaves TCP 2 s to retransmit a renewal.
 //! Renewals write nothing.
@@ -9,13 +9,9 @@
 use std::time::{Duration, Instant};
 
 use solder_base::signal::{Job, finished};
-use solder_base::types::{Error, LeaseId, scaled_timeout};
+use solder_base::types::{Error, LeaseId};
 
 use crate::member::Member;
-
-const ELECTIONS_PER_TTL: u32 = 3;
-const TTL_MIN: Duration = Duration::from_secs(6);
-const TTL_MAX: Duration = Duration::from_secs(15);
 
 const RENEWALS_PER_TTL: u32 = 6;
 
@@ -64,7 +60,7 @@ impl OwnLease {
             return;
         }
 
-        let ttl = ttl_for(self.member.engine.election_timeout());
+        let ttl = self.member.health().liveness_times().grace;
         let shortest_ttl = self.held.map_or(ttl, |held| held.ttl.min(ttl));
 
         // Count from the request, because a slow response says nothing about when it was renewed.
@@ -103,10 +99,6 @@ impl OwnLease {
             }
         }
     }
-}
-
-fn ttl_for(election_timeout: Duration) -> Duration {
-    (ELECTIONS_PER_TTL * election_timeout).max(TTL_MIN).min(scaled_timeout(TTL_MAX))
 }
 
 /// Renews the lease. Grants a new lease if there is none, or if the wanted TTL has changed.

@@ -39,8 +39,9 @@ impl OpenedMember {
         let member = Member { engine, modules, auth_revision: Cell::new(None) };
 
         // The first events carry the access tokens, on which the client URLs depend.
-        member.engine.deliver_events(|event| member.modules.handle_event(event));
+        member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
         client_urls::initialize(&member);
+        member.serve_absences();
 
         (member.clone(), Box::pin(member.run()))
     }
@@ -52,10 +53,20 @@ impl Modules {
         let certificates = Rc::new(Certificates::new(engine.clone(), health.clone(), board_tls));
         let joining = Joining::start(engine.clone(), health.clone(), certificates.clone());
         let access = Access::new(engine.clone(), certificates.clone(), joining.clone());
-        Modules { health, certificates, joining, access, board_calls: BoardCallHandler::default() }
+        Modules {
+            health,
+            certificates,
+            joining,
+            access,
+            board_calls: BoardCallHandler::default(),
+            absences: Rc::default(),
+        }
     }
 
-    fn handle_event(&self, event: &EngineEvent) {
+    fn handle_event(&self, engine: &Engine, event: &EngineEvent) {
+        if let EngineEvent::Tick(now) = event {
+            self.absences.observe(engine, *now);
+        }
         self.health.handle_event(event);
         self.certificates.handle_event(event);
         self.access.handle_event(event);
@@ -65,7 +76,7 @@ impl Modules {
 impl Member {
     /// Runs the event loop, which is polled first, and the background tasks.
     async fn run(self) -> Result<(), FatalError> {
-        let event_loop = self.engine.run(|event| self.modules.handle_event(event));
+        let event_loop = self.engine.run(|event| self.modules.handle_event(&self.engine, event));
         let tasks = PollOnWake::new(async {
             self.run_background_tasks().await;
             unreachable!("a background task has ended");
@@ -77,6 +88,7 @@ impl Member {
         self.engine
             .serve_peer_requests(|from, request| self.handle_peer_request(from, request))
             .or(self.engine.compute_checksums())
+            .or(self.health().check_currency())
             .or(self.certificates().run())
             .or(self.joining().run())
             .or(client_urls::publish(self))

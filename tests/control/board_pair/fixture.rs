@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, LeaseId};
 use solder_control::device::controller::{
-    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs, WallClock,
+    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards,
+    ReportCheck, Role, SavedOutputs, WallClock,
 };
 use solder_control::device::{
     Action, BoardList, Calendar, Control, Failure, KeyRow, Level, Outcome, Report,
@@ -22,7 +23,7 @@ use solder_control::device::{
 
 use super::hardware::Hardware;
 use crate::store::{SimStore, delete_op, put_op};
-use crate::time::{calendar, secs, unix_s};
+use crate::time::{GRACE, calendar, secs, unix_s};
 
 /// Indexes into [`BoardPair::boards`].
 pub(crate) const HALL: usize = 0;
@@ -43,6 +44,8 @@ pub(crate) struct BoardPair {
     pub(crate) wall_clock_start_s: Option<i64>,
     /// How often a controller's timer has fired.
     pub(crate) wakeup_count: u64,
+    grace: GracePeriods,
+    lease_ttl: Duration,
     /// The last reply to a command, which `failing_command` reads.
     last_outcome: Option<Outcome>,
 }
@@ -66,6 +69,7 @@ pub(crate) struct PairMember {
     watched_revision: usize,
     /// The lease of the board's reports, which `expire_lease` revokes.
     lease: LeaseId,
+    last_check: Option<ReportCheck>,
 
     /// The saved state of the outputs. This file survives a crash, but not a power cut.
     volatile_file: SavedOutputs,
@@ -82,6 +86,13 @@ impl BoardPair {
     /// Renewals would dominate a simulated year, so tests end a lease with `expire_lease`.
     pub(crate) const LEASE_TTL: Duration = secs(400 * 86_400);
 
+    /// Checks would dominate too, so the fixture repeats a board's last check only when keys change.
+    const LONG_GRACE: GracePeriods = GracePeriods {
+        check_interval: secs(100 * 86_400),
+        overdue_after: secs(200 * 86_400),
+        stale_after: secs(300 * 86_400),
+    };
+
     /// Returns two boards without devices, which are not running yet. It is noon on a Monday (UTC).
     pub(crate) fn new() -> BoardPair {
         BoardPair {
@@ -92,8 +103,20 @@ impl BoardPair {
             calendar: calendar("UTC0", ""),
             wall_clock_start_s: Some(unix_s("2026-01-05T12:00Z")),
             wakeup_count: 0,
+            grace: BoardPair::LONG_GRACE,
+            lease_ttl: BoardPair::LEASE_TTL,
             last_outcome: None,
         }
+    }
+
+    /// Like `new`, but the other board's values age as in a real cluster.
+    pub(crate) fn with_real_timeouts() -> BoardPair {
+        BoardPair { grace: GRACE, lease_ttl: secs(60), ..BoardPair::new() }
+    }
+
+    pub(crate) fn add_virtual_switch(&mut self, board: usize, name: &str) {
+        let spec = DeviceSpec::new("virtual", super::plain_output(), Dimming::Unsupported);
+        self.boards[board].devices.insert(name.to_owned(), spec);
     }
 
     /// Adds a device to a board's config, or replaces it. Names must be unique across both boards.
@@ -130,7 +153,8 @@ impl BoardPair {
             devices: member.devices.clone(),
             allows_free_lines: false,
             report_bytes_per_day: 20_000_000,
-            lease_ttl: BoardPair::LEASE_TTL,
+            lease_ttl: self.lease_ttl,
+            grace: self.grace,
             guards: Some(member.guard_file.clone()),
             bugs: Bugs::default(),
         };
@@ -338,6 +362,8 @@ impl BoardPair {
 
     /// Returns whether the controller had any effects.
     fn poll(&mut self, board: usize) -> bool {
+        self.repeat_check_before_changes(board);
+
         let wall_clock = self.wall_clock(board);
         let member = &mut self.boards[board];
         let Some(controller) = &mut member.controller else { return false };
@@ -361,6 +387,30 @@ impl BoardPair {
         let Some(wall_clock_start_s) = self.wall_clock_start_s else { return WallClock::Untrusted };
         let start_ms = wall_clock_start_s * 1000 + self.boards[board].started_at.as_millis() as i64;
         WallClock::Trusted(start_ms, self.calendar.clone())
+    }
+
+    fn check_reports(&mut self, board: usize, mut check: ReportCheck) {
+        let other = &self.boards[if board == HALL { SHED } else { HALL }];
+        let result = match &other.controller {
+            Some(controller) if other.is_connected => CheckResult::Confirmed(
+                controller.confirm_reports(self.now - other.started_at, &check.devices),
+            ),
+            _ => CheckResult::NoResponse,
+        };
+
+        let member = &mut self.boards[board];
+        let Some(controller) = &mut member.controller else { return };
+        check.sent_at = self.now - member.started_at;
+        controller.reports_checked(check.sent_at, &check, &result);
+        member.last_check = Some(check);
+    }
+
+    fn repeat_check_before_changes(&mut self, board: usize) {
+        let member = &mut self.boards[board];
+        let has_changes = member.is_connected && member.watched_revision < self.store.history.len();
+        if let Some(check) = member.last_check.take_if(|_| has_changes) {
+            self.check_reports(board, check);
+        }
     }
 
     fn execute(&mut self, board: usize, uptime: Duration, effect: Effect) {
@@ -404,8 +454,7 @@ impl BoardPair {
                 controller.guards_saved(uptime, Ok(()));
             }
             Effect::Reply { outcome, .. } => self.last_outcome = Some(outcome),
-            // The check gets no response. `expire_lease` deletes a board's reports instead.
-            Effect::CheckLease(_) => {}
+            Effect::CheckReports(check) => self.check_reports(board, check),
             Effect::SimulatePress(..) | Effect::Configure(..) => panic!("unexpected {effect:?}"),
         }
     }

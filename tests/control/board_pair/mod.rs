@@ -9,12 +9,14 @@ mod hardware;
 mod inputs;
 mod installations;
 mod limits;
+mod old_values;
 mod overrides;
 mod safety;
 mod schedules;
 mod stale_replica;
 mod thermostat;
 mod upgrade;
+mod virtual_switches;
 mod wires;
 
 use std::time::Duration;

@@ -5,8 +5,9 @@
 //! *boiler*. The model must know as much as the controller, so this file copies each event into the
 //! observer's *view* of the board. Nothing is checked here.
 
-use solder_base::types::LeaseId;
-use solder_control::device::controller::SavedState;
+use std::time::Duration;
+
+use solder_control::device::controller::{ConfirmedReports, SavedState};
 use solder_control::device::{KeyRow, Level, Outcome};
 
 use super::observer::Observer;
@@ -26,11 +27,13 @@ pub(crate) enum Observation<'a> {
     AlarmChanged {
         has_alarm: bool,
     },
-    /// The controller has asked the cluster for all of its keys.
-    SnapshotRequested,
     SnapshotReceived(&'a [KeyRow]),
     KeysChanged(&'a [KeyRow]),
-    LeaseExpired(LeaseId),
+    /// The other board has responded to a check.
+    ReportsConfirmed {
+        sent_at: Duration,
+        reports: &'a ConfirmedReports,
+    },
     InputChanged {
         name: &'static str,
         is_on: bool,
@@ -64,14 +67,13 @@ impl World {
             Observation::AlarmChanged { has_alarm } => observer.set_alarm(has_alarm),
             Observation::ClockJumped => observer.clock_jumped(),
 
-            Observation::SnapshotRequested => {
-                observer.awaits_snapshot_since.get_or_insert(self.now);
-            }
             // A board keeps its settings once it has been told to stop.
             Observation::SnapshotReceived(_) | Observation::KeysChanged(_) if ignores_keys => {}
             Observation::SnapshotReceived(rows) => observer.snapshot_received(rows),
             Observation::KeysChanged(rows) => observer.keys_changed(rows),
-            Observation::LeaseExpired(lease) => observer.lease_expired(lease),
+            Observation::ReportsConfirmed { sent_at, reports } => {
+                observer.reports_confirmed(sent_at, reports)
+            }
 
             Observation::InputChanged { name, is_on } => {
                 observer.set_local_reading(name, Reading::Level(is_on));

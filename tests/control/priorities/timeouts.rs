@@ -20,7 +20,7 @@ use crate::sim::process::LEASE_TTL;
 use crate::sim::{BoardId, World};
 use crate::time::secs;
 
-/// After this time without a quorum, the devices of other boards are unknown.
+/// After this time without a quorum, the unread devices of other boards are unknown.
 const REMOTES_UNKNOWN_AFTER: Duration = secs(10);
 /// A healthy sensor delivers its next value within this time: `SENSOR_INTERVAL` (4 s) plus a
 /// simulated read of up to 0.8 s, rounded up.
@@ -65,16 +65,15 @@ impl World {
 
     fn expire_remote_readings(&mut self, board_id: BoardId) {
         let no_quorum_since = self.boards[board_id].running_process().no_quorum_since;
+        let uptime = self.now - self.boards[board_id].running_process().started_at;
         let observer = &mut self.observers[board_id];
 
         let is_cut_off =
             no_quorum_since.is_some_and(|since| self.now >= since + REMOTES_UNKNOWN_AFTER);
-        // A board receives no changes while it waits for a snapshot of its keys.
-        let may_have_missed_lease_expiry =
-            observer.awaits_snapshot_since.is_some_and(|since| self.now >= since + LEASE_TTL);
-        if is_cut_off || may_have_missed_lease_expiry {
-            observer.mark_remote_readings_unknown();
+        if is_cut_off || uptime >= LEASE_TTL {
+            observer.give_up_on_unread_remotes();
         }
+        observer.find_unconfirmed_readings();
     }
 
     /// A sensor's value is ambiguous from when a read is overdue until it has surely expired.

@@ -65,6 +65,8 @@ pub(crate) struct View {
     /// The remote outputs whose last report marks their level as uncertain, because their driver
     /// has failed. Such a level does not satisfy a limit.
     pub(crate) uncertain: BTreeSet<Source>,
+    /// The remote devices whose value the board may no longer trust.
+    pub(crate) unconfirmed: BTreeSet<Source>,
     /// The input of a wire has changed since the last update of the model.
     pub(crate) has_wire_input_changed: bool,
     /// The same, for a wire that gives commands (`toggle` or `set`).
@@ -96,16 +98,45 @@ pub(crate) struct View {
 
 impl View {
     pub(crate) fn reading(&self, source: Source) -> Reading {
-        self.readings.get(&source).copied().unwrap_or_default()
+        match self.readings.get(&source).copied().unwrap_or_default() {
+            Reading::Level(_) | Reading::Number(_) if self.unconfirmed.contains(&source) => {
+                Reading::Ambiguous
+            }
+            reading => reading,
+        }
+    }
+
+    pub(crate) fn set_confirmed(&mut self, source: Source, is_confirmed: bool) {
+        let old_reading = self.reading(source);
+        if is_confirmed {
+            self.unconfirmed.remove(&source);
+        } else {
+            self.unconfirmed.insert(source);
+        }
+
+        if [old_reading, self.reading(source)].contains(&Reading::Ambiguous) {
+            self.record_change(source);
+        }
+    }
+
+    /// Returns whether a rule reads a device that has no trusted value. Such a rule may keep the
+    /// boiler on, but need not switch it on.
+    pub(crate) fn has_untrusted_rule_input(&self) -> bool {
+        let rules = self.settings.iter().filter(|setting| matches!(setting, Setting::Rule(_)));
+        let mut readings = rules.flat_map(Setting::sources).map(|source| self.reading(source));
+        let has_no_value = |reading| !matches!(reading, Reading::Level(_) | Reading::Number(_));
+        has_no_value(self.clock) || readings.any(has_no_value)
     }
 
     /// Stores a reading, and records if it may have changed the input of a wire.
     pub(crate) fn set_reading(&mut self, source: Source, reading: Reading) {
         let old_reading = self.readings.insert(source, reading);
-        if old_reading == Some(reading) && reading != Reading::Ambiguous {
-            return;
+        if old_reading != Some(reading) || reading == Reading::Ambiguous {
+            self.record_change(source);
         }
+    }
 
+    fn record_change(&mut self, source: Source) {
         for setting in &self.settings {
             if let Setting::Rule(rule) = setting
                 && rule.trigger.source() == Some(source)

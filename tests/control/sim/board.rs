@@ -81,6 +81,8 @@ pub(crate) struct SimOutput {
     pub(crate) rules: OutputRules,
     /// The driver is an external program, which takes time. Otherwise it is a GPIO line.
     pub(crate) is_program: bool,
+    /// A virtual switch has no hardware, so its driver never fails.
+    pub(crate) is_virtual: bool,
     pub(crate) wire: Option<SimWire>,
     /// Whether the simulated clients send commands to this output.
     pub(crate) takes_commands: bool,
@@ -117,6 +119,7 @@ pub(crate) struct SimInput {
     pub(crate) changed_at: Duration,
     /// How often the input has gone on. A wired output may pulse or toggle once per press.
     pub(crate) press_count: u64,
+    pub(crate) pressed_at: Option<Duration>,
 }
 
 /// Connects an output to the input `input` of the board `input_board`.
@@ -177,7 +180,9 @@ impl SimBoard {
     pub(crate) fn device_specs(&self) -> BTreeMap<String, DeviceSpec> {
         let mut specs = BTreeMap::new();
         let mut add = |name: &str, role| {
-            specs.insert(name.to_owned(), DeviceSpec::new(name, role, Dimming::Supported));
+            let is_virtual = self.outputs.get(name).is_some_and(|output| output.is_virtual);
+            let line = if is_virtual { "virtual" } else { name };
+            specs.insert(name.to_owned(), DeviceSpec::new(line, role, Dimming::Supported));
         };
 
         for (name, output) in &self.outputs {

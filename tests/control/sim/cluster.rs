@@ -16,7 +16,7 @@ use solder_base::types::{Error, ReservePurpose, TxnRequest};
 
 use super::{BoardId, World};
 use crate::priorities::Observation;
-use crate::time::{millis, secs};
+use crate::time::{GRACE, millis, secs};
 
 /// How long a board waits for a response that never comes.
 pub(crate) const REQUEST_TIMEOUT: Duration = secs(7);
@@ -31,7 +31,18 @@ impl World {
         self.has_quorum() && self.now >= self.boards[board_id].faults.partition_until
     }
 
-    fn has_quorum(&self) -> bool {
+    /// Returns whether the board's link delivers heartbeats and small requests, but no entries.
+    pub(crate) fn misses_entries(&self, board_id: BoardId) -> bool {
+        self.now < self.boards[board_id].faults.lost_entries_until
+    }
+
+    /// A member that misses entries believes that it is current until its check is overdue.
+    fn believes_to_be_current(&self, board_id: BoardId) -> bool {
+        let noticed_at = self.boards[board_id].faults.lost_entries_since + GRACE.overdue_after;
+        self.is_connected(board_id) && !(self.misses_entries(board_id) && self.now >= noticed_at)
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
         self.now >= self.faults.outage_until
     }
 
@@ -147,7 +158,8 @@ impl World {
     /// Applies new revisions to a board's replica, and passes them to its controller and clients.
     pub(crate) fn catch_up(&mut self, board_id: BoardId) {
         self.boards[board_id].is_catch_up_scheduled = false;
-        if !self.is_connected(board_id) || self.boards[board_id].process.is_none() {
+        let receives_entries = self.is_connected(board_id) && !self.misses_entries(board_id);
+        if !receives_entries || self.boards[board_id].process.is_none() {
             return;
         }
 
@@ -195,7 +207,7 @@ impl World {
     }
 
     fn notify_quorum(&mut self, board_id: BoardId) {
-        let has_quorum = self.is_connected(board_id);
+        let has_quorum = self.believes_to_be_current(board_id);
         let Some(process) = &mut self.boards[board_id].process else { return };
         let believes_in_quorum = process.no_quorum_since.is_none();
         if believes_in_quorum == has_quorum {

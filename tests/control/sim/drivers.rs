@@ -42,12 +42,14 @@ impl World {
     ) {
         let (&name, _) = self.boards[board_id].outputs.get_key_value(name).expect("a known output");
         self.trace(|| format!("b{board_id}/{name}: drive {level}"));
+        self.check_drive_has_current_cause(board_id, name, level);
         self.check_drive(board_id, name, level);
         self.compare_drive_with_model(board_id, name, level);
 
         let board = &mut self.boards[board_id];
         // While a board's drivers are broken, three of four calls fail.
-        let fails = self.now < board.faults.broken_drivers_until && !one_in(&mut self.rng, 4);
+        let is_broken = self.now < board.faults.broken_drivers_until;
+        let fails = is_broken && !board.outputs[name].is_virtual && !one_in(&mut self.rng, 4);
         let drive = Drive { board_id, name, level, fails };
 
         let output = board.output_mut(name);

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use solder_base::types::{Error, LeaseId, ReservePurpose, TxnRequest};
 use solder_control::device::controller::{
-    Effect, Guards, SavedOutputs, is_relevant, remote_inputs_of,
+    CheckResult, Effect, Guards, ReportCheck, SavedOutputs, is_relevant, remote_inputs_of,
 };
 use solder_control::device::{EffectError, KeyPart, KeyRow};
 
-use super::cluster::NO_RESERVE;
+use super::cluster::{NO_RESERVE, REQUEST_TIMEOUT};
 use super::process::LEASE_TTL;
 use super::{BoardId, World, one_in};
 use crate::priorities::Observation;
@@ -38,7 +38,7 @@ impl World {
             Effect::Measure(name) => self.read_sensor(board_id, name),
             Effect::Sync => self.start_sync(board_id),
             Effect::Lease(lease) => self.grant_or_renew_lease(board_id, lease),
-            Effect::CheckLease(lease) => self.check_lease(board_id, lease),
+            Effect::CheckReports(check) => self.check_reports(board_id, check),
             Effect::Write { request, devices, reserve } => {
                 self.write_keys(board_id, request, devices, reserve);
             }
@@ -59,7 +59,6 @@ impl World {
         process.sync_count += 1;
         let sync_number = process.sync_count;
 
-        self.notify_model(board_id, Observation::SnapshotRequested);
         self.request_snapshot(board_id, sync_number);
     }
 
@@ -79,6 +78,10 @@ impl World {
 
     /// Reads the board's own keys, and the reports of the other boards' devices that they mention.
     fn read_snapshot(&mut self, board_id: BoardId) -> Result<Snapshot, Error> {
+        if self.misses_entries(board_id) {
+            return Err(Error::Timeout);
+        }
+
         // After a rename, some keys may still have the old name. Move them to the new name first.
         self.move_renamed_keys(board_id)?;
 
@@ -115,16 +118,25 @@ impl World {
         });
     }
 
-    /// Finds out whether another board's lease is alive, and so whether its reports are current.
-    fn check_lease(&mut self, board_id: BoardId, lease: LeaseId) {
-        let handle = move |world: &mut World| Ok(world.store.is_lease_alive(world.now, lease));
-        self.send_request(board_id, handle, move |world, result| {
-            let Ok(is_alive) = result else { return };
-            if !is_alive {
-                world.notify_model(board_id, Observation::LeaseExpired(lease));
+    /// Asks another board to confirm its reports. That needs the network, but not the store.
+    fn check_reports(&mut self, board_id: BoardId, check: ReportCheck) {
+        let target: BoardId = check.board[1..].parse().expect("a name such as b0");
+        let names = check.devices.clone();
+        let ask = move |world: &mut World| match &world.boards[target].process {
+            Some(process) if world.is_connected(target) => {
+                Ok(process.controller.confirm_reports(world.now - process.started_at, &names))
             }
+            _ => Err(Error::Timeout),
+        };
+
+        let sent_at = self.now;
+        self.send_request(board_id, ask, move |world, response| {
+            if let Ok(reports) = &response {
+                world.notify_model(board_id, Observation::ReportsConfirmed { sent_at, reports });
+            }
+            let result = response.map_or(CheckResult::NoResponse, CheckResult::Confirmed);
             world.with_controller(board_id, |controller, now| {
-                controller.lease_checked(now, lease, is_alive);
+                controller.reports_checked(now, &check, &result);
             });
         });
     }
@@ -138,10 +150,37 @@ impl World {
         devices: Vec<String>,
         reserve: Option<ReservePurpose>,
     ) {
+        let stall = self.boards[board_id].faults.delayed_writes_until.saturating_sub(self.now);
+        if !stall.is_zero() {
+            return self.write_keys_after(stall, board_id, request, devices, reserve);
+        }
+
         let handle = move |world: &mut World| world.commit(&request, reserve).map(drop);
         self.send_request(board_id, handle, move |world, result| {
             world.with_controller(board_id, |controller, now| {
                 controller.written(now, &devices, result);
+            });
+        });
+    }
+
+    /// The write is committed even if its board has given up on it, or has restarted since.
+    fn write_keys_after(
+        &mut self,
+        stall: Duration,
+        board_id: BoardId,
+        request: TxnRequest,
+        devices: Vec<String>,
+        reserve: Option<ReservePurpose>,
+    ) {
+        self.schedule(stall, move |world| {
+            if world.has_quorum() {
+                _ = world.commit(&request, reserve);
+                world.replicate();
+            }
+        });
+        self.schedule_unless_process_exits(board_id, REQUEST_TIMEOUT, move |world| {
+            world.with_controller(board_id, |controller, now| {
+                controller.written(now, &devices, Err(Error::Timeout));
             });
         });
     }

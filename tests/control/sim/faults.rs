@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::process::Exit;
 use super::{BoardId, FAULT_PHASE, World, one_in, pick};
-use crate::time::secs;
+use crate::time::{GRACE, secs};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -35,9 +35,16 @@ enum Fault {
     FullWal,
     /// Reads of the sensor `cellar` do not return until the fault ends.
     HungSensor,
+    /// A board's link drops large packets. It hears from the leader, but receives no entries.
+    LostEntries,
+    /// A disk stalls, so a board's writes are committed only when the fault ends.
+    DelayedWrites,
 }
 
-const ALL_FAULTS: [Fault; 13] = [
+/// The faults that a board cannot see by looking for a leader.
+const PARTIAL_FAULTS: [Fault; 2] = [Fault::LostEntries, Fault::DelayedWrites];
+
+const COMMON_FAULTS: [Fault; 13] = [
     Fault::PowerCut,
     Fault::Crash,
     Fault::CleanStop,
@@ -76,6 +83,9 @@ pub(crate) struct BoardFaults {
     pub(crate) full_disk_until: Duration,
     pub(crate) broken_drivers_until: Duration,
     pub(crate) hung_sensor_until: Duration,
+    pub(crate) lost_entries_since: Duration,
+    pub(crate) lost_entries_until: Duration,
+    pub(crate) delayed_writes_until: Duration,
 }
 
 impl ClusterFaults {
@@ -95,7 +105,15 @@ impl World {
     /// Enables each kind of fault with a probability of 1 in `rarity`, at a random rate. With all
     /// kinds in every run, the boards would rarely get far enough to show a subtle bug.
     pub(crate) fn schedule_faults(&mut self, rarity: u8) {
-        for fault in ALL_FAULTS {
+        self.schedule_some_of(&COMMON_FAULTS, rarity);
+    }
+
+    pub(crate) fn schedule_partial_faults(&mut self, rarity: u8) {
+        self.schedule_some_of(&PARTIAL_FAULTS, rarity);
+    }
+
+    fn schedule_some_of(&mut self, faults: &[Fault], rarity: u8) {
+        for &fault in faults {
             if one_in(&mut self.rng, rarity) {
                 let interval = pick(&mut self.rng, &[secs(4), secs(10), secs(25)]);
                 self.schedule_repeatedly(FAULT_PHASE, interval, move |world| world.inject(fault));
@@ -118,6 +136,11 @@ impl World {
     }
 
     fn inject_lasting_fault(&mut self, fault: Fault, board_id: BoardId, duration: Duration) {
+        if fault == Fault::LostEntries && !self.misses_entries(board_id) {
+            self.boards[board_id].faults.lost_entries_since = self.now;
+            self.schedule(GRACE.overdue_after, World::notify_cluster_health);
+        }
+
         let end = self.now + duration;
         let (name, until) = self.name_and_end_of(fault, board_id);
         *until = end.max(*until);
@@ -157,6 +180,8 @@ impl World {
             Fault::Corrupt => ("corrupt alarms", &mut cluster.corrupt_until),
             Fault::FullWal => ("full WALs", &mut cluster.full_wal_until),
             Fault::HungSensor => ("hung sensors", &mut board.hung_sensor_until),
+            Fault::LostEntries => ("lost entries", &mut board.lost_entries_until),
+            Fault::DelayedWrites => ("delayed writes", &mut board.delayed_writes_until),
             Fault::PowerCut | Fault::Crash | Fault::CleanStop => {
                 unreachable!("not a lasting fault")
             }

@@ -44,6 +44,7 @@ use self::clients::Command;
 use self::faults::ClusterFaults;
 use self::invariants::{Invariant, Violation};
 use crate::priorities::Observer;
+use crate::stale_data::Chain;
 use crate::store::SimStore;
 use crate::time::secs;
 
@@ -82,6 +83,8 @@ pub(crate) struct World {
     /// How far past noon the wall clocks were at time zero, or `None` if they are not trusted.
     pub(crate) clock_offset_s: Option<i64>,
     pub(crate) faults: ClusterFaults,
+    /// Only the `stale_data` tests set this.
+    pub(crate) chain: Option<Chain>,
 
     /// Future events by their time, and then by the order in which they were scheduled.
     events: BTreeMap<(Duration, u64), Event>,
@@ -138,6 +141,7 @@ impl World {
             self.schedule_input_changes(board_id);
         }
         self.schedule_faults(FAULT_RARITY);
+        self.schedule_partial_faults(FAULT_RARITY);
         self.schedule_commands();
         self.expire_leases_every_second();
 
@@ -182,6 +186,7 @@ impl World {
             if time > self.now {
                 self.now = time;
                 self.check_deadlines();
+                self.check_limit_trips();
             }
             event(self);
         }

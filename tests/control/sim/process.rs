@@ -13,7 +13,7 @@ use solder_control::device::{BoardList, Calendar, KeyRow, Level};
 
 use super::{BoardId, World};
 use crate::priorities::Observation;
-use crate::time::{millis, secs};
+use crate::time::{GRACE, millis, secs};
 
 /// The TTL of the lease to which a board attaches the reports of its devices.
 pub(crate) const LEASE_TTL: Duration = secs(15);
@@ -120,6 +120,7 @@ impl World {
             allows_free_lines: false,
             report_bytes_per_day: REPORT_BYTES_PER_DAY,
             lease_ttl: LEASE_TTL,
+            grace: GRACE,
             guards: Some(board.guard_file.clone()),
             bugs: self.bugs,
         };

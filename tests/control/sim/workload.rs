@@ -79,6 +79,7 @@ impl World {
         input.changed_at = self.now;
         if is_on {
             input.press_count += 1;
+            input.pressed_at = Some(self.now);
         }
 
         self.trace(|| format!("b{board_id}/{name} is {is_on}"));

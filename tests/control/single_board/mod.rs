@@ -21,14 +21,14 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, TxnOp};
 use solder_control::device::controller::{
-    Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs,
+    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs,
 };
 use solder_control::device::{
     Action, Bias, BoardList, EffectError, Level, ListedLine, Outcome, OutputRules, Report,
 };
 
 use crate::store::{SimStore, delete_op, put_op};
-use crate::time::secs;
+use crate::time::{GRACE, secs};
 
 const LEASE_TTL: Duration = secs(60);
 
@@ -97,6 +97,7 @@ impl SingleBoard {
             allows_free_lines: true,
             report_bytes_per_day: 20_000_000,
             lease_ttl: LEASE_TTL,
+            grace: GRACE,
             // The guard file, which holds what keeps outputs off, is empty. `None` means damaged.
             guards: Some(Guards::new()),
             bugs: Bugs::default(),
@@ -233,8 +234,12 @@ impl SingleBoard {
             Effect::Save { .. } => controller.saved(now, Ok(())),
             Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
             Effect::Reply { outcome, .. } => self.outcomes.push(outcome),
+            // The tests write the other board's reports by hand.
+            Effect::CheckReports(check) => {
+                controller.reports_checked(now, &check, &CheckResult::Alive)
+            }
             // These get no response. A test supplies a sensor's value by calling `measured`.
-            Effect::Measure(_) | Effect::CheckLease(_) | Effect::Configure(..) => {}
+            Effect::Measure(_) | Effect::Configure(..) => {}
         }
     }
 }

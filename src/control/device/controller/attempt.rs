@@ -93,7 +93,7 @@ impl Output {
             return Err(Failure::Resting { remaining });
         }
 
-        self.limit.gates.evaluate(inputs, &mut Deadlines::new(now));
+        self.evaluate_limit(inputs, &mut Deadlines::new(now));
         if self.is_limit_tripped() && !self.bugs.has(Bug::OverrideBeatsLimit) {
             return Err(self.limit.failure(inputs));
         }

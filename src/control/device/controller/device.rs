@@ -22,8 +22,8 @@ use super::sensor::{SensorSpec, SensorState};
 use super::status::{DeviceStatus, Fault};
 use crate::device::report::SENSOR;
 use crate::device::{
-    Action, Bias, DeviceName, Failure, Level, ListedDevice, Outcome, OutputRules, Report, UNKNOWN,
-    direction,
+    Action, Bias, DeviceName, Failure, Level, ListedDevice, Outcome, OutputRules, Report, Trust,
+    UNKNOWN, direction,
 };
 
 /// The maximum number of unpublished command results. A client is waiting for each result.
@@ -50,6 +50,10 @@ pub struct DeviceSpec {
 impl DeviceSpec {
     pub fn new(line: &str, role: Role, dimming: Dimming) -> DeviceSpec {
         DeviceSpec { line: line.to_owned(), role, dimming, class: String::new() }
+    }
+
+    pub(super) fn is_virtual(&self) -> bool {
+        self.line == "virtual"
     }
 }
 
@@ -128,10 +132,19 @@ pub(super) struct InputState {
     pub(super) gestures: GestureDetector,
     /// The time of the oldest edge that the cluster does not have.
     pub(super) unpublished_since: Option<Duration>,
+    /// The time of the oldest edge that no report has included yet.
+    pub(super) unsent_since: Option<Duration>,
     /// See `Report::late`.
     pub(super) late_reports: u64,
     /// A client holds the simulated input down.
     pub(super) is_simulated: bool,
+}
+
+impl InputState {
+    pub(super) fn record_edge(&mut self, now: Duration) {
+        self.unpublished_since.get_or_insert(now);
+        self.unsent_since.get_or_insert(now);
+    }
 }
 
 /// Tracks the commands that arrive in the key `set`.
@@ -192,6 +205,9 @@ impl Device {
                 device.output = Some(Output::new(now, rules.clone(), is_program, has_synced, bugs));
                 if is_program && rules.runs_at_startup {
                     device.outbox.quiet_until = now + FIRST_RUN_WAIT;
+                }
+                if device.spec.is_virtual() {
+                    device.status.trust = Trust::Unread;
                 }
             }
             Role::Sensor(spec) => {
@@ -267,7 +283,7 @@ impl Device {
                 status.presses += 1;
             }
             if self.output.is_some() && status.level.is_some() {
-                self.input.unpublished_since.get_or_insert(now);
+                self.input.record_edge(now);
             }
 
             status.level = Some(level);
@@ -350,7 +366,7 @@ impl Device {
 
         if let Some(output) = &self.output {
             listed.momentary = output.rules.pulse.is_some();
-            listed.is_virtual = self.spec.line == "virtual";
+            listed.is_virtual = self.spec.is_virtual();
             let safe_level = output.rules.safe_level();
             if safe_level.is_on() {
                 listed.safe = safe_level.to_string();
@@ -359,15 +375,36 @@ impl Device {
         listed
     }
 
+    /// See `Report::state`.
+    pub(super) fn state(&self) -> String {
+        match (&self.status.measurement, self.status.level) {
+            (Some(measurement), _) => measurement.clone(),
+            (None, Some(level)) => level.to_string(),
+            (None, None) => UNKNOWN.to_owned(),
+        }
+    }
+
+    /// See `Report::uncertain`. It is all that older versions understand of the trust.
+    pub(super) fn is_uncertain(&self) -> bool {
+        let status = &self.status;
+        status.level.is_some() && (status.fault.is_some() || !status.trust.satisfies_limit(true))
+    }
+
+    /// Other boards do not wait for a virtual switch whose own board is still starting.
+    pub(super) fn published_trust(&self) -> Trust {
+        self.status.trust.min(Trust::Unknown)
+    }
+
     pub(super) fn report(&self, now: Duration, clock: UtcClock) -> Report {
         let status = &self.status;
         let cause = self.output.as_ref().map(|output| output.cause().description());
-        let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
+        let state = self.state();
 
         Report {
-            since: if state.is_some() { clock.utc(status.since) } else { String::new() },
-            state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
-            uncertain: status.level.is_some() && status.fault.is_some(),
+            since: if state == UNKNOWN { String::new() } else { clock.utc(status.since) },
+            state,
+            uncertain: self.is_uncertain(),
+            trust: self.published_trust(),
             device: self.to_listed(),
             presses: status.presses,
             late: self.input.late_reports,
@@ -385,6 +422,7 @@ impl Device {
             note: status.note(),
             throttled: status.throttled_at.is_some(),
             time: clock.utc(now),
+            clock: None,
         }
     }
 }

@@ -236,7 +236,8 @@ impl Output {
             let note = if !differs || self.is_momentary() {
                 progress.note
             } else if *self.cause() == rule.cause(part) {
-                rule.is_threshold().then_some(Note::MinOff)
+                let distrust = progress.note.filter(|_| !rule.trust.may_switch_on());
+                distrust.or(rule.is_threshold().then_some(Note::MinOff))
             } else {
                 Some(self.explain_difference())
             };

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use super::MAX_EVENT_AGE;
-use super::readings::{AutomationInputs, Reading, WallClock};
+use super::readings::{AutomationInputs, Reading};
 use super::status::Note;
 use super::timer::Deadlines;
-use crate::device::{DeviceName, Gate, GateStatus, Level, Window};
+use crate::device::{DeviceName, Gate, GateStatus, Level, Trust, Window};
 
 /// The result of a gate. Several gates together have the lowest of their results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +24,9 @@ pub(super) enum Truth {
 struct GateState {
     gate: Gate,
     truth: Truth,
+    trust: Trust,
+    /// The gate belongs to a virtual switch, and its device depends on that switch.
+    closes_cycle: bool,
     /// The last known result. A gate on a value keeps it between its two limits.
     was_true: bool,
     /// Why the gate is false or unknown.
@@ -42,8 +45,13 @@ pub(super) struct Gates {
     states: Vec<GateState>,
     /// The last change of a gate has an unknown age.
     pub(super) is_late: bool,
-    /// An uncertain level cannot make a gate true.
-    pub(super) needs_certainty: bool,
+}
+
+/// Whose gates are evaluated. A limit needs more certainty than a rule.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    Rule,
+    Limit { is_output_on: bool },
 }
 
 impl Gates {
@@ -59,6 +67,8 @@ impl Gates {
             self.states.push(GateState {
                 gate: gate.clone(),
                 truth: Truth::Unread,
+                trust: Trust::Unread,
+                closes_cycle: false,
                 was_true: previous.iter().any(|old| old.was_true && old.gate.same_subject(gate)),
                 note: None,
                 next_change_s: None,
@@ -80,15 +90,28 @@ impl Gates {
         self.states.iter().any(|state| matches!(state.gate, Gate::Window(_)))
     }
 
-    pub(super) fn evaluate(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) -> Truth {
+    /// Marks the gates on these devices, which depend on the gates' own output.
+    pub(super) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
+        for state in &mut self.states {
+            state.closes_cycle = state.gate.device().is_some_and(|it| dependents.contains(it));
+        }
+    }
+
+    pub(super) fn evaluate(
+        &mut self,
+        inputs: &AutomationInputs,
+        owner: Owner,
+        timer: &mut Deadlines,
+    ) -> Truth {
         let mut has_changed = false;
         let mut is_late = inputs.is_late;
         for state in &mut self.states {
             let previous = state.truth;
-            state.evaluate(inputs, self.needs_certainty, timer);
+            let was_current = state.trust == Trust::Current;
+            state.evaluate(inputs, owner, timer);
             if state.truth != previous {
                 has_changed = true;
-                is_late |= state.is_late;
+                is_late |= state.is_late || (previous == Truth::False && !was_current);
             }
         }
 
@@ -103,6 +126,11 @@ impl Gates {
         self.states.iter().map(|state| state.truth).min().unwrap_or(Truth::True)
     }
 
+    /// The trust in the result of the last evaluation.
+    pub(super) fn trust(&self) -> Trust {
+        Trust::of_terms(self.states.iter().map(|state| (state.trust, state.truth == Truth::False)))
+    }
+
     /// Tells whether some gates have not been read yet, and all others are true.
     pub(super) fn is_only_unread(&self) -> bool {
         self.truth() == Truth::Unread
@@ -111,7 +139,7 @@ impl Gates {
 
     /// The gate that keeps the result from being true, and why.
     pub(super) fn obstacle(&self) -> Option<(&Gate, &Note)> {
-        let state = self.states.iter().min_by_key(|state| state.truth)?;
+        let state = self.states.iter().min_by_key(|state| (state.truth, state.note.is_none()))?;
         Some((&state.gate, state.note.as_ref()?))
     }
 
@@ -154,27 +182,36 @@ fn saved_name(rule_id: &str, gate: &Gate) -> String {
 }
 
 impl GateState {
-    fn evaluate(
-        &mut self,
-        inputs: &AutomationInputs,
-        needs_certainty: bool,
-        timer: &mut Deadlines,
-    ) {
-        let is_read = match self.gate.device() {
-            Some(device) => inputs.readings.contains_key(device),
-            None => !matches!(inputs.clock, WallClock::Unchecked),
+    fn evaluate(&mut self, inputs: &AutomationInputs, owner: Owner, timer: &mut Deadlines) {
+        self.trust = match self.gate.device() {
+            Some(device) if self.closes_cycle => inputs.trust_in_reading(device),
+            Some(device) => inputs.trust(device),
+            None => inputs.clock.trust(),
         };
 
-        match self.test(inputs, needs_certainty, timer) {
-            Ok(is_true) => {
-                self.was_true = is_true;
-                self.truth = if is_true { Truth::True } else { Truth::False };
-                self.note = if is_true { None } else { Some(self.why_false()) };
+        let result = self.test(inputs, owner, timer);
+        match result {
+            Ok(is_true) => self.was_true = is_true,
+            Err(_) => self.trust = self.trust.max(Trust::Unknown),
+        }
+
+        (self.truth, self.note) = match result {
+            Ok(true) => self.weigh_trust(owner),
+            Ok(false) => (Truth::False, Some(self.why_false())),
+            Err(note) if self.trust == Trust::Unread => (Truth::Unread, Some(note)),
+            Err(note) => (Truth::Unknown, Some(note)),
+        };
+    }
+
+    /// The result of a gate that the last value of its device makes true.
+    fn weigh_trust(&self, owner: Owner) -> (Truth, Option<Note>) {
+        let stale = || self.gate.device().cloned().map(Note::StaleInput);
+        match owner {
+            Owner::Limit { is_output_on } if !self.trust.satisfies_limit(is_output_on) => {
+                (Truth::Unknown, stale())
             }
-            Err(note) => {
-                self.truth = if is_read { Truth::Unknown } else { Truth::Unread };
-                self.note = Some(note);
-            }
+            Owner::Rule if !self.trust.may_switch_on() => (Truth::True, stale()),
+            Owner::Limit { .. } | Owner::Rule => (Truth::True, None),
         }
     }
 
@@ -182,21 +219,22 @@ impl GateState {
     fn test(
         &mut self,
         inputs: &AutomationInputs,
-        needs_certainty: bool,
+        owner: Owner,
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
+        let reading = |device| inputs.reading(device).filter(|_| self.trust.is_known());
         match &self.gate {
-            Gate::Level { device, is_on } => match inputs.readings.get(device) {
+            Gate::Level { device, is_on } => match reading(device) {
                 Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),
                 Some(Reading::Uncertain(level)) if level.is_on() != *is_on => Ok(false),
-                Some(Reading::Uncertain(_)) if !needs_certainty => Ok(true),
+                Some(Reading::Uncertain(_)) if owner == Owner::Rule => Ok(true),
                 _ => Err(Note::UnknownInput(device.clone())),
             },
             Gate::Value { device, is_below, start, end } => {
-                let Some(Reading::Number(value)) = inputs.readings.get(device) else {
+                let Some(Reading::Number(value)) = reading(device) else {
                     return Err(Note::UnknownInput(device.clone()));
                 };
-                let limit = if self.was_true { end } else { start };
+                let limit = if self.was_true { *end } else { *start };
                 Ok(if *is_below { value < limit } else { value > limit })
             }
             Gate::Window(window) => self.test_window(*window, inputs, timer),

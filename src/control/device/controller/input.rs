@@ -147,7 +147,7 @@ impl Controller {
                     *count += 1;
                 }
             }
-            device.input.unpublished_since.get_or_insert(timer.now);
+            device.input.record_edge(timer.now);
             device.mark_changed(Urgency::Control);
             recognized.push(name.clone());
         }

@@ -16,7 +16,7 @@ use solder_base::types::{Bytes, Revision};
 
 use super::Controller;
 use super::cause::{ANONYMOUS_CLIENT, StoredCause};
-use super::device::Urgency;
+use super::device::{DeviceSpec, Urgency};
 use super::saved::SavedState;
 use crate::device::{
     Action, ActionError, Automation, BoardList, DeviceName, Gate, KeyPart, KeyRow, Limit, Rule,
@@ -34,6 +34,11 @@ pub(super) struct KeyCache {
     pub(super) list: Option<Bytes>,
     /// The automations and limits that read this board's devices, by their output and key.
     consumers: BTreeMap<(DeviceName, KeyPart), InputConsumer>,
+    /// The devices that each automation and limit in the cluster reads. Only a board with virtual
+    /// switches needs this.
+    dependencies: BTreeMap<(DeviceName, KeyPart), Vec<DeviceName>>,
+    /// No automation or limit has changed since `find_switch_cycles`.
+    pub(super) has_known_cycles: bool,
 }
 
 /// An automation or a limit that reads devices of this board.
@@ -95,6 +100,31 @@ impl KeyCache {
     pub(super) fn limit_bounds(&self, sensor: &str) -> impl Iterator<Item = f64> {
         let bounds = self.consumers.values().flat_map(|consumer| &consumer.bounds);
         bounds.filter(move |(name, _)| name == sensor).map(|(_, bound)| *bound)
+    }
+
+    /// The outputs that read this device, directly or through other outputs.
+    pub(super) fn dependents_of(&self, device: &DeviceName) -> BTreeSet<DeviceName> {
+        let mut found = BTreeSet::new();
+        let mut unvisited = vec![device];
+        while let Some(input) = unvisited.pop() {
+            for ((output, _), inputs) in &self.dependencies {
+                if inputs.contains(input) && found.insert(output.clone()) {
+                    unvisited.push(output);
+                }
+            }
+        }
+        found
+    }
+
+    fn apply_dependency(&mut self, output: &DeviceName, part: &KeyPart, row: &KeyRow) {
+        self.has_known_cycles = false;
+
+        let key = (output.clone(), part.clone());
+        if row.tombstone {
+            self.dependencies.remove(&key);
+        } else {
+            self.dependencies.insert(key, inputs_of(part, &String::from_utf8_lossy(&row.value)));
+        }
     }
 
     fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
@@ -262,6 +292,9 @@ impl Controller {
 
         if reads_devices(&part) {
             self.keys.apply_consumer(board, &device, &part, row);
+            if self.config.devices.values().any(DeviceSpec::is_virtual) {
+                self.keys.apply_dependency(&device, &part, row);
+            }
         }
 
         if device.board != *board {

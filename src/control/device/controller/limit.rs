@@ -9,11 +9,11 @@ use std::time::Duration;
 use solder_base::types::Bug;
 
 use super::cause::Cause;
-use super::gates::{Gates, Truth};
+use super::gates::{Gates, Owner, Truth};
 use super::output::Output;
 use super::readings::AutomationInputs;
 use super::timer::Deadlines;
-use crate::device::{Failure, Limit, Outcome};
+use crate::device::{Failure, Limit, Outcome, Trust};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LimitState {
@@ -30,7 +30,6 @@ impl LimitState {
     pub(super) fn set(&mut self, text: Option<String>, is_edited: bool) {
         let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
         self.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
-        self.gates.needs_certainty = true;
         self.text = text;
         self.is_edited = is_edited;
     }
@@ -62,8 +61,8 @@ impl LimitState {
             };
         };
 
-        let reading = gate.device().and_then(|device| inputs.readings.get_key_value(device));
-        let state = match reading {
+        let device = gate.device().filter(|device| inputs.trust(device) == Trust::Current);
+        let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
             Some((device, reading)) => format!("{device} is {reading}"),
             None => note.to_string(),
         };
@@ -86,9 +85,14 @@ impl Output {
         }
     }
 
+    pub(super) fn evaluate_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        let owner = Owner::Limit { is_output_on: self.driver.may_be_on() };
+        self.limit.gates.evaluate(inputs, owner, timer);
+    }
+
     /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
     pub(super) fn enforce_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
-        self.limit.gates.evaluate(inputs, timer);
+        self.evaluate_limit(inputs, timer);
         if !self.is_limit_tripped() || self.safety.is_stopping {
             return;
         }

@@ -8,6 +8,10 @@ use std::time::Duration;
 use super::timer::Deadlines;
 use super::{Controller, Effect, MAX_EVENT_AGE};
 
+/// How long a sync waits for the checks of remote inputs. Without them, a limit would reject a
+/// waiting command only because its input has not been confirmed yet.
+const CHECK_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The state of the connection to the cluster.
 #[derive(Default)]
 pub(super) struct ClusterLink {
@@ -21,8 +25,8 @@ pub(super) struct ClusterLink {
     pub(super) is_late: bool,
     /// The board has synced at least once since it started.
     pub(super) has_synced: bool,
-    /// Since when the keys have been out of date.
-    pub(super) unsynced_since: Option<Duration>,
+    /// When a needed sync starts at the latest.
+    pub(super) sync_due_at: Option<Duration>,
 }
 
 impl ClusterLink {
@@ -47,12 +51,20 @@ pub(super) enum SyncState {
 }
 
 impl Controller {
-    pub fn set_quorum(&mut self, now: Duration, has_quorum: bool) {
+    /// Tells the controller whether this board receives the cluster's changes. `since` may be in
+    /// the past, because a contact with the leader does not count if it has brought no changes.
+    pub fn set_quorum(&mut self, since: Duration, has_quorum: bool) {
         if self.link.has_quorum != has_quorum {
             self.link.has_quorum = has_quorum;
-            self.link.since = now;
+            self.link.since = since;
+            self.freshness.check_all_now();
             self.retry_writes();
         }
+    }
+
+    /// Tells whether an output's failsafe depends on noticing an outage promptly.
+    pub fn has_timed_failsafe(&self) -> bool {
+        self.outputs().any(|output| output.rules.failsafe.is_some_and(|it| it.after.is_some()))
     }
 
     /// The watch has ended, so an unknown number of changes is missing.
@@ -69,29 +81,26 @@ impl Controller {
         }
     }
 
-    /// Requests the keys when they are needed and there is a quorum. If this board has been without
-    /// a quorum or without current keys for too long, the inputs of other boards become unknown.
+    /// Requests the keys when they are needed and there is a quorum.
     pub(super) fn poll_link(&mut self, timer: &mut Deadlines) {
-        let link = &mut self.link;
-        if link.sync != SyncState::Done {
-            link.unsynced_since.get_or_insert(timer.now);
-        }
-
-        // A board that cannot read the keys does not see other boards fail either.
-        let is_stale =
-            link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
-        let is_cut_off = !link.has_quorum && timer.is_due(link.since + MAX_EVENT_AGE);
-
-        if is_cut_off {
+        if !self.link.has_quorum && timer.is_due(self.link.since + MAX_EVENT_AGE) {
             self.watch_lost();
-        }
-        if is_cut_off || is_stale {
+
+            // Rules stop waiting for a first value.
             for input in self.remote_inputs() {
-                self.observe_remote_unknown(timer.now, &input);
+                if !self.inputs.readings.contains_key(&input) {
+                    self.observe_remote_unknown(timer.now, &input);
+                }
             }
         }
 
-        if self.link.has_quorum && self.link.sync == SyncState::Needed {
+        if !self.link.has_quorum || self.link.sync != SyncState::Needed {
+            self.link.sync_due_at = None;
+            return;
+        }
+
+        let due_at = *self.link.sync_due_at.get_or_insert(timer.now + CHECK_WAIT_MAX);
+        if !self.freshness.awaits_checks(timer.now) || timer.is_due(due_at) {
             self.link.sync = SyncState::Running;
             self.effects.push(Effect::Sync);
         }

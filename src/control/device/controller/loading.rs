@@ -58,6 +58,7 @@ impl Controller {
             return;
         }
 
+        self.keys.has_known_cycles = false;
         let known_inputs = self.remote_inputs();
         self.load_limit(name);
         let mut unread: BTreeSet<DeviceName> = self.load_rules(name).into_iter().collect();

@@ -36,7 +36,8 @@
 //! | `publish`, `outbox`, `report_txn` | what is written to the cluster, and when |
 //! | `stale_keys` | when the keys of removed devices are deleted |
 //! | `throttle`, `budget` | which reports must wait, to spare the SD card |
-//! | `freshness` | when the reports of other boards cannot be trusted |
+//! | `freshness`, `remote_input`, `report_check` | whether another board's value is current |
+//! | `virtual_switch` | whether a virtual switch is known |
 //! | `saved`, `persistence`, `guard_file` | what is saved, and when |
 //! | `startup`, `candidate`, `resume`, `guards` | what is restored after a restart |
 //! | `retirement`, `retired_output` | when a reload may drop an old definition |
@@ -83,8 +84,10 @@ mod persistence;
 mod publish;
 mod readings;
 mod reconfigure;
+mod remote_input;
 mod renaming;
 mod replies;
+mod report_check;
 mod report_txn;
 mod resume;
 mod retired_output;
@@ -105,6 +108,7 @@ mod sync;
 mod takeover;
 mod throttle;
 mod timer;
+mod virtual_switch;
 mod wire;
 mod wire_requests;
 
@@ -118,6 +122,7 @@ pub use self::cause::{ANONYMOUS_CLIENT, STARTUP_CAUSE};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::freshness::Freshness;
+pub use self::freshness::GracePeriods;
 use self::guard_file::GuardFile;
 pub use self::guard_file::{Guard, Guards, OffOverride};
 pub use self::input::CounterSpec;
@@ -131,6 +136,7 @@ use self::readings::AutomationInputs;
 pub use self::readings::WallClock;
 pub use self::reconfigure::Reconfiguration;
 use self::replies::PendingReply;
+pub use self::report_check::{CheckResult, ConfirmedReports, ReportCheck};
 use self::retirement::RetiredDevices;
 pub use self::retirement::Retirement;
 pub use self::saved::{SavedOutputs, SavedRules, SavedState};
@@ -158,6 +164,7 @@ pub struct Config {
     pub allows_free_lines: bool,
     pub report_bytes_per_day: u64,
     pub lease_ttl: Duration,
+    pub grace: GracePeriods,
     /// The content of the guard file. `None`: the file is damaged.
     pub guards: Option<Guards>,
     pub bugs: Bugs,
@@ -181,8 +188,8 @@ pub enum Effect {
     Sync,
     /// Renew this lease, or grant one: `leased`.
     Lease(Option<LeaseId>),
-    /// Ask the leader whether another board's lease has time left: `lease_checked`.
-    CheckLease(LeaseId),
+    /// Let another board's controller run `confirm_reports`: `reports_checked`.
+    CheckReports(ReportCheck),
     /// Propose a transaction that reports these devices: `written`. If the store is full, it may
     /// use the given reserve.
     Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
@@ -237,7 +244,7 @@ impl Controller {
             keys: KeyCache::default(),
             link: ClusterLink { is_late: true, ..ClusterLink::default() },
             inputs: AutomationInputs::default(),
-            freshness: Freshness::default(),
+            freshness: Freshness::new(config.grace),
             publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(&config, durable),
             guards: GuardFile::new(&config),

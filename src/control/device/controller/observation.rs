@@ -5,7 +5,7 @@
 
 use solder_base::types::LeaseId;
 
-use crate::device::Level;
+use crate::device::{Level, Trust};
 
 /// How recent a change is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub(super) enum Timing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) level: Level,
+    /// The trust in a virtual switch.
+    pub(super) trust: Trust,
     pub(super) is_output: bool,
     /// How often the input has come on.
     pub(super) presses: u64,
@@ -37,7 +39,8 @@ impl Observation {
 
     /// Tells whether the counters can be compared with those of an earlier observation.
     pub(super) fn continues(self, previous: Observation) -> bool {
-        self.epoch == previous.epoch && self.presses >= previous.presses
+        let is_real = self.trust == Trust::Current && previous.trust == Trust::Current;
+        is_real && self.epoch == previous.epoch && self.presses >= previous.presses
     }
 }
 

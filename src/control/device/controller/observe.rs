@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
+use solder_base::types::LeaseId;
+
 use super::device::{Device, Dimming, Urgency};
 use super::input::GestureDetector;
 use super::observation::{CounterEpoch, Observation, Timing};
 use super::output::Output;
-use super::readings::Reading;
 use super::status::Fault;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::device::{DeviceName, EffectError, KeyPart, KeyRow, Level, Report};
+use crate::device::{DeviceName, EffectError, KeyPart, Level, Report, Trust};
 
 impl Controller {
     pub(super) fn open_due_inputs(&mut self, timer: &mut Deadlines) {
@@ -63,7 +64,7 @@ impl Controller {
         device.status.presses += presses;
         device.status.changes += u64::from(edges);
 
-        device.input.unpublished_since.get_or_insert(now);
+        device.input.record_edge(now);
         device.outbox.quiet_until = now;
         device.mark_changed(self.keys.urgency_of(name));
         self.observe_local(now, name, Timing::Live);
@@ -99,12 +100,13 @@ impl Controller {
             return;
         };
         let is_output = device.output.is_some();
-        if is_output && device.reading().is_none() {
+        if is_output && (device.reading().is_none() || device.status.trust == Trust::Unread) {
             return;
         }
 
         let observation = device.status.level.map(|level| Observation {
             level,
+            trust: device.status.trust,
             is_output,
             presses: device.status.presses,
             gestures: device.status.gestures,
@@ -114,36 +116,23 @@ impl Controller {
         self.notify_wires(now, &input, observation, timing);
     }
 
-    /// Stores the reading of a remote input, and returns its report if that can be trusted.
-    pub(super) fn record_remote(
-        &mut self,
-        input: &DeviceName,
-        row: Option<&KeyRow>,
-        timing: Timing,
-    ) -> Option<Report> {
-        let trusted = row.filter(|row| self.admit_report(input, row.lease));
-        let report = trusted.and_then(KeyRow::live_value).and_then(Report::parse);
-
-        let reading = report.as_ref().map_or(Reading::Unknown, Reading::from_report);
-        self.inputs.record(input, reading, timing);
-        report
-    }
-
-    /// Passes the report in `row` to the automations that read a remote input.
-    pub(super) fn observe_remote(
+    /// Passes the report of a remote input to its wires. `None`: the input is unknown.
+    pub(super) fn notify_wires_of_report(
         &mut self,
         now: Duration,
         input: &DeviceName,
-        row: &KeyRow,
+        report: Option<&Report>,
+        lease: LeaseId,
         timing: Timing,
     ) {
-        let observation = self.record_remote(input, Some(row), timing).and_then(|report| {
+        let observation = report.and_then(|report| {
             Some(Observation {
+                trust: report.trust,
                 level: Level::parse(&report.state)?,
                 is_output: report.device.is_output(),
                 presses: report.presses,
                 gestures: report.gestures,
-                epoch: CounterEpoch { lease: row.lease, late_reports: report.late },
+                epoch: CounterEpoch { lease, late_reports: report.late },
             })
         });
         self.notify_wires(now, input, observation, timing);
@@ -170,7 +159,7 @@ impl Controller {
 
     /// Tells the automations that read a remote input that its state is unknown.
     pub(super) fn observe_remote_unknown(&mut self, now: Duration, input: &DeviceName) {
-        self.inputs.record(input, Reading::Unknown, Timing::Late);
+        self.inputs.record(input, None, Timing::Late);
         self.notify_wires(now, input, None, Timing::Late);
     }
 

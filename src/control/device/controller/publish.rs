@@ -221,10 +221,7 @@ impl Controller {
         };
         device.mailbox.outcomes.retain(|revision, _| !report.answers.contains_key(revision));
 
-        let status = &device.status;
-        let is_outdated = report.changes != status.changes || report.gestures != status.gestures;
-        let has_more_edges = is_outdated && device.input.unpublished_since.is_some();
-        device.input.unpublished_since = if has_more_edges { Some(status.since) } else { None };
+        device.input.unpublished_since = device.input.unsent_since;
 
         device.outbox.published_presses = report.presses;
         device.outbox.in_flight = None;
@@ -261,7 +258,7 @@ impl Controller {
 
         let Some((report, sent)) = &device.outbox.last_sent else { return };
         let is_intact = keys.has_value(KeyPart::Info, sent)
-            && keys.has_value(KeyPart::State, report.state.as_bytes());
+            && keys.has_value(KeyPart::State, report.shown_state().as_bytes());
         let needs_repair =
             !is_intact || device.must_write_saved(keys) || device.must_write_command(keys);
 

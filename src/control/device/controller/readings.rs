@@ -8,7 +8,7 @@ use super::Controller;
 use super::observation::Timing;
 use super::output::Output;
 use super::timer::Deadlines;
-use crate::device::{Calendar, DeviceName, Level, Report};
+use crate::device::{Calendar, DeviceName, Level, Report, Trust};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
@@ -27,6 +27,14 @@ pub enum WallClock {
 }
 
 impl WallClock {
+    pub(super) fn trust(&self) -> Trust {
+        match self {
+            WallClock::Unchecked => Trust::Unread,
+            WallClock::Untrusted => Trust::Unknown,
+            WallClock::Trusted(..) => Trust::Current,
+        }
+    }
+
     pub(super) fn calendar(&self) -> Option<&Calendar> {
         if let WallClock::Trusted(_, calendar) = self { Some(calendar) } else { None }
     }
@@ -72,7 +80,10 @@ pub(super) enum Reading {
 impl Reading {
     pub(super) fn from_report(report: &Report) -> Reading {
         match Reading::parse(&report.state) {
-            Reading::Level(level) if report.uncertain => Reading::Uncertain(level),
+            // For a virtual switch, `uncertain` only repeats its trust for older versions.
+            Reading::Level(level) if report.uncertain && report.trust == Trust::Current => {
+                Reading::Uncertain(level)
+            }
             reading => reading,
         }
     }
@@ -89,10 +100,24 @@ impl Reading {
     }
 }
 
+/// What this board knows about a device that its outputs read.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Value {
+    pub(super) reading: Reading,
+    /// The trust of a virtual switch in its own level.
+    switch_trust: Trust,
+}
+
+impl Value {
+    const UNKNOWN: Value = Value { reading: Reading::Unknown, switch_trust: Trust::Current };
+}
+
 #[derive(Clone, Default)]
 pub(super) struct AutomationInputs {
     /// Devices that have not been read yet are missing.
-    pub(super) readings: BTreeMap<DeviceName, Reading>,
+    pub(super) readings: BTreeMap<DeviceName, Value>,
+    /// The trust in those values of other boards that are not current.
+    outdated: BTreeMap<DeviceName, Trust>,
     /// A reading has changed at an unknown time.
     pub(super) is_late: bool,
     pub(super) clock: WallClock,
@@ -101,11 +126,41 @@ pub(super) struct AutomationInputs {
 }
 
 impl AutomationInputs {
-    /// Stores the reading of another board's device.
-    pub(super) fn record(&mut self, device: &DeviceName, reading: Reading, timing: Timing) {
-        let previous = self.readings.insert(device.clone(), reading);
-        if timing == Timing::Late && previous != Some(reading) {
+    /// Stores the report of another board's device. `None`: the device is unknown.
+    pub(super) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
+        let value = report.map_or(Value::UNKNOWN, |report| Value {
+            reading: Reading::from_report(report),
+            switch_trust: report.trust.min(Trust::Unknown),
+        });
+        let previous = self.readings.insert(device.clone(), value);
+        if timing == Timing::Late && previous != Some(value) {
             self.is_late = true;
+        }
+    }
+
+    pub(super) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
+        if trust == Trust::Current {
+            self.outdated.remove(device);
+        } else {
+            self.outdated.insert(device.clone(), trust);
+        }
+    }
+
+    pub(super) fn reading(&self, device: &DeviceName) -> Option<Reading> {
+        self.readings.get(device).map(|value| value.reading)
+    }
+
+    pub(super) fn trust(&self, device: &DeviceName) -> Trust {
+        let switch_trust = self.readings.get(device).map(|value| value.switch_trust);
+        self.trust_in_reading(device).max(switch_trust.unwrap_or_default())
+    }
+
+    /// Like `trust`, but takes the level of a virtual switch as it is.
+    pub(super) fn trust_in_reading(&self, device: &DeviceName) -> Trust {
+        match self.reading(device) {
+            None => Trust::Unread,
+            Some(Reading::Unknown) => Trust::Unknown,
+            Some(_) => self.outdated.get(device).copied().unwrap_or_default(),
         }
     }
 
@@ -115,7 +170,7 @@ impl AutomationInputs {
         let mut inputs = Cow::Borrowed(self);
         if !has_synced && output.runs_without_quorum() {
             for device in output.inputs().filter(|device| device.board != board) {
-                inputs.to_mut().readings.insert(device.clone(), Reading::Unknown);
+                inputs.to_mut().readings.insert(device.clone(), Value::UNKNOWN);
             }
         }
         inputs
@@ -156,18 +211,21 @@ impl Controller {
                 readings.insert(name.clone(), reading);
             }
         }
+        self.inputs.outdated.retain(|name, _| readings.contains_key(name));
         self.inputs.readings = readings;
     }
 
     /// `None`: the device has not been read yet.
-    fn reading(&self, name: &DeviceName) -> Option<Reading> {
+    fn reading(&self, name: &DeviceName) -> Option<Value> {
         if name.board != self.config.board {
             return self.inputs.readings.get(name).copied();
         }
 
         match self.devices.get(&name.name) {
-            Some(device) => device.reading(),
-            None => Some(Reading::Unknown),
+            Some(device) => {
+                Some(Value { reading: device.reading()?, switch_trust: device.status.trust })
+            }
+            None => Some(Value::UNKNOWN),
         }
     }
 }

@@ -25,7 +25,7 @@ use super::Controller;
 use super::device::Device;
 use super::keys::DeviceKeys;
 use super::saved::SavedState;
-use crate::device::{KeyPart, txn};
+use crate::device::{KeyPart, ReportClock, txn};
 
 /// The shortest time between two reports of one device, unless a client waits.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ impl Controller {
         let published =
             keys.rows.get(&KeyPart::State).filter(|row| row.lease == lease).map(|row| &*row.value);
 
-        let report = if device.outbox.is_masked {
+        let mut report = if device.outbox.is_masked {
             // Wires must not act later on the presses that this report hides.
             if device.is_input() {
                 device.input.late_reports += 1;
@@ -56,9 +56,20 @@ impl Controller {
             device.outgoing_report(now, self.publisher.clock, published)
         };
 
-        let has_new_state = published != Some(report.state.as_bytes());
+        // A report may show a short press that has already ended.
+        let is_replayed = !device.outbox.is_masked && report.state != device.state();
+        let true_at = if is_replayed { device.status.since } else { now };
+        report.clock = Some(ReportClock {
+            start: self.config.start_number,
+            state_ms: true_at.as_millis() as u64,
+            edge_ms: device.input.unpublished_since.map(|at| at.as_millis() as u64),
+        });
+        device.input.unsent_since = None;
+
+        let state = report.shown_state().as_bytes();
+        let has_new_state = published != Some(state);
         if has_new_state || self.config.bugs.has(Bug::StateWrittenTwice) {
-            ops.push(device.put(KeyPart::State, report.state.clone().into_bytes(), lease));
+            ops.push(device.put(KeyPart::State, state.to_vec(), lease));
         }
 
         let info = to_json(&report);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::cause::Cause;
 use super::driver::DriverState;
-use super::gates::{Gates, Truth};
+use super::gates::{Gates, Owner, Truth};
 use super::observation::Origin;
 use super::readings::AutomationInputs;
 use super::runner::{AutomationRunner, Progress};
@@ -15,7 +15,7 @@ use super::saved::SavedState;
 use super::status::Note;
 use super::timer::Deadlines;
 use super::wire::WireRunner;
-use crate::device::{Automation, KeyPart, Level, Rule, Trigger};
+use crate::device::{Automation, IfUnknown, KeyPart, Level, Rule, Trigger, Trust};
 
 /// A rule's new level. A new press counts too, even if the level stays the same.
 #[derive(Clone, Debug)]
@@ -38,6 +38,8 @@ pub(super) struct RunningAutomation {
     pub(super) definition: Automation,
     pub(super) gates: Gates,
     pub(super) runner: Runner,
+    /// The trust in its level, which follows from the trust in its inputs.
+    pub(super) trust: Trust,
 }
 
 impl RunningAutomation {
@@ -50,7 +52,7 @@ impl RunningAutomation {
             Rule::Wire(wire) => Runner::Wire(WireRunner::new(*wire, gates.truth())),
             rule => Runner::Polled(AutomationRunner::new(rule.clone(), is_requested)),
         };
-        RunningAutomation { definition, gates, runner }
+        RunningAutomation { definition, gates, runner, trust: Trust::Unread }
     }
 
     /// Applies an edit. The rule keeps its level until it has been evaluated again.
@@ -146,7 +148,7 @@ impl RunningAutomation {
         changes: &mut Vec<RuleChange>,
     ) {
         let previous = self.gates.truth();
-        let truth = self.gates.evaluate(inputs, timer);
+        let truth = self.gates.evaluate(inputs, Owner::Rule, timer);
         let is_late = self.gates.is_late;
         let change = |(level, origin)| RuleChange { part: part.clone(), level, origin };
 
@@ -162,13 +164,45 @@ impl RunningAutomation {
                 changes.extend(runner.poll(part, &self.gates, inputs, driver, timer).map(change));
             }
         }
+        self.update_trust(part, inputs);
+    }
+
+    pub(super) fn update_trust(&mut self, part: &KeyPart, inputs: &AutomationInputs) {
+        let input_trust = part.input().map_or(inputs.clock.trust(), |input| inputs.trust(input));
+        let is_input_off = match &self.runner {
+            Runner::Wire(runner) => runner.is_released(),
+            Runner::Polled(runner) => !runner.rule_result,
+        };
+        let is_gate_closed = self.gates.truth() == Truth::False;
+        self.trust =
+            Trust::of_terms([(input_trust, is_input_off), (self.gates.trust(), is_gate_closed)]);
+
+        let has_lost_input = matches!(self.trust, Trust::Stale | Trust::Unknown);
+        if has_lost_input && self.is_on_if_unknown() && self.wants_on() {
+            self.trust = Trust::Assumed;
+        }
+    }
+
+    fn is_on_if_unknown(&self) -> bool {
+        match &self.definition.rule {
+            Rule::Wire(wire) => wire.if_unknown == Some(IfUnknown::On),
+            Rule::Threshold(threshold) => threshold.if_unknown == IfUnknown::On,
+            Rule::Schedule(_) => false,
+        }
+    }
+
+    /// Tells whether a threshold waits for its `min-on` or `min-off`.
+    pub(super) fn is_delaying_change(&self) -> bool {
+        let Runner::Polled(runner) = &self.runner else { return false };
+        matches!(runner.progress.note, Some(Note::MinOn | Note::MinOff))
     }
 
     /// Tells whether it may switch on an output that is off. Its level must not be only a memory
-    /// from before the restart, and `min-off` must have passed.
+    /// from before the restart, its inputs must be current, and `min-off` must have passed.
     pub(super) fn may_switch_on(&self, driver: &DriverState, timer: &mut Deadlines) -> bool {
         match &self.runner {
             _ if self.gates.truth() == Truth::Unread => false,
+            _ if matches!(self.trust, Trust::Overdue | Trust::Stale | Trust::Unknown) => false,
             Runner::Wire(runner) => !runner.awaits_input,
             Runner::Polled(runner) => {
                 runner.progress.wants.is_some() && !runner.awaits_minimum_time(true, driver, timer)
@@ -177,14 +211,19 @@ impl RunningAutomation {
     }
 
     pub(super) fn progress(&self, part: &KeyPart) -> Progress {
-        match &self.runner {
+        let mut progress = match &self.runner {
             Runner::Polled(runner) => runner.progress.clone(),
             Runner::Wire(runner) => {
                 let unknown_input = part.input().filter(|_| runner.is_input_unknown);
                 let note = self.gates.note().or(unknown_input.cloned().map(Note::UnknownInput));
                 Progress { wants: runner.last_level, until: String::new(), note }
             }
+        };
+
+        if progress.note.is_none() && matches!(self.trust, Trust::Overdue | Trust::Stale) {
+            progress.note = self.gates.note().or(part.input().cloned().map(Note::StaleInput));
         }
+        progress
     }
 
     /// The output goes off because Solder stops, so "on" is a change after the restart.

@@ -199,6 +199,11 @@ impl Output {
                 continue;
             }
             let Some(rule) = self.automations.members.get_mut(part) else { continue };
+            // A press has its own age, so only its conditions need to be current.
+            let trust = if *origin == Origin::Live { rule.gates.trust() } else { rule.trust };
+            if !trust.may_switch_on() {
+                continue;
+            }
             if let Runner::Polled(runner) = &mut rule.runner
                 && !runner.claim_pulse(now, clock)
             {

@@ -56,7 +56,7 @@ pub(super) struct AutomationRunner {
     rule: Rule,
     /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps
     /// its hysteresis here.
-    rule_result: bool,
+    pub(super) rule_result: bool,
     /// The Unix time of a schedule's next change.
     next_change_s: Option<i64>,
     /// The version of the clock from which the plan was computed.
@@ -266,7 +266,7 @@ impl AutomationRunner {
         match self.rule.clone() {
             Rule::Threshold(threshold) => {
                 let sensor = part.input()?;
-                let reading = *inputs.readings.get(sensor)?;
+                let reading = inputs.reading(sensor)?;
                 Some(self.evaluate_threshold(&threshold, sensor, reading))
             }
             Rule::Schedule(windows) => self.evaluate_schedule(&windows, inputs, timer),

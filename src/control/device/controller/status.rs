@@ -8,13 +8,15 @@ use std::time::Duration;
 use super::cause::Cause;
 use crate::device::{
     AutomationError, AutomationStatus, Control, DeviceName, EffectError, Failure, KeyPart, Level,
-    Window,
+    Trust, Window,
 };
 
 /// What the report says.
 #[derive(Default)]
 pub(super) struct DeviceStatus {
     pub(super) level: Option<Level>,
+    /// See `virtual_switch`. Any other device is always `Current`.
+    pub(super) trust: Trust,
     pub(super) measurement: Option<String>,
     pub(super) since: Duration,
     pub(super) by: String,
@@ -51,7 +53,14 @@ impl DeviceStatus {
 
     /// The field `note` of the report.
     pub(super) fn note(&self) -> String {
-        let notes: Vec<String> = self.ignored.iter().map(ToString::to_string).collect();
+        let mut notes: Vec<String> = self.ignored.iter().map(ToString::to_string).collect();
+        match self.trust {
+            Trust::Current | Trust::Assumed => {}
+            Trust::Overdue | Trust::Stale => notes.push("its inputs are out of date".to_owned()),
+            Trust::Unknown | Trust::Unread => {
+                notes.push("its inputs are unknown, or its rules are not running".to_owned());
+            }
+        }
         notes.join("; ")
     }
 }
@@ -95,6 +104,8 @@ pub(super) enum Delay {
 pub(super) enum Note {
     #[display("{_0} is unknown")]
     UnknownInput(DeviceName),
+    #[display("{_0} is out of date")]
+    StaleInput(DeviceName),
     #[display("{device} is {level}")]
     GateClosed { device: DeviceName, level: Level },
     #[display("{_0} is too high")]

@@ -168,7 +168,17 @@ impl Controller {
             return;
         }
 
+        self.find_switch_cycles();
         self.apply_rules(timer);
+
+        // Each round carries a change of trust one step along a chain of virtual switches.
+        for _ in 0..self.devices.len() {
+            if !self.update_virtual_switches(timer.now) {
+                break;
+            }
+            self.apply_rules(timer);
+        }
+
         let cleared = self.resolve_interlocks(timer);
         self.start_drivers(timer, &cleared);
     }

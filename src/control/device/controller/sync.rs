@@ -55,7 +55,7 @@ impl Controller {
 
         self.replay_snapshot(now, rows, &previous_keys, timing);
         self.link.sync = SyncState::Done;
-        self.link.unsynced_since = None;
+
         self.retry_writes();
 
         for name in self.device_names() {
@@ -78,7 +78,7 @@ impl Controller {
         let mut unreported_inputs = self.remote_inputs();
         for input in &unreported_inputs {
             let key = input.key(&KeyPart::Info);
-            self.record_remote(input, rows.iter().find(|row| row.key == key), timing);
+            self.record_remote(now, input, rows.iter().find(|row| row.key == key), timing);
         }
 
         for row in changes {

@@ -78,6 +78,11 @@ impl WireRunner {
         matches!(self.wire.trigger, Trigger::Follow | Trigger::Hold(_))
     }
 
+    /// Tells whether the input alone keeps the wire off, whatever its conditions are.
+    pub(super) fn is_released(&self) -> bool {
+        !self.input.is_on() && self.release_at.is_none()
+    }
+
     /// Applies an edit of the wire or its conditions. An edit is no press, so the wire catches up.
     pub(super) fn edit(&mut self, wire: Wire) {
         self.gate = Truth::Unread;
@@ -174,6 +179,8 @@ impl WireRunner {
         current: Option<Observation>,
         timing: Timing,
     ) -> Option<WireRequest> {
+        let unknown_switch = current.filter(|seen| !seen.trust.is_known());
+        let current = current.filter(|seen| seen.trust.is_known());
         let previous = std::mem::replace(&mut self.last_observation, current);
         self.awaits_input = false;
         self.is_input_unknown = current.is_none();
@@ -189,7 +196,7 @@ impl WireRunner {
                 self.follows_output = current.is_output;
                 self.apply_trigger(now, self.level_of(current), NO_NEW_PRESS, Origin::CatchUp)?
             }
-            (_, None) => self.fall_back(now)?,
+            (_, None) => self.fall_back(now, unknown_switch)?,
         };
         Some(WireRequest::Level(level, origin))
     }
@@ -279,7 +286,11 @@ impl WireRunner {
     }
 
     /// Applies `if_unknown`, because the state of the input is unknown.
-    fn fall_back(&mut self, now: Duration) -> Option<Change> {
+    ///
+    /// Without `if_unknown`, a follow wire keeps its level. But if a virtual `switch` has fallen
+    /// back, the wire follows it to "off", so that a failed thermometer still stops a heater.
+    fn fall_back(&mut self, now: Duration, switch: Option<Observation>) -> Option<Change> {
+        let falls_to_off = switch.is_some_and(|seen| !self.level_of(seen).is_on());
         let assumed = match (self.wire.if_unknown, self.wire.trigger) {
             (Some(IfUnknown::On), _) => Level::ON,
             (Some(IfUnknown::Off), _) => {
@@ -289,6 +300,7 @@ impl WireRunner {
                 Level::OFF
             }
             (None, Trigger::Hold(_)) => Level::OFF,
+            (None, Trigger::Follow) if falls_to_off => Level::OFF,
             _ => return None,
         };
         self.apply_trigger(now, assumed, NO_NEW_PRESS, Origin::Fallback)

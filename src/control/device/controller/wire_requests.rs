@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::cause::Cause;
+use super::gates::Owner;
 use super::observation::{Observation, Origin, Timing};
 use super::output::Output;
 use super::readings::AutomationInputs;
@@ -26,14 +27,17 @@ impl Output {
     ) {
         // A condition may have changed since the last poll. The next poll schedules the wakeups.
         let mut timer = Deadlines::new(now);
-        self.limit.gates.evaluate(inputs, &mut timer);
+        self.evaluate_limit(inputs, &mut timer);
 
         let Some(member) = self.automations.members.get_mut(part) else { return };
         let cause = member.cause(part);
         let Runner::Wire(runner) = &mut member.runner else { return };
-        let gate = member.gates.evaluate(inputs, &mut timer);
+        let gate = member.gates.evaluate(inputs, Owner::Rule, &mut timer);
+        let request = runner.observe(now, observation, timing, gate);
+        member.update_trust(part, inputs);
+        let may_switch_on = member.gates.trust().may_switch_on();
 
-        match runner.observe(now, observation, timing, gate) {
+        match request {
             Some(WireRequest::Level(level, origin)) => {
                 let change = RuleChange { part: part.clone(), level, origin };
                 let ends_hold =
@@ -45,11 +49,13 @@ impl Output {
                     self.automations.repeat_source();
                 }
             }
-            Some(WireRequest::Set(level, origin)) => self.press(now, level, cause, origin),
-            Some(WireRequest::Toggle(origin)) => {
+            Some(WireRequest::Set(level, origin)) if may_switch_on || !level.is_on() => {
+                self.press(now, level, cause, origin);
+            }
+            Some(WireRequest::Toggle(origin)) if may_switch_on || self.wanted().is_on() => {
                 self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
             }
-            None => {}
+            Some(WireRequest::Set(..) | WireRequest::Toggle(_)) | None => {}
         }
     }
 

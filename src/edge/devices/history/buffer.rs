@@ -113,14 +113,14 @@ impl HistoryBuffer {
         previous: Option<&LastState>,
     ) {
         let current = LastState {
-            state: report.state.clone(),
+            state: report.shown_state().to_owned(),
             changes: report.changes,
             presses: report.presses,
         };
 
         if previous != Some(&current) {
-            let by = if report.state == UNKNOWN { &report.error } else { &report.by };
-            let change = StateChange { state: report.state.clone(), by: by.clone() };
+            let by = if report.shown_state() == UNKNOWN { &report.error } else { &report.by };
+            let change = StateChange { state: report.shown_state().to_owned(), by: by.clone() };
             self.add(now, name, HistoryEvent::Change(change));
         }
         self.states.insert(name.to_owned(), current);

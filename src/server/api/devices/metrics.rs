@@ -30,8 +30,8 @@ pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut Metrics
         }
 
         let labels = || device_labels(&board, &name, &report);
-        known.push((labels(), f64::from(report.state != UNKNOWN)));
-        if let Some(level) = Level::parse(&report.state) {
+        known.push((labels(), f64::from(report.shown_state() != UNKNOWN)));
+        if let Some(level) = Level::parse(report.shown_state()) {
             levels.push((labels(), level.fraction()));
         }
         if let Ok(value) = report.state.parse::<f64>() {

@@ -28,6 +28,8 @@ pub(crate) enum Row {
     StaleReplica,
     /// The maximum on time has expired, or a minimum off time has not.
     LongestOnOrMinOff,
+    /// A rule may want "on" only because of an old value.
+    UntrustedInput,
     /// The automation rules, in each of the three modes in which several of them combine.
     AnyRule,
     AllRules,
@@ -47,6 +49,7 @@ impl Row {
             Row::Command => "row: command",
             Row::StaleReplica => "row: stale replica",
             Row::LongestOnOrMinOff => "row: longest-on or min-off",
+            Row::UntrustedInput => "row: untrusted input",
             Row::AnyRule => "row: any rule",
             Row::AllRules => "row: all rules",
             Row::LatestRule => "row: latest rule",
@@ -97,12 +100,13 @@ impl Model {
         prediction
     }
 
-    fn table(&self, view: &View, command: &Candidate) -> [RowState; 10] {
+    fn table(&self, view: &View, command: &Candidate) -> [RowState; 11] {
         let is_lasting_off = command.is_active.and(command.is_lasting_off());
         let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
         // A board learns that its replica was out of date from its first snapshot of the store.
         let is_stale = if view.has_restored_outdated_on && !view.has_snapshot { Maybe } else { No };
         let must_wait = self.is_off_since_longest_on || self.awaits_min_off(view);
+        let may_distrust = if view.has_untrusted_rule_input() { Maybe } else { No };
         let has_rules = self.rules_level().is_some();
         let rules_row = match self.rules.mode {
             CombineMode::Any => Row::AnyRule,
@@ -127,6 +131,7 @@ impl Model {
             },
             RowState { row: Row::StaleReplica, applies: is_stale, is_on: Yes },
             RowState { row: Row::LongestOnOrMinOff, applies: must_wait.into(), is_on: No },
+            RowState { row: Row::UntrustedInput, applies: may_distrust, is_on: No },
             RowState { row: rules_row, applies: has_rules.into(), is_on: self.rules.level },
             RowState { row: Row::NoRules, applies: Yes, is_on: self.level_without_rules },
         ]

@@ -12,7 +12,7 @@ mod setting_keys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_base::types::{Bytes, LeaseId};
+use solder_base::types::Bytes;
 use solder_control::device::controller::is_relevant;
 use solder_control::device::{KeyRow, OutputRules};
 
@@ -35,14 +35,9 @@ pub(crate) struct Observer {
     setting_rows: BTreeMap<Bytes, KeyRow>,
     /// The other board's devices, by the key of their report.
     remotes: BTreeMap<Bytes, RemoteDevice>,
-    /// A board attaches its reports to its lease, so an expired lease means that they are out of
-    /// date. These are the leases that this board has found expired. Later reports with such a
-    /// lease are ambiguous.
-    expired_leases: BTreeSet<LeaseId>,
     /// The store has a NOSPACE or CORRUPT alarm, and rejects writes.
     has_alarm: bool,
 
-    pub(crate) awaits_snapshot_since: Option<Duration>,
     pub(crate) sensor_read_at: Duration,
     /// Until when the boiler may be kept off by an output with which it may never be on together.
     pub(crate) may_be_interlocked_until: Duration,
@@ -61,9 +56,7 @@ impl Observer {
             written_settings: BTreeMap::new(),
             setting_rows: BTreeMap::new(),
             remotes: remote_devices(board_id),
-            expired_leases: BTreeSet::new(),
             has_alarm: false,
-            awaits_snapshot_since: None,
             sensor_read_at: Duration::ZERO,
             may_be_interlocked_until: Duration::ZERO,
             failing_outputs: BTreeSet::new(),
@@ -129,7 +122,7 @@ impl Observer {
         self.view.has_had_rules |= !self.view.rules().is_empty();
 
         self.has_alarm = false;
-        self.awaits_snapshot_since = Some(now);
+        self.remotes = remote_devices(self.board_id);
         self.sensor_read_at = now;
         self.mismatch_since = None;
         self.model.restart(&self.view);
@@ -151,7 +144,6 @@ impl Observer {
         self.replace_setting_rows(rows);
         self.apply_settings();
         self.view.has_snapshot = true;
-        self.awaits_snapshot_since = None;
 
         self.mark_missing_reports_unknown(rows);
         self.apply_reports(rows, Batch::OnlyReports);

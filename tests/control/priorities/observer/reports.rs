@@ -6,8 +6,10 @@
 //! `Fetching` if the board may not have read it yet, and `Ambiguous` if the model cannot tell.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use solder_base::types::{Bytes, LeaseId};
+use solder_base::types::Bytes;
+use solder_control::device::controller::ConfirmedReports;
 use solder_control::device::{KeyRow, Report};
 
 use super::Observer;
@@ -16,6 +18,7 @@ use crate::priorities::settings::{
 };
 use crate::priorities::view::Reading;
 use crate::sim::BoardId;
+use crate::time::GRACE;
 
 /// What has changed among the keys that a board receives together.
 #[derive(Clone, Copy, PartialEq)]
@@ -24,11 +27,13 @@ pub(super) enum Batch {
     AlsoSettings,
 }
 
-/// A device on the other board, with the lease and the press count of its last report.
+/// A device on the other board, with the revision and the press count of its last report.
 pub(super) struct RemoteDevice {
     source: Source,
-    lease: LeaseId,
+    revision: i64,
     presses: u64,
+    /// When its board last confirmed the report that this board had.
+    confirmed_at: Option<Duration>,
 }
 
 /// What one report tells the board.
@@ -47,17 +52,41 @@ pub(super) fn remote_devices(board_id: BoardId) -> BTreeMap<Bytes, RemoteDevice>
     for name in INPUTS.into_iter().chain([SENSOR, MANUAL_OUTPUT, BOILER]) {
         let source = Source { board: other_board(board_id), name };
         let key = Bytes::from(format!("devices/{source}/info").as_str());
-        remotes.insert(key, RemoteDevice { source, lease: LeaseId::NONE, presses: 0 });
+        remotes.insert(key, RemoteDevice { source, revision: 0, confirmed_at: None, presses: 0 });
     }
     remotes
 }
 
 impl Observer {
-    pub(crate) fn lease_expired(&mut self, lease: LeaseId) {
-        self.expired_leases.insert(lease);
-        for remote in self.remotes.values() {
-            if remote.lease == lease && self.view.readings.contains_key(&remote.source) {
-                self.view.set_reading(remote.source, Reading::Unknown);
+    pub(crate) fn reports_confirmed(&mut self, sent_at: Duration, reports: &ConfirmedReports) {
+        for remote in self.remotes.values_mut() {
+            if reports.revisions.get(remote.source.name) == Some(&remote.revision) {
+                remote.confirmed_at = remote.confirmed_at.max(Some(sent_at));
+            }
+        }
+    }
+
+    /// The model relies on a remote value only while it is surely current. The `stale_data` tests
+    /// check what a board does with the others.
+    pub(crate) fn find_unconfirmed_readings(&mut self) {
+        for remote in self.remotes.values_mut() {
+            let reading = self.view.readings.get(&remote.source);
+            if !matches!(reading, Some(Reading::Level(_) | Reading::Number(_) | Reading::Ambiguous))
+            {
+                remote.confirmed_at = None;
+            }
+
+            let is_current =
+                remote.confirmed_at.is_some_and(|at| self.view.now < at + GRACE.overdue_after);
+            self.view.set_confirmed(remote.source, is_current);
+        }
+    }
+
+    /// A board that is cut off stops waiting for the first values.
+    pub(crate) fn give_up_on_unread_remotes(&mut self) {
+        for source in self.needed_remote_sources() {
+            if self.view.reading(source) == Reading::Unread {
+                self.view.set_reading(source, Reading::Unknown);
             }
         }
     }
@@ -148,7 +177,6 @@ impl Observer {
         let reading = match report.state.as_str() {
             // The store rejects writes, so the other board cannot update its reports.
             _ if self.has_alarm => Reading::Unknown,
-            _ if self.expired_leases.contains(&row.lease) => Reading::Ambiguous,
             "on" => Reading::Level(true),
             "off" => Reading::Level(false),
             number => number.parse().map_or(Reading::Unknown, Reading::Number),
@@ -164,7 +192,7 @@ impl Observer {
             }
             _ => reading == Reading::Ambiguous,
         };
-        remote.lease = row.lease;
+        remote.revision = row.rev.main.0;
         remote.presses = report.presses;
 
         // A report is uncertain if the output's driver has failed.

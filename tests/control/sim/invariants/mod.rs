@@ -115,6 +115,14 @@ pub(crate) enum Invariant {
     ReloadKeepsRules,
     /// A device that no longer exists has no report.
     RemovedDeviceHasNoReport,
+
+    // Only the `stale_data` tests check these.
+    /// No output comes on because of a value that has not been true for eight seconds.
+    StaleValueSwitchesNothingOn,
+    /// A limit trips at the latest when its condition has been false for 14 seconds.
+    StaleLimitTrips,
+    /// Each pulse follows a real press that is at most ten seconds old.
+    PulseFollowsRecentPress,
 }
 
 #[derive(Debug, PartialEq)]

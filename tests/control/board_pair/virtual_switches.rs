@@ -1,0 +1,136 @@
+//! A virtual switch that rules drive is unknown while their inputs are.
+
+use solder_control::device::controller::Role;
+use solder_control::device::{Level, OutputRules};
+
+use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
+use crate::time::{millis, secs};
+
+const THRESHOLD: &str = "hall/frost/wire/hall/temp";
+const BOARDS: [(usize, &str); 2] = [(HALL, "hall"), (SHED, "shed")];
+
+/// It is freezing. On the given board, `frost` stops a pump, runs a heater and pulses a door.
+fn setup((board, name): (usize, &str)) -> BoardPair {
+    let mut pair = BoardPair::with_real_timeouts();
+    pair.add(HALL, "temp", sensor(secs(1)));
+    pair.add_virtual_switch(HALL, "frost");
+    pair.add(board, "pump", plain_output());
+    pair.add(board, "heater", plain_output());
+    let pulse = OutputRules { pulse: Some(millis(500)), ..OutputRules::default() };
+    pair.add(board, "door", Role::Output(pulse));
+
+    pair.set_reading("temp", -5.0);
+    pair.put(THRESHOLD, "below 2 until 4");
+    pair.put(&format!("{name}/pump/limit"), "while hall/frost off");
+    pair.put(&format!("{name}/pump/schedule"), "06:00 to 22:00");
+    pair.put(&format!("{name}/heater/wire/hall/frost"), "follow");
+    pair.put(&format!("{name}/door/wire/hall/frost"), "follow");
+    pair.start_both();
+    assert!(pair.is_on_after("heater", secs(5)));
+    pair
+}
+
+fn frost(pair: &BoardPair) -> String {
+    pair.store.text("devices/hall/frost")
+}
+
+#[track_caller]
+fn assert_frost_returns_without_side_effects(pair: &mut BoardPair) {
+    assert!(pair.is_on_after("heater", secs(30)));
+    assert_eq!(frost(pair), "on");
+    assert_eq!((pair.on_count("pump"), pair.on_count("door")), (0, 0));
+}
+
+#[test]
+fn failed_sensor_makes_the_switch_unknown_and_stops_its_follower() {
+    for board in BOARDS {
+        for rule in ["below 2 until 4", "below 2 until 4 min-off 20s"] {
+            let mut pair = setup(board);
+            pair.put(THRESHOLD, rule);
+
+            pair.break_sensor("temp");
+            assert!(!pair.is_on_after("heater", secs(3)));
+            assert_eq!(frost(&pair), "unknown");
+
+            // Older versions ignore the trust. Their limits trip, and their wires go off.
+            let report = pair.report("hall/frost");
+            assert!(report.uncertain && report.state == "off");
+
+            pair.set_reading("temp", -5.0);
+            assert_frost_returns_without_side_effects(&mut pair);
+        }
+    }
+}
+
+#[test]
+fn restart_clears_no_limit_and_is_no_press() {
+    for board in BOARDS {
+        for exit in [BoardPair::stop, BoardPair::crash, BoardPair::cut_power] {
+            let mut pair = setup(board);
+            exit(&mut pair, HALL);
+            pair.wait(secs(3));
+            pair.start(HALL);
+            assert_frost_returns_without_side_effects(&mut pair);
+        }
+    }
+}
+
+#[test]
+fn real_changes_still_act() {
+    for board in BOARDS {
+        let mut pair = setup(board);
+        pair.set_reading("temp", 10.0);
+        assert!(pair.is_on_after("pump", secs(2)));
+
+        pair.set_reading("temp", -5.0);
+        assert!(!pair.is_on_after("pump", secs(2)));
+        assert_eq!(pair.on_count("door"), 1);
+    }
+}
+
+#[test]
+fn if_unknown_on_reaches_followers_but_is_no_press() {
+    for board in BOARDS {
+        let mut pair = setup(board);
+        pair.put(THRESHOLD, "below 2 until 4 if-unknown on");
+        pair.set_reading("temp", 10.0);
+        assert!(!pair.is_on_after("heater", secs(2)));
+
+        pair.break_sensor("temp");
+        assert!(pair.is_on_after("heater", secs(3)));
+        assert!(!pair.is_on("pump"));
+        assert_eq!(pair.on_count("door"), 0);
+    }
+}
+
+#[test]
+fn override_is_known_without_the_sensor() {
+    let mut pair = setup(BOARDS[SHED]);
+    pair.break_sensor("temp");
+    pair.wait(secs(3));
+
+    pair.command(HALL, "frost", "off keep");
+    assert!(pair.is_on_after("pump", secs(1)));
+    pair.command(HALL, "frost", "auto");
+    assert!(!pair.is_on_after("pump", secs(1)));
+}
+
+#[test]
+fn switches_that_exclude_each_other_become_known() {
+    for (board, name) in BOARDS {
+        let mut pair = BoardPair::with_real_timeouts();
+        pair.add(HALL, "cold", INPUT);
+        pair.add_virtual_switch(HALL, "heat");
+        pair.add_virtual_switch(board, "cool");
+        pair.put("hall/heat/limit", &format!("while {name}/cool off"));
+        pair.put(&format!("{name}/cool/limit"), "while hall/heat off");
+        pair.put("hall/heat/wire/hall/cold", "follow");
+        pair.put(&format!("{name}/cool/wire/hall/cold"), "follow invert");
+
+        pair.start_both();
+        assert!(pair.is_on_after("cool", secs(3)), "{name}");
+        pair.set_input(HALL, "cold", Level::ON);
+        assert!(pair.is_on_after("heat", secs(3)), "{name}");
+        assert_eq!(pair.store.text(&format!("devices/{name}/cool")), "off");
+    }
+}

@@ -1,0 +1,222 @@
+//! Checks that no output is on because of stale data, whatever delays or hides a change.
+//!
+//! A float switch on `b0` drives a chain of up to three virtual switches. Three outputs read the
+//! end of the chain. Each switch is on a random board, and so are the outputs.
+//!
+//! ```text
+//!   float --> first --> second --> third --+--> fan     follows it
+//!                                          +--> opener  pulses when it comes on
+//!                                          '--> drain   has the limit `while third off`
+//! ```
+//!
+//! The checks compare the driver calls with the real position of the float switch. Each step from
+//! one board to another may add one grace period.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use solder_base::types::{Bug, Bugs};
+use solder_control::device::{Level, OutputRules};
+use test_support::random;
+
+use crate::sim::board::{SimBoard, SimInput, SimOutput};
+use crate::sim::invariants::Invariant;
+use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use crate::sim::{BoardId, FAULT_PHASE, RunResult, World, pick};
+use crate::store::put_op;
+use crate::time::{GRACE, millis, secs};
+
+const SEEDS: Range<u64> = 0..300;
+const PRESS_AGE_MAX: Duration = secs(10);
+
+/// Covers the timeout of a lost request, and the longest pause before a driver is retried.
+const RECOVERY_TIME: Duration = secs(20);
+
+#[derive(Clone, Copy)]
+pub(crate) struct Chain {
+    output_board: BoardId,
+    /// How often a change passes from one board to another on its way to the outputs.
+    hops: u32,
+}
+
+fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+    World::new(seed, bugs).run(|world| {
+        let chain = world.add_chain();
+        for board_id in world.board_ids() {
+            world.schedule(Duration::ZERO, move |world| world.start_process(board_id));
+        }
+
+        let interval = pick(&mut world.rng, &[secs(4), secs(15), secs(25)]);
+        world.schedule_repeatedly(FAULT_PHASE, interval, |world| world.flip_input(0, "float"));
+        world.schedule_repeatedly(FAULT_PHASE, secs(6), move |world| {
+            world.flip_input(chain.output_board, "demand");
+        });
+        world.schedule_faults(5);
+        world.schedule_partial_faults(2);
+        world.expire_leases_every_second();
+
+        world.run_until(FAULT_PHASE);
+        world.run_until(world.faults.last_fault_ends_at.max(world.now) + RECOVERY_TIME);
+        world.check_chain_has_recovered(chain);
+    })
+}
+
+impl World {
+    fn add_chain(&mut self) -> Chain {
+        self.boards.resize_with(3, SimBoard::default);
+        self.boards[0].inputs.insert("float", SimInput::default());
+
+        let mut route = vec![0];
+        let mut end = "b0/float".to_owned();
+        for name in ["first", "second", "third"].into_iter().take(self.rng.usize(0..=3)) {
+            let board_id = self.random_board();
+            let switch = SimOutput { is_virtual: true, ..SimOutput::default() };
+            self.add_follower(board_id, name, switch, &end);
+            route.push(board_id);
+            end = format!("b{board_id}/{name}");
+        }
+
+        let output_board = self.random_board();
+        route.push(output_board);
+        self.add_outputs(output_board, &end);
+
+        let hops = route.windows(2).filter(|step| step[0] != step[1]).count() as u32;
+        *self.chain.insert(Chain { output_board, hops })
+    }
+
+    fn add_outputs(&mut self, board_id: BoardId, end: &str) {
+        let pulse = OutputRules { pulse: Some(millis(500)), ..OutputRules::default() };
+        self.add_follower(board_id, "opener", SimOutput::new(pulse), end);
+        self.add_follower(board_id, "fan", SimOutput::default(), end);
+
+        let limit_key = format!("devices/b{board_id}/drain/limit");
+        self.store.write(vec![put_op(&limit_key, &format!("while {end} off"))]);
+        self.boards[board_id].inputs.insert("demand", SimInput::default());
+        self.add_follower(board_id, "drain", SimOutput::default(), &format!("b{board_id}/demand"));
+
+        // The boards have had these keys for a long time, so no power cut takes them back.
+        for _ in 0..60 {
+            self.store.write(vec![put_op("unrelated", "")]);
+        }
+        for board in &mut self.boards {
+            board.applied_revision = self.store.history.len();
+        }
+    }
+
+    fn add_follower(
+        &mut self,
+        board_id: BoardId,
+        name: &'static str,
+        output: SimOutput,
+        input: &str,
+    ) {
+        self.boards[board_id].outputs.insert(name, output);
+        let key = format!("devices/b{board_id}/{name}/wire/{input}");
+        self.store.write(vec![put_op(&key, "follow")]);
+    }
+
+    fn float(&self) -> &SimInput {
+        &self.boards[0].inputs["float"]
+    }
+
+    /// Returns whether the float switch has had this position within the last `period`.
+    fn was_float(&self, is_on: bool, period: Duration) -> bool {
+        let float = self.float();
+        float.is_on == is_on || (float.press_count > 0 && self.now <= float.changed_at + period)
+    }
+
+    /// Runs before each driver call.
+    pub(crate) fn check_drive_has_current_cause(
+        &mut self,
+        board_id: BoardId,
+        name: &str,
+        level: Level,
+    ) {
+        let Some(Chain { hops, .. }) = self.chain else { return };
+
+        // A plain wire's output restores its level at startup. A failed call may leave it on.
+        let board = &self.boards[board_id];
+        let output = &board.outputs[name];
+        let may_restore = name == "fan"
+            && board.last_exit.is_some()
+            && self.now == board.running_process().started_at;
+        if !level.is_on() || output.on_since.is_some() || output.is_virtual || may_restore {
+            return;
+        }
+
+        let (invariant, has_cause) = if name == "opener" {
+            let float = self.float();
+            let is_recent =
+                float.pressed_at.is_some_and(|at| self.now <= at + hops * PRESS_AGE_MAX);
+            let is_unused = output.pulse_or_toggle_count < float.press_count;
+            (Invariant::PulseFollowsRecentPress, is_recent && is_unused)
+        } else {
+            let has_cause = self.was_float(name == "fan", hops * GRACE.overdue_after);
+            (Invariant::StaleValueSwitchesNothingOn, has_cause)
+        };
+
+        self.record_coverage("starts");
+        if !has_cause {
+            self.report_violation(invariant, format!("b{board_id}/{name} is driven on"));
+        }
+    }
+
+    /// Runs whenever time advances.
+    pub(crate) fn check_limit_trips(&mut self) {
+        let Some(Chain { output_board, hops }) = self.chain else { return };
+
+        let board = &self.boards[output_board];
+        let is_running = board.process.is_some()
+            && board.outputs["drain"].level_of_finished_call().is_some_and(Level::is_on);
+        if is_running && !self.was_float(false, hops * GRACE.stale_after) {
+            self.report_violation(Invariant::StaleLimitTrips, "the drain is still on".to_owned());
+        }
+    }
+
+    /// Caution must not last: both positions of the float switch reach all outputs again.
+    fn check_chain_has_recovered(&mut self, chain: Chain) {
+        let pulses = |world: &World| {
+            world.boards[chain.output_board].outputs["opener"].pulse_or_toggle_count
+        };
+        let pulses_before = pulses(self);
+
+        for _ in 0..2 {
+            let is_high = self.float().is_on;
+            let board = &self.boards[chain.output_board];
+            let levels = ["fan", "drain"].map(|name| board.outputs[name].level.is_on());
+            if levels != [is_high, !is_high && board.inputs["demand"].is_on] {
+                self.report_violation(Invariant::FinalLevel, format!("fan and drain: {levels:?}"));
+            }
+
+            self.flip_input(0, "float");
+            self.run_for(secs(2));
+        }
+
+        if pulses(self) != pulses_before + 1 {
+            self.report_violation(Invariant::Latency, "the opener has not pulsed once".to_owned());
+        }
+    }
+}
+
+#[test]
+fn no_output_is_on_because_of_stale_data() {
+    let seeds = random::seed_range(SEEDS);
+    let counts = run_seeds(seeds.clone(), simulate);
+    if seeds == SEEDS {
+        let events =
+            ["starts", "pulses", "lost entries", "delayed writes", "clean stops", "power cuts"];
+        assert_coverage(&counts, &events, 20);
+    }
+}
+
+#[test]
+fn finds_every_deliberate_bug() {
+    for (bug, invariant) in [
+        (Bug::RemoteValueNeverAges, Invariant::StaleValueSwitchesNothingOn),
+        (Bug::ConfirmsOutdatedReport, Invariant::StaleLimitTrips),
+        (Bug::OldPressCounts, Invariant::PulseFollowsRecentPress),
+        (Bug::VirtualSwitchAlwaysKnown, Invariant::StaleValueSwitchesNothingOn),
+    ] {
+        assert_bug_is_found(bug, invariant, simulate);
+    }
+}
