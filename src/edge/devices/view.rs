@@ -14,7 +14,7 @@
 //! cluster's changes.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -67,6 +67,7 @@ pub(super) struct ViewState {
 struct ClusterFacts {
     is_current: bool,
     members: BTreeMap<NodeId, String>,
+    offline: BTreeSet<NodeId>,
     alarm: Option<AlarmKind>,
 }
 
@@ -75,6 +76,7 @@ impl ClusterFacts {
         ClusterFacts {
             is_current: cluster.is_current(),
             members: cluster.named_members(),
+            offline: offline_members(cluster),
             alarm: cluster.alarm(),
         }
     }
@@ -84,8 +86,14 @@ impl ClusterFacts {
         let quorum_changed = cluster.wait_current(!self.is_current);
         let members_changed = cluster.members_changed(&self.members);
         let alarm_changed = cluster.alarm_changed(self.alarm);
-        or(or(quorum_changed, members_changed), alarm_changed).await;
+        let offline_changed = cluster.wait_on_ticks(|| offline_members(cluster) != self.offline);
+        or(or(quorum_changed, members_changed), or(alarm_changed, offline_changed)).await;
     }
+}
+
+/// A board's devices outlast a short absence, so that a Wi-Fi gap does not make commands fail.
+fn offline_members(cluster: &Cluster) -> BTreeSet<NodeId> {
+    cluster.absent_for(cluster.liveness_times().grace)
 }
 
 /// A reason to update the cached registry.
@@ -233,6 +241,10 @@ impl View {
             slice.yield_if_over().await;
         }
 
+        if is_current && registry.boards().any(|(board, _)| !registry.is_local(board)) {
+            self.cluster().refresh_absences().await;
+        }
+
         let reports = self.local_reports().await;
         self.refresh(&mut registry, reports, is_current);
         registry
@@ -256,6 +268,8 @@ impl View {
         registry.set_local_reports(reports);
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
         registry.set_cut_off(!is_current);
+        registry
+            .set_offline(offline_members(self.cluster()).iter().map(NodeId::to_string).collect());
         registry.set_alarm(self.0.cluster.alarm());
     }
 
@@ -279,10 +293,18 @@ impl View {
                 self.0.wake.notified().await;
             }
 
-            if let Err(error) = self.serve().await {
+            if let Err(error) = or(self.serve(), self.follow_absences()).await {
                 log::debug!("cannot watch the cluster's devices: {error}");
                 Timer::after(RETRY_INTERVAL).await;
             }
+        }
+    }
+
+    /// Keeps asking the leader which boards are offline. It never returns.
+    async fn follow_absences(&self) -> Result<(), Error> {
+        loop {
+            Timer::after(self.cluster().liveness_times().check_interval).await;
+            self.cluster().refresh_absences().await;
         }
     }
 

@@ -1,9 +1,9 @@
 //! Tells any board which other boards are offline, and since when.
 //!
 //! Only the leader hears from every member. A member is *absent* from the moment at which the
-//! leader finds it unreachable, which is also when `solder status` calls it offline. It stays absent
-//! until it has the entries that it has missed, because a link that drops large packets reconnects
-//! every few seconds. Other boards ask the leader when they need to know.
+//! leader finds it unreachable, which is also when `solder status` calls it offline. It stays
+//! absent until it has the entries that it has missed, because a link that drops large packets
+//! reconnects every few seconds. Other boards ask the leader when they need to know.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,7 @@ use solder_core::replica::BoardCallError;
 
 use super::Member;
 use crate::engine::Engine;
+use crate::health::LivenessTimes;
 
 /// The request is `null`, and the response is an `AbsenceList`.
 const TOPIC: &str = "absences";
@@ -37,7 +38,7 @@ struct Absence {
 #[derive(Default)]
 pub(super) struct Absences {
     members: RefCell<BTreeMap<NodeId, Absence>>,
-    fetched_at: Cell<Option<Instant>>,
+    updated_at: Cell<Option<Instant>>,
 }
 
 impl Absences {
@@ -47,6 +48,7 @@ impl Absences {
             return;
         }
 
+        self.begin_update(engine, now);
         let node = engine.raft();
         let mut members = self.members.borrow_mut();
         members.retain(|&id, absence| {
@@ -63,13 +65,22 @@ impl Absences {
         }
     }
 
+    /// Discards an old list, because its members may have come and gone again since.
+    fn begin_update(&self, engine: &Engine, now: Instant) {
+        let grace = LivenessTimes::new(engine.election_timeout()).grace;
+        if self.updated_at.replace(Some(now)).is_some_and(|at| now > at + grace) {
+            self.members.take();
+        }
+    }
+
     fn to_list(&self) -> AbsenceList {
         let members = self.members.borrow();
         members.iter().map(|(id, it)| (id.0, it.since.elapsed().as_millis() as u64)).collect()
     }
 
     /// Takes the leader's list. A new leader counts from its election, so an earlier time stays.
-    fn replace(&self, list: AbsenceList, now: Instant) {
+    fn replace(&self, engine: &Engine, list: AbsenceList, now: Instant) {
+        self.begin_update(engine, now);
         let previous = self.members.take();
         for (id, absent_ms) in list {
             let id = NodeId(id);
@@ -77,7 +88,6 @@ impl Absences {
             let since = previous.get(&id).map_or(reported, |known| known.since.min(reported));
             self.members.borrow_mut().insert(id, Absence { since, missed: Index(0) });
         }
-        self.fetched_at.set(Some(now));
     }
 }
 
@@ -93,8 +103,12 @@ impl Member {
 
     /// The members that have been absent for at least this long, as of the last refresh.
     pub(super) fn absent_for(&self, duration: Duration) -> BTreeSet<NodeId> {
+        let Some(updated_at) = self.modules.absences.updated_at.get() else {
+            return BTreeSet::new();
+        };
+
         let members = self.modules.absences.members.borrow();
-        let absent = members.iter().filter(|(_, absence)| absence.since.elapsed() >= duration);
+        let absent = members.iter().filter(|(_, absence)| absence.since + duration <= updated_at);
         absent.map(|(id, _)| *id).collect()
     }
 
@@ -109,14 +123,14 @@ impl Member {
 
         // A new absence has a grace period, but a return must show immediately.
         let interval = self.health().liveness_times().check_interval;
-        let is_recent = absences.fetched_at.get().is_some_and(|at| at.elapsed() < interval);
+        let is_recent = absences.updated_at.get().is_some_and(|at| at.elapsed() < interval);
         if is_recent && absences.members.borrow().is_empty() {
             return true;
         }
 
         let request = Box::pin(self.request_absences(leader));
         let Some(list) = within(REQUEST_TIMEOUT, request).await.flatten() else { return false };
-        absences.replace(list, Instant::now());
+        absences.replace(&self.engine, list, Instant::now());
         true
     }
 

@@ -32,6 +32,8 @@ pub struct DeviceRegistry {
     /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the
     /// members are unknown.
     members: BTreeMap<String, String>,
+    /// The IDs of the members that are offline. Their reports have yet to expire.
+    offline: BTreeSet<String>,
     /// This server has no quorum, so it receives no updates from other boards.
     is_cut_off: bool,
     /// The most severe alarm of the cluster.
@@ -182,6 +184,13 @@ impl DeviceRegistry {
     pub fn set_cut_off(&mut self, is_cut_off: bool) {
         if self.is_cut_off != is_cut_off {
             self.is_cut_off = is_cut_off;
+            self.changed.devices.extend(self.device_names());
+        }
+    }
+
+    pub fn set_offline(&mut self, offline: BTreeSet<String>) {
+        if self.offline != offline {
+            self.offline = offline;
             self.changed.devices.extend(self.device_names());
         }
     }

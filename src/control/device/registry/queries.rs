@@ -68,7 +68,19 @@ impl DeviceRegistry {
         if self.is_local(board) {
             return true;
         }
-        !self.is_cut_off && self.boards.get(board).is_some_and(BoardEntry::has_reports)
+        !self.is_cut_off
+            && !self.is_offline_member(board)
+            && self.boards.get(board).is_some_and(BoardEntry::has_reports)
+    }
+
+    fn is_offline_member(&self, board: &str) -> bool {
+        match self.list(board) {
+            Some(list) if !list.member.is_empty() => self.offline.contains(&list.member),
+            // Version 0.1 does not write its member ID.
+            _ => {
+                self.offline.iter().any(|id| self.members.get(id).is_some_and(|name| name == board))
+            }
+        }
     }
 
     pub fn devices(&self) -> impl Iterator<Item = (DeviceName, DeviceState)> {
@@ -118,6 +130,9 @@ impl DeviceRegistry {
             return Some("this server is cut off from the cluster".into());
         }
 
+        if self.is_offline_member(board) {
+            return Some(format!("{board} is offline"));
+        }
         if !has_report {
             let alternative =
                 if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
