@@ -62,6 +62,8 @@ pub enum HardwareError {
          rules are installed"
     )]
     PwmNotReady,
+    #[error("the polarity of the PWM channel is unknown. Write `normal` or `inversed` to {path}")]
+    UnknownPwmPolarity { path: PathBuf },
     #[error("another device uses the same PWM channel as {other}. Choose another channel")]
     PwmChannelInUse { other: PwmTarget },
     #[error(

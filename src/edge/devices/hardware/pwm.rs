@@ -2,15 +2,20 @@
 //!
 //! A channel sends one *pulse* in each *period*. The kernel takes both in nanoseconds, and calls
 //! the pulse width `duty_cycle`.
+//!
+//! The line is high during `duty_cycle`, or low if the channel's `polarity` is `inversed`. Solder
+//! adapts the pulse and leaves the polarity alone. Some chips cannot change it, and others only
+//! while the channel is disabled, when its level is undefined.
 
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use solder_control::device::Level;
 
 use super::pwm_names::ChannelPath;
-use super::sysfs::{read_attribute, write};
+use super::sysfs::{read, read_attribute, write};
 use super::{HardwareError, OutputLine};
 use crate::devices::settings::Pwm;
 
@@ -43,10 +48,26 @@ impl PwmChannel {
     }
 
     fn write_pulse(&self, level: Level) -> Result<(), HardwareError> {
-        // Invert the pulse here, because not every chip supports the attribute `polarity`.
+        let dir = self.path.dir();
+        let is_on_during_duty = self.is_active_low == is_inversed(&dir)?;
+
         let pulse = self.pwm.pulse(level);
-        let high = if self.is_active_low { self.pwm.period.saturating_sub(pulse) } else { pulse };
-        write(&self.path.dir().join("duty_cycle"), &high.as_nanos().to_string())
+        let duty = if is_on_during_duty { pulse } else { self.pwm.period.saturating_sub(pulse) };
+        write(&dir.join("duty_cycle"), &duty.as_nanos().to_string())
+    }
+}
+
+/// Tells whether the channel in `dir` is low during its `duty_cycle`.
+pub(super) fn is_inversed(dir: &Path) -> Result<bool, HardwareError> {
+    let path = dir.join("polarity");
+    if !path.exists() {
+        return Ok(false);
+    }
+
+    match read(&path)?.trim() {
+        "normal" => Ok(false),
+        "inversed" => Ok(true),
+        _ => Err(HardwareError::UnknownPwmPolarity { path }),
     }
 }
 
@@ -142,6 +163,29 @@ mod tests {
         assert_eq!(attribute("duty_cycle"), "20000000");
         inverted.set(quarter).expect("free space");
         assert_eq!(attribute("duty_cycle"), "15000000");
+    }
+
+    #[test]
+    fn pulses_make_up_for_the_polarity() {
+        for (polarity, is_active_low, off_ns, quarter_ns) in [
+            ("normal\n", false, "0", "5000000"),
+            ("normal\n", true, "20000000", "15000000"),
+            ("inversed\n", false, "20000000", "15000000"),
+            ("inversed\n", true, "0", "5000000"),
+        ] {
+            let sys = fake_sysfs(&[("class/pwm/pwmchip0/pwm1/polarity", polarity)]);
+            let attribute = |name: &str| content(&sys, &format!("class/pwm/pwmchip0/pwm1/{name}"));
+            let config = pwm("pwmchip0", 1);
+            let chips = PwmChips::default();
+
+            let mut heater = chips.open(sys.path(), &config, is_active_low, Level::OFF).unwrap();
+            assert_eq!(attribute("duty_cycle"), off_ns);
+            assert_eq!(attribute("enable"), "1");
+
+            heater.set(Level::from_millionths(250_000)).expect("free space");
+            assert_eq!(attribute("duty_cycle"), quarter_ns);
+            assert_eq!(attribute("polarity"), polarity);
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::rc::{Rc, Weak};
 
 use solder_control::device::Level;
 
-use super::pwm::PwmChannel;
+use super::pwm::{PwmChannel, is_inversed};
 use super::sysfs::{list_dir, read_attribute, read_number, write};
 use super::{HardwareError, pwm_names};
 use crate::devices::settings::Pwm;
@@ -118,9 +118,12 @@ impl Chip {
         let mut others = enabled_channels(&channel.path.chip);
         others.retain(|dir| *dir != channel.path.dir());
 
-        // A disabled channel is low, which would switch an active-low load on.
+        // A disabled channel is low, which would switch an active-low load on. If its polarity is
+        // inversed, its level depends on the chip.
         for dir in &others {
-            if read_number(&dir.join("duty_cycle")).is_ok_and(|pulse_ns| pulse_ns > 0) {
+            let has_pulses =
+                read_number(&dir.join("duty_cycle")).is_ok_and(|pulse_ns| pulse_ns > 0);
+            if has_pulses || is_inversed(dir)? {
                 return Err(HardwareError::PwmChipBusy { other: dir.clone() });
             }
         }
