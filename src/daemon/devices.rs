@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use smol::Task;
 use solder_config::Settings;
@@ -45,6 +45,16 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
         }
     }
     results.iter().all(|(_, result)| result.is_ok())
+}
+
+/// Returns the outputs that may be on although the settings lack them, each with its marker file.
+pub(super) fn abandoned_outputs(settings: &Settings) -> Vec<(String, PathBuf)> {
+    let mut outputs = Vec::new();
+    for name in devices::find_abandoned_outputs(settings.devices.as_ref(), &settings.data_dir) {
+        let marker = Marker::left_on(&settings.data_dir, &name);
+        outputs.push((name, marker.path()));
+    }
+    outputs
 }
 
 /// Returns true if this board has devices, and its cluster has removed or rejected it.

@@ -1,6 +1,8 @@
 //! Replaces `devices.rs` in a build without the `gpio` feature. It has the same interface, and does
 //! nothing.
 
+use std::path::PathBuf;
+
 use solder_config::Settings;
 use solder_node::member::Member;
 use solder_server::api::Api;
@@ -15,6 +17,10 @@ pub(super) fn has_devices(_: &Settings) -> bool {
 
 pub(super) async fn make_outputs_safe(_: &Settings) -> bool {
     true
+}
+
+pub(super) fn abandoned_outputs(_: &Settings) -> Vec<(String, PathBuf)> {
+    Vec::new()
 }
 
 pub(super) fn was_rejected(_: &Member, _: &Settings) -> bool {

@@ -118,6 +118,9 @@ impl DynamicStartup<'_> {
         }
 
         self.check_for_copied_keys(has_data)?;
+        if !has_data && url.is_some() {
+            self.keep_name();
+        }
 
         // Apply --force-new-cluster, if it is set. It can replace the keys, so it runs before they
         // are opened.
@@ -146,6 +149,14 @@ impl DynamicStartup<'_> {
             founding,
             ignored_url,
         })
+    }
+
+    /// Takes the name that the board had before its data was replaced.
+    fn keep_name(&mut self) {
+        let previous = board::record::BoardName::read(&self.settings.data_dir);
+        if let Some(previous) = previous.filter(|name| name.applies(&self.options.naming)) {
+            self.options.name = previous.name;
+        }
     }
 
     /// Opens this board's keys, or gets them by joining or founding the cluster. Also returns the
@@ -218,7 +229,7 @@ impl DynamicStartup<'_> {
 
         let join_options = JoinOptions {
             url,
-            name: requested_name(settings)?,
+            name: requested_name(settings, &self.options.name)?,
             // With --replace, the old member keeps its name until it is replaced. Until then, this
             // board adds a suffix, as it does to a default name that is taken.
             is_default_name: settings.is_default_name || settings.cluster.replaces.is_some(),
@@ -256,8 +267,8 @@ impl DynamicStartup<'_> {
 }
 
 /// Returns the name with which to join. A replacement asks for the old member's name.
-fn requested_name(settings: &Settings) -> Result<&str, ServeError> {
-    let Some(replaces) = &settings.cluster.replaces else { return Ok(&settings.name) };
+fn requested_name<'a>(settings: &'a Settings, own: &'a str) -> Result<&'a str, ServeError> {
+    let Some(replaces) = &settings.cluster.replaces else { return Ok(own) };
 
     if !settings.is_default_name && settings.name != *replaces {
         return Err(ServeError::ReplacementHasName {

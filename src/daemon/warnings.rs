@@ -19,7 +19,7 @@ pub(super) fn startup_warnings(
         storage::warning(&settings.data_dir),
         if starts_alone { stray_data_dir::warning(settings) } else { None },
         profile::warning(settings),
-        abandoned_outputs::warning(),
+        abandoned_outputs::warning(settings),
         force_new_cluster_warning(settings),
         ignored_url,
     ];

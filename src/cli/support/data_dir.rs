@@ -1,5 +1,6 @@
 //! Replaces a board's data and keeps the old data as a backup, for `restore`, `recover` and `join
-//! --fresh`. A power cut at any moment leaves either the old or the new data.
+//! --fresh`. A power cut at any moment leaves either the old or the new data. Both have the
+//! board's `record`.
 //!
 //! The new data is built and synced first, and then installed in one of two ways:
 //!
@@ -32,9 +33,9 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
-use solder_edge::services::SERVICES_FILE;
-use solder_node::board::swap;
+use solder_node::board::record::{self, BoardName};
 use solder_node::board::swap::ContentSwap;
+use solder_node::board::{has_data, swap};
 use solder_node::startup;
 
 use crate::{CliError, CliResult, Progress};
@@ -78,6 +79,7 @@ pub(crate) fn replace(
         swap.create_scratch().map_err(failed)?.join("data")
     };
     let backup = fill(&new).and_then(|()| {
+        copy_record(&dir, &new)?;
         hand_over(&new, owner).map_err(failed)?;
         install(&swap, &new, &dir).map_err(failed)
     });
@@ -291,18 +293,34 @@ fn with_space_advice(error: CliError, dir: &Path) -> CliError {
     })
 }
 
-/// Creates an empty data directory. The board's service definitions are kept, because they are not
-/// cluster data.
-pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
-    DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))?;
-    copy_services(new, previous)
+pub(crate) fn create_empty(new: &Path) -> CliResult {
+    DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))
 }
 
-pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
-    let services = previous.join(SERVICES_FILE);
-    let copied =
-        Copier::new(previous).and_then(|copier| copier.copy(&services, &new.join(SERVICES_FILE)));
-    if_exists(copied).map(drop).map_err(|error| CliError::file(&services, &error))
+/// Copies those parts of the board's record that `new` lacks.
+fn copy_record(dir: &Path, new: &Path) -> CliResult {
+    let files =
+        record::files(dir).map_err(|error| CliError::file(&dir.join(record::DIR), &error))?;
+    for file in files.iter().filter(|file| !new.join(file).exists()) {
+        if_exists(copy_record_file(dir, new, file))
+            .map_err(|error| CliError::file(&dir.join(file), &error))?;
+    }
+
+    if !has_data(new)
+        && let Some(name) = BoardName::read(dir)
+    {
+        name.save(new).map_err(|error| CliError::file(new, &error))?;
+    }
+    Ok(())
+}
+
+fn copy_record_file(dir: &Path, new: &Path, file: &Path) -> io::Result<()> {
+    let mut copier = Copier::new(dir)?;
+    if file.starts_with(record::DIR) {
+        copier.is_behind_link = dir.join(record::DIR).is_symlink();
+        record::create_dir(new)?;
+    }
+    copier.copy(&dir.join(file), &new.join(file))
 }
 
 /// Creates `new` as a copy of the data in `dir`. The copy shares no file with the original.
@@ -371,6 +389,8 @@ fn foreign_link_error(path: &Path) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use solder_node::board::record::SERVICES_FILE;
+
     use super::*;
 
     fn names(path: &Path) -> Vec<String> {
@@ -401,7 +421,7 @@ mod tests {
         assert!(failed.is_err());
         assert_eq!(names(parent.path()), ["solder"]);
 
-        let clear = || replace(&dir, owner, |new| create_empty(new, &dir)).unwrap();
+        let clear = || replace(&dir, owner, create_empty).unwrap();
         let replacement = clear();
         assert_eq!(names(&dir), [SERVICES_FILE]);
         assert_eq!(names(&replacement.backup), ["member.toml", SERVICES_FILE]);
@@ -418,8 +438,7 @@ mod tests {
     fn a_board_without_data_keeps_no_backup() {
         let parent = tempfile::TempDir::new().unwrap();
         let dir = parent.path().join("solder");
-        let clear =
-            || replace(&dir, owner_of(parent.path()), |new| create_empty(new, &dir)).unwrap();
+        let clear = || replace(&dir, owner_of(parent.path()), create_empty).unwrap();
 
         let replacement = clear();
         fs::write(dir.join("member.toml"), "new").unwrap();

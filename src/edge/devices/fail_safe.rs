@@ -1,28 +1,17 @@
 //! Drives outputs to their safe level while no server controls them, for example after a crash.
 //!
-//! An output's safe level is its `failsafe` level, or else "off". The server records the state of
-//! its outputs in the file `devices.live`, and marks that file as safe when it stops cleanly. In
-//! that case nothing is driven. Otherwise an output is driven if either rule applies:
-//!
-//! 1. It was *timed*: a deadline or an automation of the dead server would have switched it off.
-//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`, or a [`Marker`]
-//!    says that its last run was timed. The exception is an output with `run-at-startup = false`
-//!    that is recorded at its safe level and has not failed.
-//!
-//! An output with a limit, or with a running `off --for` or `off --keep`, is *guarded*. Whatever
-//! its config says, it is treated as having `failsafe = "off"`, and the exception applies only
-//! if it has `pulse`.
-//!
-//! All other outputs are left alone. After a reboot the file is missing or ignored, so only rule 2
-//! applies.
+//! The server records the state of its outputs in the file `devices.live`, and marks that file as
+//! safe when it stops cleanly. In that case nothing is driven. Otherwise `start_level` decides, as
+//! it does when a server starts. After a reboot the file is missing or ignored, so only the config
+//! and the board's `record` are known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use solder_control::device::controller::SavedState;
-use solder_control::device::{Failsafe, Level, LineMode};
+use solder_control::device::controller::{OutputMemory, SavedState, StartLevel, start_level};
+use solder_control::device::{Level, LineMode};
 
 use super::guard_file::GuardFile;
 use super::hardware::{Hardware, HardwareError};
@@ -44,10 +33,36 @@ const RETIRE_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Each output that was driven, with its new level or the error.
 type Results = Vec<(String, Result<Level, HardwareError>)>;
 
+/// An output, with what the board remembers of it.
+struct KnownOutput {
+    device: DeviceConfig,
+    memory: OutputMemory,
+}
+
+/// By name.
+type KnownOutputs = BTreeMap<String, KnownOutput>;
+
+impl KnownOutput {
+    fn start_level(&self) -> StartLevel {
+        start_level(&self.device.rules, &self.memory)
+    }
+
+    /// Returns whether an output with `pulse` or `run-at-startup = false` rests at its safe level.
+    fn is_idle(&self, has_stopped_safely: bool) -> bool {
+        if self.device.rules.pulse.is_none() {
+            let start = self.start_level();
+            return start.assumed == Some(start.safe);
+        }
+
+        let was_running = self.memory.is_timed || self.memory.level.is_some_and(Level::is_on);
+        has_stopped_safely || !(was_running || self.memory.has_failed)
+    }
+}
+
 /// Blocks until all programs have ended. After a success, further calls drive nothing until a
 /// server has controlled the outputs again.
 pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Results {
-    let results = drive_all(settings, &unsafe_outputs(settings, data_dir));
+    let results = drive_all(settings, data_dir, &unsafe_outputs(settings, data_dir));
 
     let all_succeeded = results.iter().all(|(_, result)| result.is_ok());
     if !results.is_empty() && all_succeeded {
@@ -57,7 +72,7 @@ pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Resul
 }
 
 /// Like `drive_to_safe_levels`, but only for the programs in the `old` settings that `new` removes
-/// or changes, and writes no file. Lines need no such step: a power cut resets them, and they may
+/// or changes, and creates no file. Lines need no such step: a power cut resets them, and they may
 /// have been rewired since.
 pub fn retire_programs(
     old: &DeviceSettings,
@@ -65,19 +80,19 @@ pub fn retire_programs(
     data_dir: &Path,
 ) -> Results {
     let mut retired = BTreeMap::new();
-    for (name, mut device) in unsafe_outputs(old, data_dir) {
+    for (name, mut output) in unsafe_outputs(old, data_dir) {
         let successor = new.and_then(|new| new.devices.get(&name));
-        if successor.is_some_and(|successor| successor.kind == device.kind) {
+        if successor.is_some_and(|successor| successor.kind == output.device.kind) {
             continue;
         }
 
-        if let HardwareKind::Program(program) = &mut device.kind {
+        if let HardwareKind::Program(program) = &mut output.device.kind {
             program.time_limit = program.time_limit.min(RETIRE_TIME_LIMIT);
-            retired.insert(name, device);
+            retired.insert(name, output);
         }
     }
 
-    drive_all_with_retries(old, retired)
+    drive_all_with_retries(old, data_dir, retired)
 }
 
 /// Drives the outputs in `names` to their safe level, because no server will control them again.
@@ -90,40 +105,24 @@ pub fn drive_named_to_safe_levels(
     let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
 
     let mut outputs = known_outputs(settings, &recorded, data_dir);
-    outputs.retain(|name, output| names.contains(name) && !is_idle(name, output, &recorded));
-    drive_all(settings, &outputs)
-}
-
-/// Returns whether an output with `pulse` or `run-at-startup = false` rests at its safe level.
-fn is_idle(name: &str, output: &DeviceConfig, recorded: &LiveFile) -> bool {
-    let saved = recorded.outputs.get(name);
-    if output.rules.pulse.is_none() {
-        return is_exempt(name, output, recorded) && !saved.is_some_and(|saved| saved.timed);
-    }
-
-    let was_running = saved.is_some_and(|saved| saved.timed || saved.level().is_on());
-    let has_failed = recorded.failed.iter().any(|failed| failed == name);
-    recorded.is_safe || !(was_running || has_failed)
+    outputs.retain(|name, output| names.contains(name) && !output.is_idle(recorded.is_safe));
+    drive_all(settings, data_dir, &outputs)
 }
 
 /// Returns the outputs that must be driven to their safe level.
-fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String, DeviceConfig> {
+fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> KnownOutputs {
     let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
     if recorded.is_safe {
         return BTreeMap::new();
     }
 
     let mut outputs = known_outputs(settings, &recorded, data_dir);
-    outputs.retain(|name, output| is_unsafe(name, output, &recorded, data_dir));
+    outputs.retain(|_, output| output.start_level().is_unsafe);
     outputs
 }
 
-/// Returns all configured and recorded outputs. The safe level of those that are guarded is off.
-fn known_outputs(
-    settings: &DeviceSettings,
-    recorded: &LiveFile,
-    data_dir: &Path,
-) -> BTreeMap<String, DeviceConfig> {
+/// Returns all configured and recorded outputs.
+fn known_outputs(settings: &DeviceSettings, recorded: &LiveFile, data_dir: &Path) -> KnownOutputs {
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command
     // has made an output. It has the default rules.
     let mut devices = BTreeMap::new();
@@ -133,14 +132,22 @@ fn known_outputs(
     devices.extend(settings.devices.clone());
 
     let guarded = GuardFile::new(data_dir, settings).guarded_outputs().ok();
-    for (name, device) in &mut devices {
-        if is_guarded(name, guarded.as_ref(), recorded.outputs.get(name)) {
-            apply_guarded_rules(device);
-        }
+    let mut outputs = KnownOutputs::new();
+    for (name, device) in devices.into_iter().filter(|(_, device)| device.is_output()) {
+        let saved = recorded.outputs.get(&name);
+        let memory = OutputMemory {
+            level: saved.map(SavedState::level),
+            is_timed: saved.is_some_and(|saved| saved.timed),
+            was_last_run_timed: Marker::timed(data_dir, &name).is_set(),
+            // After a rename, the kind of guard is unknown. A limit is the stricter kind.
+            has_limit: is_guarded(&name, guarded.as_ref(), saved),
+            is_kept_off: saved.is_some_and(|saved| saved.off.is_some()),
+            is_left_on: Marker::left_on(data_dir, &name).is_set(),
+            has_failed: recorded.failed.contains(&name),
+        };
+        outputs.insert(name, KnownOutput { device, memory });
     }
-
-    devices.retain(|_, device| device.is_output());
-    devices
+    outputs
 }
 
 /// Checks both `guards.json` (`guarded`) and `devices.live` (`saved`), because a crash may come
@@ -157,48 +164,17 @@ fn is_guarded(name: &str, guarded: Option<&BTreeSet<String>>, saved: Option<&Sav
     }
 }
 
-fn apply_guarded_rules(device: &mut DeviceConfig) {
-    device.rules.failsafe = Some(Failsafe { level: Level::OFF, after: None });
-
-    // An extra run of its program could trigger a momentary output.
-    if device.rules.pulse.is_none() {
-        device.rules.runs_at_startup = true;
-    }
-}
-
-/// Applies the two rules at the top of this file to one output.
-fn is_unsafe(name: &str, output: &DeviceConfig, recorded: &LiveFile, data_dir: &Path) -> bool {
-    let saved = recorded.outputs.get(name);
-    if saved.is_some_and(|saved| saved.timed) {
-        return true;
-    }
-
-    // The file records the end of a timer before the hardware has followed.
-    let is_on = saved.is_some_and(|saved| saved.level().is_on());
-    let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
-    let needs_supervision = was_timed || output.rules.needs_supervision();
-
-    needs_supervision && !is_exempt(name, output, recorded)
-}
-
-/// The exception to rule 2.
-fn is_exempt(name: &str, output: &DeviceConfig, recorded: &LiveFile) -> bool {
-    let saved = recorded.outputs.get(name);
-    let is_at_safe_level = saved.is_some_and(|saved| saved.level() == output.rules.safe_level());
-    let has_failed = recorded.failed.iter().any(|failed| failed == name);
-    !output.rules.runs_at_startup && is_at_safe_level && !has_failed
-}
-
 /// Drives the outputs, and retries those that fail for up to `RETIRE_RETRY_TIME`.
 fn drive_all_with_retries(
     settings: &DeviceSettings,
-    mut outputs: BTreeMap<String, DeviceConfig>,
+    data_dir: &Path,
+    mut outputs: KnownOutputs,
 ) -> Results {
     let started_at = Instant::now();
     let mut results = BTreeMap::new();
 
     loop {
-        results.extend(drive_all(settings, &outputs));
+        results.extend(drive_all(settings, data_dir, &outputs));
         outputs.retain(|name, _| results[name].is_err());
 
         if outputs.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
@@ -209,11 +185,12 @@ fn drive_all_with_retries(
 }
 
 /// Uses one thread for each output, so that a program that hangs delays no other output.
-fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>) -> Results {
+fn drive_all(settings: &DeviceSettings, data_dir: &Path, outputs: &KnownOutputs) -> Results {
     thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (name, device) in outputs {
-            threads.push(scope.spawn(move || (name.clone(), drive(settings, name, device))));
+        for (name, output) in outputs {
+            threads
+                .push(scope.spawn(move || (name.clone(), drive(settings, data_dir, name, output))));
         }
 
         threads
@@ -226,13 +203,18 @@ fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>
 /// Sets one output to its safe level: runs its program, or opens its line with that level.
 fn drive(
     settings: &DeviceSettings,
+    data_dir: &Path,
     name: &str,
-    device: &DeviceConfig,
+    output: &KnownOutput,
 ) -> Result<Level, HardwareError> {
-    let level = device.rules.safe_level();
+    let device = &output.device;
+    let level = output.start_level().safe;
     if let HardwareKind::Program(program) = &device.kind {
         let runner = ProgramRunner(settings.command_socket.clone());
         smol::block_on(runner.run(name.to_owned(), program.clone(), Some(level.to_string())))?;
+
+        // A marker that stays only causes another run or a warning.
+        let _ = Marker::left_on(data_dir, name).set(false);
     } else {
         Hardware::new(&settings.chips).open_output(name, device, level)?;
     }

@@ -7,26 +7,23 @@
 //!   {"heater":{"line":"GPIO17","limit":"while hall/window off","limit_revision":12,...}}
 //! ```
 //!
-//! The file is replaced atomically, and exists only while there are guards. It is in the history
-//! directory, because that is the only place where older versions accept files they do not know.
+//! The file is replaced atomically, and exists only while there are guards. It is part of the board's
+//! `record`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use solder_base::system::{if_exists, sync_directory, write_atomic};
 use solder_control::device::controller::{Guard, Guards};
 use solder_control::device::{DeviceName, KeyPart, KeyRow};
+use solder_node::board::record;
 
-use super::history::HISTORY_DIR;
 use super::program_file::argument_checksums;
 use super::rename::RenamePlan;
 use super::settings::DeviceSettings;
-
-const FILE_NAME: &str = "guards.json";
 
 #[derive(Debug, thiserror::Error)]
 pub enum GuardFileError {
@@ -53,7 +50,7 @@ type Entries = BTreeMap<String, Entry>;
 /// Reads and writes the file. All methods block.
 #[derive(Clone)]
 pub struct GuardFile {
-    dir: PathBuf,
+    data_dir: PathBuf,
     /// The line of each configured device. For a program, it includes a checksum of the arguments.
     lines: BTreeMap<String, String>,
 }
@@ -70,11 +67,13 @@ impl GuardFile {
             lines.insert(name.clone(), line);
         }
 
-        GuardFile { dir: data_dir.join(HISTORY_DIR), lines }
+        GuardFile { data_dir: data_dir.to_owned(), lines }
     }
 
-    pub fn read(&self) -> Result<Guards, GuardFileError> {
-        Ok(guards_of(&self.read_entries()?))
+    /// Reads the guards under the names that they were saved with.
+    pub fn read(data_dir: &Path) -> Result<Guards, GuardFileError> {
+        let file = GuardFile { data_dir: data_dir.to_owned(), lines: BTreeMap::new() };
+        Ok(guards_of(&file.read_entries()?))
     }
 
     /// Returns the outputs that may have a limit or an override. Without the store, it is unknown
@@ -123,7 +122,7 @@ impl GuardFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.join(FILE_NAME)
+        self.data_dir.join(record::DIR).join(record::GUARDS_FILE)
     }
 
     fn read_entries(&self) -> Result<Entries, GuardFileError> {
@@ -138,17 +137,31 @@ impl GuardFile {
 
     /// Puts each guard under the current name of its output. `renamed` maps old names to new names.
     fn rename_outputs(&self, entries: Entries, renamed: &BTreeMap<String, String>) -> Guards {
+        let names: BTreeSet<String> = entries.keys().cloned().collect();
         let mut guards = Guards::new();
         for (name, Entry { line, guard }) in entries {
             let has_current_name = line.is_some() && line.as_ref() == self.lines.get(&name);
 
             if !has_current_name && let Some(new_name) = renamed.get(&name) {
                 guards.insert(new_name.clone(), guard);
+            } else if let Some(successor) = self.successor(&name, line.as_ref())
+                && !names.contains(successor)
+            {
+                guards.entry(successor.clone()).or_insert(guard);
             } else {
                 guards.entry(name).or_insert(guard);
             }
         }
         guards
+    }
+
+    /// Returns the only device on the line of an output that has left the config. A store that was
+    /// replaced cannot reveal such a rename.
+    fn successor(&self, name: &str, line: Option<&String>) -> Option<&String> {
+        let line = line.filter(|line| *line != "virtual" && !self.lines.contains_key(name))?;
+        let mut users = self.lines.iter().filter(|(_, other)| *other == line);
+        let (successor, _) = users.next()?;
+        users.next().is_none().then_some(successor)
     }
 
     fn replace(&self, guards: Guards) -> io::Result<()> {
@@ -158,14 +171,13 @@ impl GuardFile {
             entries.insert(name, Entry { line, guard });
         }
 
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        sync_directory(&self.dir.join(".."))?;
+        record::create_dir(&self.data_dir)?;
         write_atomic(&self.path(), &serde_json::to_string(&entries)?)
     }
 
     fn delete(&self) -> io::Result<()> {
         match if_exists(fs::remove_file(self.path()))? {
-            Some(()) => sync_directory(&self.dir),
+            Some(()) => sync_directory(&self.data_dir.join(record::DIR)),
             None => Ok(()),
         }
     }

@@ -8,19 +8,16 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use solder_base::system::{sync_directory, write_atomic};
+use solder_base::system::write_atomic;
 use solder_base::tls::sha256;
+use solder_node::board::record;
 
 use super::hardware::{SensorConfig, SensorSource};
-use super::history::HISTORY_DIR;
 use super::settings::{DeviceConfig, HardwareKind};
-
-const FILE_NAME: &str = "programs.json";
 
 /// By device name.
 pub(super) type Checksums = BTreeMap<String, u32>;
@@ -44,7 +41,7 @@ pub(super) fn argument_checksums(devices: &BTreeMap<String, DeviceConfig>) -> Ch
 
 /// A missing or damaged file counts as empty.
 pub(super) fn read(data_dir: &Path) -> Checksums {
-    let json = fs::read(data_dir.join(HISTORY_DIR).join(FILE_NAME)).unwrap_or_default();
+    let json = fs::read(data_dir.join(record::DIR).join(record::PROGRAMS_FILE)).unwrap_or_default();
     serde_json::from_slice(&json).unwrap_or_default()
 }
 
@@ -54,8 +51,6 @@ pub(super) fn update(data_dir: &Path, checksums: &Checksums) -> io::Result<()> {
         return Ok(());
     }
 
-    let dir = data_dir.join(HISTORY_DIR);
-    DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-    sync_directory(data_dir)?;
-    write_atomic(&dir.join(FILE_NAME), &serde_json::to_string(checksums)?)
+    let dir = record::create_dir(data_dir)?;
+    write_atomic(&dir.join(record::PROGRAMS_FILE), &serde_json::to_string(checksums)?)
 }

@@ -16,7 +16,7 @@
 //! there is one, and otherwise in the data directory. It is overwritten in place and never synced,
 //! so it is valid only until the machine reboots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -27,7 +27,7 @@ use std::sync::Once;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use solder_base::system::write_atomic;
-use solder_control::device::controller::SavedOutputs;
+use solder_control::device::controller::{LeftOnOutputs, SavedOutputs};
 use solder_node::board::file::{self, FileError};
 
 use super::markers::Marker;
@@ -87,6 +87,8 @@ pub(super) struct RestoredOutputs {
     pub(super) newest: SavedOutputs,
     /// The content of `devices.toml`.
     pub(super) durable: SavedOutputs,
+    /// The outputs whose programs have not confirmed "off".
+    pub(super) left_on: BTreeSet<String>,
 }
 
 /// Reads and writes both files. All methods block.
@@ -134,7 +136,7 @@ impl StateFiles {
                 newest.insert(name, saved);
             }
         }
-        RestoredOutputs { newest, durable }
+        RestoredOutputs { newest, durable, left_on: Marker::all_left_on(&self.data_dir) }
     }
 
     fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {
@@ -170,9 +172,11 @@ impl StateFiles {
         &self,
         all: SavedOutputs,
         durable: Option<SavedOutputs>,
+        left_on: &LeftOnOutputs,
     ) -> Result<(), StateFileError> {
         let live = LiveFile { outputs: all, ..self.empty_live() };
         self.write_live(&live, !live.outputs.is_empty());
+        self.mark_left_on(left_on);
         self.mark_timed_outputs(&live.outputs);
 
         let Some(outputs) = durable else { return Ok(()) };
@@ -233,6 +237,16 @@ impl StateFiles {
                 static LOGGED: Once = Once::new();
                 LOGGED
                     .call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+            }
+        }
+    }
+
+    /// Updates the markers of the outputs whose programs have not confirmed "off".
+    fn mark_left_on(&self, outputs: &LeftOnOutputs) {
+        for (name, &is_left_on) in outputs {
+            if let Err(error) = Marker::left_on(&self.data_dir, name).set(is_left_on) {
+                static LOGGED: Once = Once::new();
+                LOGGED.call_once(|| log::warn!("cannot record whether {name} may be on: {error}"));
             }
         }
     }
@@ -306,8 +320,8 @@ mod tests {
         let files = StateFiles::new(dir.path(), "a");
         let no_renames = BTreeMap::new();
 
-        files.write(lamp(1000), Some(lamp(3))).expect("free space");
-        files.write(lamp(4), None).expect("free space");
+        files.write(lamp(1000), Some(lamp(3)), &LeftOnOutputs::new()).expect("free space");
+        files.write(lamp(4), None, &LeftOnOutputs::new()).expect("free space");
 
         let restored = files.read(&no_renames);
         assert_eq!(restored.newest, lamp(4));
@@ -319,7 +333,7 @@ mod tests {
         let other_member = StateFiles::new(dir.path(), "another member");
         assert_eq!(other_member.read(&no_renames).newest, lamp(3));
 
-        files.write(lamp(4), Some(SavedOutputs::new())).expect("free space");
+        files.write(lamp(4), Some(SavedOutputs::new()), &LeftOnOutputs::new()).expect("free space");
         assert!(!dir.path().join(DURABLE_FILE).exists());
     }
 

@@ -44,6 +44,8 @@ pub use self::names::{
     parse_registration_key, validate_id, validate_name,
 };
 pub use self::probe::{CheckError, IpNetwork, ParseNetworkError, Probe};
-pub use self::saved::{FILE as SERVICES_FILE, ServicesFileError, saved_instance_ids};
+pub use self::saved::{
+    FILE as SERVICES_FILE, ServicesFileError, newer_instance_ids, saved_instance_ids,
+};
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{SingletonHolder, SingletonKeys, SingletonState, singletons};

@@ -30,7 +30,7 @@ use toml::Table;
 
 use super::{Definition, DefinitionError, Service};
 
-pub const FILE: &str = "services.toml";
+pub const FILE: &str = solder_node::board::record::SERVICES_FILE;
 const FORMAT: u32 = 1;
 
 /// A failure to read or write the file.
@@ -142,6 +142,15 @@ pub(super) fn read(data_dir: &Path) -> Result<SavedEntries, ServicesFileError> {
 /// Returns the IDs of the instances that are saved in a data directory.
 pub fn saved_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
     Ok(read(data_dir)?.into_keys().collect())
+}
+
+/// Returns the IDs of the saved instances that versions before 0.3 ignore, and may delete.
+pub fn newer_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
+    let mut entries = read(data_dir)?;
+    entries.retain(|id, entry| {
+        entry.parse(id).is_ok_and(|service| service.definition().released_pairs().is_none())
+    });
+    Ok(entries.into_keys().collect())
 }
 
 /// Returns the text for `write`.

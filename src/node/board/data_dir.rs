@@ -7,7 +7,7 @@
 //!     wal/  db/      see `wal` and `store`
 //!     devices.toml   commands for local devices that the cluster does not have yet: see `devices`
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
-//!     services.toml  this board's services, independent of its cluster: see `services`
+//!     services.toml  with parts of past/, what the board keeps in any cluster: see `record`
 //!     console        a local client's one-time proof that it can write here: see `access`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
 //!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
@@ -35,6 +35,7 @@ use solder_core::store::FileLock;
 
 use super::identity::Identity;
 use super::open_error::{OpenError, UnusableStore};
+use super::record::{self, BoardName};
 use super::swap;
 
 pub(super) const LOCK: &str = "LOCK";
@@ -51,7 +52,7 @@ const DB: &str = "db";
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
 /// Other layers write these too. They belong to the board, and stay when the member is cleared.
 const BOARD_FILES: [&str; 5] =
-    ["services.toml", "services.toml.new", "devices.live", "past", "console"];
+    [record::SERVICES_FILE, "services.toml.new", "devices.live", record::DIR, "console"];
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// A data directory that is locked until this is dropped.
@@ -97,6 +98,10 @@ impl DataDir {
     }
 
     fn remove_member_files(&self) -> io::Result<()> {
+        if let Some(name) = BoardName::read(&self.path) {
+            name.save(&self.path)?;
+        }
+
         // While the marker exists, a start continues the removal.
         let marker = self.path.join(MEMBER_OLD);
         if has_data(&self.path) {
@@ -214,7 +219,7 @@ pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
     read_identity(data_dir).map(|identity| identity.cluster)
 }
 
-fn read_identity(data_dir: &Path) -> Result<Identity, OpenError> {
+pub(super) fn read_identity(data_dir: &Path) -> Result<Identity, OpenError> {
     let path = data_dir.join(MEMBER);
     let text =
         fs::read_to_string(&path).map_err(|error| OpenError::io(&path, "cannot be read", error))?;
@@ -230,6 +235,11 @@ pub fn member_name(data_dir: &Path) -> Option<String> {
 /// The random ID of a data directory, if it is readable. Works while its member runs.
 pub fn incarnation(data_dir: &Path) -> Option<u64> {
     read_identity(data_dir).ok().map(|identity| identity.incarnation)
+}
+
+/// Tells whether the member's cluster has accepted a large request. Works while the member runs.
+pub fn has_large_requests(data_dir: &Path) -> bool {
+    read_identity(data_dir).is_ok_and(|identity| identity.has_large_requests)
 }
 
 /// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the

@@ -38,7 +38,7 @@ pub(crate) struct Identity {
     /// A `force-new-cluster` setting in the config file or the environment has already taken
     /// effect. Starting without the setting resets this.
     pub(crate) is_forced: bool,
-    /// The cluster has `Command::LARGE_LEVEL`. The package's `prerm` script reads this field.
+    /// The cluster has `Command::LARGE_LEVEL`. `solder check-downgrade` reads this field.
     pub(crate) has_large_requests: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own
     /// clock. 0: it did not, or the time is unknown.

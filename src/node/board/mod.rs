@@ -10,6 +10,7 @@ pub(crate) mod identity;
 pub(crate) mod ids;
 pub(crate) mod open_error;
 pub(crate) mod options;
+pub mod record;
 pub(crate) mod secret;
 pub mod swap;
 
@@ -18,8 +19,8 @@ pub use self::addresses::{
     primary_address, source_address_for, urls_for_name,
 };
 pub use self::data_dir::{
-    DataDir, auto_tls_dir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name,
-    tls_dir,
+    DataDir, auto_tls_dir, cluster, has_data, has_large_requests, incarnation, is_in_use,
+    lock_data_dir, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::hardware::Hardware;

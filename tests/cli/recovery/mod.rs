@@ -8,6 +8,7 @@
 
 mod access_tokens;
 mod bind_mount;
+mod board_record;
 mod cluster_split;
 mod data_partition;
 mod purge;

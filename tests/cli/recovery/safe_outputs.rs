@@ -22,12 +22,12 @@ use crate::cli::inspect::line_containing;
 const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
 
 /// Fake outputs. Each runs a script that appends its level to a file with the output's name.
-struct Relays {
+pub(super) struct Relays {
     dir: TempDir,
 }
 
 impl Relays {
-    fn new() -> Relays {
+    pub(super) fn new() -> Relays {
         let dir = TempDir::new().unwrap();
         let script = format!("#!/bin/sh\necho $2 >>{}/$1\n", dir.path().display());
         write_script(&dir.path().join("relay"), &script);
@@ -35,7 +35,7 @@ impl Relays {
     }
 
     /// Returns the config file's sections for all outputs.
-    fn config(&self) -> String {
+    pub(super) fn config(&self) -> String {
         let relay = self.dir.path().join("relay");
         let mut config = String::new();
         for (name, settings) in [
@@ -53,18 +53,18 @@ impl Relays {
     }
 
     /// Returns each level that the output was switched to, one per line.
-    fn history(&self, output: &str) -> String {
+    pub(super) fn history(&self, output: &str) -> String {
         fs::read_to_string(self.dir.path().join(output)).unwrap_or_default()
     }
 
-    fn clear_history(&self) {
+    pub(super) fn clear_history(&self) {
         for output in SAFE_OUTPUTS.iter().chain(&["lamp"]) {
             fs::write(self.dir.path().join(output), "").unwrap();
         }
     }
 
     #[track_caller]
-    fn wait_until_on(&self, output: &str) {
+    pub(super) fn wait_until_on(&self, output: &str) {
         wait::until(&format!("{output} is on"), || self.history(output).ends_with("on\n"));
     }
 }
@@ -83,13 +83,13 @@ fn assert_only_the_lamp_resumes(shed: &Service, relays: &Relays) {
 }
 
 #[track_caller]
-fn wait_for_value(board: &Service, key: &str, value: &str) {
+pub(super) fn wait_for_value(board: &Service, key: &str, value: &str) {
     wait::until(&format!("{key} is {value}"), || value_of(board, key) == value);
 }
 
 /// Switches outputs, and waits until the board reports their new level.
 #[track_caller]
-fn switch(shed: &Service, outputs: &[&str], level: &str) {
+pub(super) fn switch(shed: &Service, outputs: &[&str], level: &str) {
     for output in outputs {
         let key = format!("devices/shed/{output}");
         wait::until(&format!("{key} exists"), || !value_of(shed, &key).is_empty());

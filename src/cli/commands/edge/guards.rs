@@ -1,8 +1,7 @@
 //! `fail-safe --list-guards`: lists what keeps this board's outputs off, and switches nothing.
 //!
-//! The package's `prerm` script reads the list, so that it can refuse a downgrade to a version that
-//! would ignore these *guards*. They are read from a file in the data directory. The list has the
-//! same form in every output format.
+//! These *guards* are read from a file in the data directory. The list has the same form in every
+//! output format.
 //!
 //! ```text
 //!   limit burner    the output has a limit: conditions without which it stays off
@@ -19,9 +18,8 @@ use crate::{CliError, CliResult};
 
 pub(super) fn list(flags: &Flags) -> CliResult {
     let settings = load_settings(flags)?;
-    let Some(devices) = &settings.devices else { return Ok(()) };
-    let file = GuardFile::new(&settings.data_dir, devices);
-    let guards = file.read().map_err(|error| CliError::other(error.to_string()))?;
+    let guards =
+        GuardFile::read(&settings.data_dir).map_err(|error| CliError::other(error.to_string()))?;
 
     for (name, guard) in guards {
         if guard.limit.is_some() {
@@ -40,7 +38,7 @@ fn load_settings(flags: &Flags) -> CliResult<ProgramSettings> {
         return server_settings::of_selected_server(flags);
     }
 
-    // The service's environment names the data directory. `prerm` runs outside the service, so
+    // The service's environment names the data directory. This runs outside the service, so
     // rebuild that environment from the unit.
     let host = config_context(flags)?;
     Ok(Sources::read(flags, &host, None)?.program_settings()?)

@@ -177,6 +177,7 @@ fn without_shared_devices(
 #[cfg(feature = "gpio")]
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     use solder_daemon::abandoned_outputs;
+    use solder_edge::devices::Marker;
 
     // The socket leads to the systemd unit that runs device programs. Without it, they would be
     // children of this process, and run as root.
@@ -192,8 +193,9 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
         if result.is_err()
             && successor.is_none()
             && let Err(error) = abandoned_outputs::record(&name)
+                .and_then(|()| Marker::left_on(&old.data_dir, &name).set(false))
         {
-            errln!("Warning: cannot write {}: {error}", abandoned_outputs::FILE);
+            errln!("Warning: cannot move {name} to {}: {error}", abandoned_outputs::FILE);
         }
 
         match result {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use solder_base::types::Backoff;
 
+use super::left_on::LeftOn;
 use super::timer::Deadlines;
 use crate::device::Level;
 
@@ -52,6 +53,7 @@ pub(super) struct DriverState {
     pub(super) is_newcomer: bool,
     /// An operation has failed after it may have reached the hardware.
     pub(super) has_failed_midway: bool,
+    pub(super) left_on: LeftOn,
     startup: Startup,
     retry: Option<Retry>,
     backoff: Backoff,
@@ -69,6 +71,7 @@ impl DriverState {
             off_since: Duration::ZERO,
             is_newcomer: false,
             has_failed_midway: false,
+            left_on: LeftOn::default(),
             startup: Startup::Unknown,
             retry: None,
             backoff: if is_program { PROGRAM_RETRY } else { LINE_RETRY },

@@ -4,15 +4,16 @@
 //! Changes go to `wanted`. Whenever that differs from `stored`, the whole file is written, one
 //! write at a time. The result of a command waits while `OffRecord::unsaved_since` is set.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::device::Device;
+use super::newer_rules::NewerRules;
 use super::timer::Deadlines;
 use super::{Config, Controller, Effect};
-use crate::device::EffectError;
+use crate::device::{DeviceName, EffectError};
 
 /// How often the remaining time of `off for` is saved. A power cut can prolong it by this much.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
@@ -40,12 +41,19 @@ pub struct Guard {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     pub limit_revision: i64,
+    /// The limit comes from another data directory, and the cluster may not have it yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limit_carried: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub off: Option<OffOverride>,
     /// The output's `SavedState::version` when `off` was set or cleared.
     pub version: u64,
     /// The ID of the data directory. Revisions and versions from another are meaningless.
     pub incarnation: String,
+    /// The name by which the limit refers to this board. It is empty before version 0.4.0.
+    pub board: String,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub newer_rules: NewerRules,
 }
 
 /// By output name.
@@ -66,7 +74,12 @@ pub(super) struct OffRecord {
 #[derive(Default)]
 pub(super) struct GuardFile {
     incarnation: String,
+    board: String,
     pub(super) wanted: Guards,
+    /// The outputs in the last snapshot of the keys, including those of other boards.
+    pub(super) known_outputs: BTreeSet<DeviceName>,
+    /// When carried limits may be written to the cluster again.
+    pub(super) write_back_at: Duration,
     /// The content of the file. `None`: it is damaged.
     stored: Option<Guards>,
     /// The content that is being written.
@@ -79,17 +92,19 @@ impl GuardFile {
     pub(super) fn new(config: &Config) -> GuardFile {
         let incarnation = config.list.incarnation.clone();
         let mut wanted = config.guards.clone().unwrap_or_default();
-        for guard in wanted.values_mut().filter(|guard| guard.incarnation != incarnation) {
-            guard.limit_revision = 0;
-            guard.version = 0;
+        for guard in wanted.values_mut() {
+            guard.carry_over(&incarnation, &config.board);
         }
 
-        GuardFile { incarnation, wanted, stored: config.guards.clone(), ..GuardFile::default() }
+        let board = config.board.clone();
+        let stored = config.guards.clone();
+        GuardFile { incarnation, board, wanted, stored, ..GuardFile::default() }
     }
 
-    fn entry(&mut self, name: &str) -> &mut Guard {
+    pub(super) fn entry(&mut self, name: &str) -> &mut Guard {
         let guard = self.wanted.entry(name.to_owned()).or_default();
         guard.incarnation.clone_from(&self.incarnation);
+        guard.board.clone_from(&self.board);
         guard
     }
 
@@ -107,6 +122,10 @@ impl GuardFile {
 
     pub(super) fn durable_limit(&self, name: &str) -> Option<&str> {
         self.stored(name)?.limit.as_deref()
+    }
+
+    pub(super) fn has_off(&self, name: &str) -> bool {
+        self.wanted.get(name).is_some_and(|guard| guard.off.is_some())
     }
 
     pub(super) fn version(&self, name: &str) -> u64 {

@@ -16,21 +16,16 @@ use super::saved::SavedState;
 use crate::device::{KeyPart, Level};
 
 /// Stands for a limit that is lost or cannot be relied on. It does not parse, so it is tripped.
-const UNREADABLE_LIMIT: &str = "";
+pub(super) const UNREADABLE_LIMIT: &str = "";
 
 /// The guard is missing, has recorded no version yet, or comes from another data directory.
-const NO_VERSION: u64 = 0;
+pub(super) const NO_VERSION: u64 = 0;
 
 impl Controller {
     /// Restores an output's guard at startup. `saved` is its newest state apart from the guard.
     pub(super) fn restore_guard(&mut self, name: &str, saved: &SavedState) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = &mut device.output else { return };
-        let guard = self.guards.wanted.get(name).cloned().unwrap_or_default();
-
-        output.manual.restore_off(newest_off(&guard, saved));
-        device.off_record.restored_version = guard.version.max(saved.version);
-        device.off_record.recorded = guard.off;
+        self.restore_off(name, saved);
+        let Some(output) = self.output(name) else { return };
 
         // If the newest limit may be lost, only the cluster can clear the output.
         let is_lost = if output.limit.exists() { self.guards.is_damaged() } else { saved.limited };
@@ -40,9 +35,31 @@ impl Controller {
         }
     }
 
+    /// Restores `off for` or `off keep` from the guard or from `saved`.
+    pub(super) fn restore_off(&mut self, name: &str, saved: &SavedState) {
+        let guard = self.guards.wanted.get(name).cloned().unwrap_or_default();
+        let off =
+            if self.outlasts(name, saved) { guard.off.as_ref() } else { newest_off(&guard, saved) };
+
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(output) = &mut device.output else { return };
+        output.manual.restore_off(off);
+        device.off_record.restored_version = guard.version.max(saved.version);
+        device.off_record.recorded = guard.off;
+    }
+
+    /// Tells whether the guard has an override that `saved` cannot end, whatever its version,
+    /// because it comes from a backup or an earlier installation.
+    fn outlasts(&self, name: &str, saved: &SavedState) -> bool {
+        self.guards.has_off(name) && !self.is_own_stamp(&saved.incarnation)
+    }
+
     /// Corrects an output's guard after the first sync. `stored` is its state in the cluster.
     pub(super) fn sync_guard(&mut self, name: &str, stored: &SavedState) {
         self.load_limit(name);
+        if self.outlasts(name, stored) {
+            return;
+        }
 
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
@@ -69,8 +86,12 @@ impl Controller {
         }
     }
 
-    /// Gives an output its limit: from its key, or before the sync from its guard if that is newer.
+    /// Gives an output its limit from its key. Its guard applies instead if that has a carried
+    /// limit, or before the sync if it is newer.
     pub(super) fn load_limit(&mut self, name: &str) {
+        if self.output(name).is_some() {
+            self.record_newer_rules(name);
+        }
         let Some(output) = self.devices.get_mut(name).and_then(|it| it.output.as_mut()) else {
             return;
         };
@@ -79,9 +100,15 @@ impl Controller {
         }
 
         let keys = self.keys.device(name);
+        if let Some(guard) = self.guards.wanted.get_mut(name) {
+            guard.reconcile_carried_limit(keys, self.link.has_synced);
+        }
+
         let revision = keys.revision(KeyPart::Limit).0;
-        let guard_revision = self.guards.wanted.get(name).map_or(0, |guard| guard.limit_revision);
-        if self.link.has_synced || revision > guard_revision {
+        let does_key_apply = self.guards.wanted.get(name).is_none_or(|guard| {
+            !guard.is_limit_carried && (self.link.has_synced || revision > guard.limit_revision)
+        });
+        if does_key_apply {
             // A limit on a lease would disappear with its client.
             let is_leased = keys.rows.get(&KeyPart::Limit).is_some_and(|row| !row.lease.is_none());
             let limit =
@@ -108,12 +135,21 @@ impl Controller {
 
         self.guards.wanted.retain(|name, guard| {
             if self.devices.get(name).is_some_and(|device| device.output.is_some()) {
-                return guard.limit.is_some() || guard.off.is_some() || guard.version != NO_VERSION;
+                return guard.limit.is_some()
+                    || guard.off.is_some()
+                    || guard.version != NO_VERSION
+                    || !guard.newer_rules.is_empty();
+            }
+
+            guard.reconcile_carried_limit(self.keys.device(name), self.link.has_synced);
+            if guard.is_limit_carried {
+                return true;
             }
 
             // If the output returns to the config, its limit and its rules return from their keys.
             guard.limit = None;
             guard.limit_revision = 0;
+            guard.newer_rules.clear();
             guard.off.is_some() && self.keys.device(name).rows.keys().any(KeyPart::is_automation)
         });
     }

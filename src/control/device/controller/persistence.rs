@@ -143,6 +143,12 @@ impl Persistence {
         self.changed_at.get_or_insert(now);
     }
 
+    /// Lets the next poll start a save, which need not include the durable file.
+    pub(super) fn save_promptly(&mut self, now: Duration) {
+        self.is_dirty = true;
+        self.not_before = now;
+    }
+
     /// Lets the next poll bring both files up to date.
     pub(super) fn save_now(&mut self, now: Duration) {
         self.mark_dirty(now);
@@ -200,7 +206,7 @@ impl Controller {
         persistence.not_before = timer.now + SAVE_INTERVAL;
 
         let all = self.current_states();
-        self.effects.push(Effect::Save { all, durable });
+        self.effects.push(Effect::Save { all, durable, left_on: self.left_on_outputs() });
     }
 
     /// The state of all outputs and counters, including pulses that have not been published.

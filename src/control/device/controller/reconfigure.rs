@@ -131,8 +131,6 @@ impl Controller {
         let mut taken = BTreeMap::new();
         for name in names {
             let Some(device) = self.devices.remove(name) else { continue };
-            warn_if_unconfirmed(&device);
-
             if let Some(new_name) = renamed.get(name) {
                 taken.insert(new_name.clone(), device);
             } else {
@@ -269,19 +267,6 @@ impl Controller {
     fn discard(&mut self, device: &Device) {
         self.remember_count(&device.name.name, device);
         self.delete_device_keys(&device.name.name, device.counter.is_some());
-    }
-}
-
-/// A program that has never worked does not block a reload, because it may be mistyped. But it may
-/// also have failed to switch its hardware off before the last restart.
-fn warn_if_unconfirmed(device: &Device) {
-    let Some(output) = &device.output else { return };
-    if output.driver.is_program && output.driver.confirmed.is_none() {
-        log::warn!(
-            "device {}: its old program has never confirmed a level, so it may still be on. Check \
-             the hardware",
-            device.name
-        );
     }
 }
 

@@ -15,6 +15,7 @@ use super::output::Output;
 use super::readings::WallClock;
 use super::rule::RunningAutomation;
 use super::saved::{SavedRules, SavedState};
+use super::start_level::{OutputMemory, start_level};
 use crate::device::{Action, KeyPart, Level, Priority};
 
 impl Output {
@@ -74,6 +75,18 @@ impl Output {
         saved
     }
 
+    /// Combines a saved state with what holds the output off now.
+    pub(super) fn memory(&self, saved: &SavedState) -> OutputMemory {
+        OutputMemory {
+            level: Some(saved.level()),
+            is_timed: saved.timed,
+            has_limit: self.limit.exists(),
+            is_kept_off: self.manual.lasting_off().is_some() || self.safety.is_resting,
+            is_left_on: self.driver.left_on.is_set(),
+            ..OutputMemory::default()
+        }
+    }
+
     /// Continues from the state before a restart. `by` names what had switched the output. The
     /// limit, `off for` and `off keep` must have been restored already (see `guards`).
     pub(super) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
@@ -94,16 +107,12 @@ impl Output {
             self.driver.assume_left_on();
         }
 
-        let is_held_off = self.manual.lasting_off().is_some();
-        if !is_held_off {
+        if self.manual.lasting_off().is_none() {
             self.manual.current = None;
         }
+        self.manual.base.level = start_level(&self.rules, &self.memory(saved)).resumed;
         if resumes {
-            let cause = Cause::Start(by.filter(|_| !saved.timed));
-            self.manual.base = Demand { level: saved.level(), cause };
-        }
-        if is_held_off || self.safety.is_resting || (resumes && self.limit.exists()) {
-            self.manual.base.level = Level::OFF;
+            self.manual.base.cause = Cause::Start(by.filter(|_| !saved.timed));
         }
 
         self.automations.set_result(None);

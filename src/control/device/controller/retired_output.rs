@@ -17,6 +17,8 @@ use super::cause::Cause;
 use super::decision::Demand;
 use super::output::Output;
 use super::rule::Runner;
+use super::saved::SavedState;
+use super::start_level::start_level;
 use crate::device::{Failure, Level, Outcome, OutputRules};
 
 /// The state of an output during its retirement.
@@ -36,6 +38,11 @@ impl Output {
         self.safety.retired.is_some()
     }
 
+    /// The level for as long as no server controls the output.
+    pub(super) fn safe_level(&self) -> Level {
+        start_level(&self.rules, &self.memory(&SavedState::default())).safe
+    }
+
     pub(super) fn retire(&mut self, now: Duration) {
         if self.is_retired() {
             return;
@@ -51,7 +58,7 @@ impl Output {
             }
         }
 
-        let level = if self.is_guarded() { Level::OFF } else { self.rules.safe_level() };
+        let level = self.safe_level();
         if level.is_on() {
             self.manual.current = None;
         }

@@ -17,6 +17,7 @@ use solder_base::types::Revision;
 use super::Controller;
 use super::keys::DeviceKeys;
 use super::saved::{SavedOutputs, SavedState};
+use super::start_level::start_level;
 use crate::device::{KeyPart, KeyRow, Level, LineMode, StoredCommand};
 
 impl Controller {
@@ -26,6 +27,7 @@ impl Controller {
         self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
+        self.restore_left_on();
         self.restore_counters(&files);
         for (name, file) in &files {
             if file.count > 0 && !self.devices.contains_key(name) {
@@ -91,6 +93,9 @@ impl Controller {
         let highest_version =
             device.saved.version.max(stored.state.version).max(self.guards.version(name));
         let own_state = device.saved.clone();
+        if is_new {
+            self.restore_off(name, &stored.state);
+        }
         self.sync_guard(name, &stored.state);
 
         if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
@@ -136,18 +141,15 @@ impl Controller {
         device.saved = SavedState { incarnation: self.config.list.incarnation.clone(), ..saved };
     }
 
-    /// Applies `run-at-startup = false`: the hardware is assumed to have its level still, so it is
-    /// not driven. That does not hold with a limit, if a deadline was running, or if the output
-    /// must have another level than before the restart.
+    /// Applies `run-at-startup = false`: hardware that is assumed to have its level is not driven.
     pub(super) fn skip_startup_run(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
 
-        // A momentary output rests at "off", and an extra run could trigger it.
-        let is_limited = device.saved.limited || output.limit.exists();
-        let may_be_on = device.saved.timed || (is_limited && !output.is_momentary());
-        if output.rules.runs_at_startup || may_be_on || device.saved.level() != level {
+        let mut memory = output.memory(&device.saved);
+        memory.has_limit |= device.saved.limited;
+        if start_level(&output.rules, &memory).assumed != Some(level) {
             return;
         }
 

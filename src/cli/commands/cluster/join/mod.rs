@@ -168,7 +168,7 @@ fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
     let owner = unit
         .owner(dir)
         .ok_or_else(|| CliError::other("cannot find the user that the service runs as"))?;
-    data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir))
+    data_dir::replace(dir, owner, data_dir::create_empty)
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.

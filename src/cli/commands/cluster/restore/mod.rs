@@ -274,23 +274,23 @@ impl<'a> RestoreAttempt<'a> {
 
         let mut options = member_options(self.settings);
         // The board keeps its current name, unless the settings give it a name.
-        if let Some(name) = board::member_name(dir).filter(|_| self.settings.is_default_name) {
-            options.name = name;
+        if self.settings.is_default_name
+            && let Some(current) = board::record::BoardName::read(dir)
+        {
+            options.name = current.name;
         }
 
         let mut keys = 0;
-        let mut services = Vec::new();
         let replacement = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
-            data_dir::copy_services(new, dir)?;
-            // The server runs no service from an unreadable file, so all need to be added again.
-            services = saved_instance_ids(new).unwrap_or_default();
             Ok(())
         })?;
         self.replacement = Some(replacement);
 
+        // The server runs no service from an unreadable file, so all need to be added again.
+        let services = saved_instance_ids(dir).unwrap_or_default();
         Ok(NewData { board_name: options.name, keys, services })
     }
 }

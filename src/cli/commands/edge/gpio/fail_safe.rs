@@ -46,7 +46,7 @@ enum Mode {
     AfterExit,
     /// The server's crash handler, which has replaced the server's process with this command.
     DuringCrash { signal: i32 },
-    /// The package before a downgrade. Nothing is switched.
+    /// A script. Nothing is switched.
     ListGuards,
     /// The package before a downgrade to a version that ignores `conf.d`.
     DropIns,
