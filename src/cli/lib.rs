@@ -41,7 +41,9 @@ use self::commands::edge::gpio::{fail_safe, run_device};
 use self::commands::edge::singleton;
 use self::commands::keys::export::{ExportArgs, import::ImportArgs};
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
-use self::commands::server::{as_etcd, check_config, copy_config, reload, serve, wal};
+use self::commands::server::{
+    as_etcd, check_config, check_downgrade, copy_config, reload, serve, wal,
+};
 use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.
@@ -163,6 +165,12 @@ enum Command {
     /// If you pass flags or environment variables, the command checks the settings that 'solder
     /// serve' would use, instead of those of the systemd service.
     CheckConfig(check_config::CheckConfigArgs),
+    /// Show which version this board's data and configuration need
+    ///
+    /// Lists the limits, rules, settings and services that older versions would ignore or reject.
+    /// The server may be running or stopped. The Debian package runs this command before a
+    /// downgrade. Run it yourself before you install an older archive or binary.
+    CheckDowngrade(check_downgrade::CheckDowngradeArgs),
     /// Apply the edited config files to the running service
     ///
     /// Does the same as 'systemctl reload solder', and prints what has changed or why the reload
@@ -365,6 +373,7 @@ const LOCAL_COMMANDS: &[&str] = &[
     "login",
     "logout",
     "check-config",
+    "check-downgrade",
     "reload",
     "copy-config",
     "singleton",
@@ -412,6 +421,7 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
         Command::Logout => login::logout(printer),
         Command::Reload => reload::run(printer),
         Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
+        Command::CheckDowngrade(args) => check_downgrade::run(&args, printer),
         Command::CheckConfig(args) => {
             check_config::run(args, dialect, printer).map_err(CliError::daemon)
         }

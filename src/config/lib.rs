@@ -49,6 +49,7 @@ mod integrations;
 mod key;
 mod keys;
 mod member;
+mod newer_settings;
 mod origin;
 mod peers;
 mod profile;

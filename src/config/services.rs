@@ -128,7 +128,7 @@ fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Arc<Service>
 }
 
 /// The table's name is the default for both `name` and `id`.
-fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
+pub(crate) fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
     let mut name = section.name;
     let mut fields = Vec::new();
     for entry in section.entries.iter().filter(|entry| !entry.is_placeholder()) {

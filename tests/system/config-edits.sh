@@ -183,6 +183,15 @@ if [ -n "$old_package" ]; then
     expect_refused 'dpkg -i'
     run 'mv /root/solder-config.json /run; solder gpio limit cellar/heater --remove'
 
+    say '== combined rules prevent a downgrade, whether or not the service runs'
+    run 'solder gpio combine cellar/heater all'
+    expect_refused 'dpkg -i'
+    run "systemctl stop solder; cp /root/valid.toml $config"
+    expect_refused 'dpkg -i'
+    run 'systemctl start solder'
+    soon latest $cellar solder gpio combine cellar/heater latest -w json
+    add_typo
+
     say '== an override that has ended is no limit, even without a usable configuration'
     # `off --keep` overrides all rules until the next command. Solder saves overrides and limits in guards.json, so that
     # file exists, but the package's prerm script must allow the downgrade.

@@ -539,22 +539,30 @@ test_down_everywhere() {
 
 downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downgrade" 2>&1; }
 
-# Downgrades the holder, which must warn about three things that the old version lacks. The old version's singleton, a
+# Downgrades the holder, which is refused while it uses what the old version lacks. The old version's singleton, a
 # script, must then share the lock with the new singletons, and survive an upgrade.
 test_previous_release() {
-    local board=$holder warning
+    local board=$holder reason
     "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
     # The old version lacks these settings, so remove them from the singleton that must keep running.
     sed -i '/^CHECK\|^PORT/d' "$machines_dir/$board$settings_file"
-    # Each of these causes one warning: a health check of a singleton, a service with an ID, and a drained service.
+    # A health check of a singleton and a service with an ID each prevent the downgrade. A drain causes a warning.
     echo CHECK=dns | write_file "$board" /etc/solder/singleton/unused
     on "$board" solder service add camera --port 81 --id second --check off >/dev/null
-    on "$board" solder service drain second >/dev/null
+    on "$board" solder service add printer --port 631 --check off >/dev/null
+    on "$board" solder service drain printer >/dev/null
+
+    ! downgrade "$board" || fail 'the downgrade was not refused'
+    for reason in singleton/unused '  second'; do
+        grep -qF "$reason" "$work/downgrade" || fail "no refusal with '$reason': $(cat "$work/downgrade")"
+    done
+    on "$board" rm /etc/solder/singleton/unused
+    on "$board" solder service remove second >/dev/null
+    # Earlier tests have left the settings of other singletons.
+    sed -i '/^CHECK\|^PORT\|^START_TIMEOUT/d' "$machines_dir/$board"/etc/solder/singleton/*
 
     expect_failover 'downgrade' downgrade "$board"
-    for warning in singleton/unused instances.second 'ignores drains'; do
-        grep -qF "$warning" "$work/downgrade" || fail "no warning with '$warning': $(cat "$work/downgrade")"
-    done
+    grep -qF 'ignores drains' "$work/downgrade" || fail "no warning about drains: $(cat "$work/downgrade")"
     wait_until_healthy
     # A restarted singleton goes to the end of the queue, so the lock eventually reaches the downgraded board.
     while [ "$holder" != "$board" ]; do

@@ -30,6 +30,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "restore",
             "recover",
             "check-config",
+            "check-downgrade",
             "reload",
             "discovery",
             "demo",
@@ -131,7 +132,7 @@ fn command_line(command: &Command, name: &str) -> Option<String> {
     let command = command.find_subcommand(name)?;
     let aliases: String =
         command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
-    Some(format!("  {name:<14}{}{aliases}\n", command.get_about()?))
+    Some(format!("  {name:<17}{}{aliases}\n", command.get_about()?))
 }
 
 pub(crate) fn completion(args: &CompletionArgs, command: Command) -> CliResult {

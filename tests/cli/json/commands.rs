@@ -109,6 +109,7 @@ const ADMIN_STEPS: &[Step] = &[
     Local("version"),
     Local("man pages"),
     Local("check-config"),
+    Local("check-downgrade --data-dir ."),
     Client("check perf"),
     Client("endpoint health"),
     Client("endpoint status"),

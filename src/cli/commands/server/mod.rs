@@ -2,6 +2,7 @@
 
 pub(crate) mod as_etcd;
 pub(crate) mod check_config;
+pub(crate) mod check_downgrade;
 pub(crate) mod copy_config;
 pub(crate) mod crash;
 pub(crate) mod reload;

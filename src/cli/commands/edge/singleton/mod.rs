@@ -20,7 +20,7 @@ mod netlink;
 mod release;
 mod report;
 mod run;
-mod settings;
+pub(crate) mod settings;
 mod state_dir;
 mod tool;
 mod unit;
