@@ -26,7 +26,7 @@ use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_control::device::controller::{
-    Config, Controller, Dimming, Effect, Guards, ReportCheck, SavedOutputs,
+    Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, SavedOutputs,
 };
 use solder_control::device::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_node::member::Cluster;
@@ -178,7 +178,8 @@ impl DeviceAgent {
         let (Restored { outputs, guards }, rows, sensors) = smol::unblock(read_files).await;
 
         let lines = OpenLines::new(&settings.chips);
-        let config = controller_config(&cluster, &settings, &lines, sensors, guards);
+        let config =
+            controller_config(&cluster, &settings, &lines, sensors, guards, outputs.left_on);
 
         DeviceAgent {
             started: Instant::now(),
@@ -260,7 +261,7 @@ impl DeviceAgent {
             Effect::Lease(lease) => self.renew_lease(lease),
             Effect::CheckReports(check) => self.check_reports(check),
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
-            Effect::Save { all, durable } => self.save(all, durable),
+            Effect::Save { all, durable, left_on } => self.save(all, durable, left_on),
             Effect::SaveGuards(guards) => self.save_guards(guards),
             Effect::Reply { id, outcome, state, is_replicated, control } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
@@ -314,8 +315,8 @@ impl DeviceAgent {
         });
     }
 
-    /// Saves `all` so that it survives a crash, and `durable` so that it survives a power cut.
-    fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>) {
+    /// Saves `all` so that it survives a crash, and the rest so that it survives a power cut.
+    fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs) {
         // After the stop, `solder fail-safe` relies on the files. Another write would erase what
         // `mark_stopped` has recorded.
         if self.waiters.has_stopped {
@@ -323,7 +324,7 @@ impl DeviceAgent {
         }
 
         let files = self.files.clone();
-        let write = smol::unblock(move || files.write(all, durable));
+        let write = smol::unblock(move || files.write(all, durable, &left_on));
         self.spawn(write, |agent, now, result| {
             agent.controller.saved(now, result.map_err(EffectError::new));
         });
@@ -630,6 +631,7 @@ fn controller_config(
     lines: &OpenLines,
     sensors: Vec<String>,
     guards: Option<Guards>,
+    left_on: BTreeSet<String>,
 ) -> Config {
     let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
     let list = BoardList {
@@ -654,6 +656,7 @@ fn controller_config(
         lease_ttl: scaled_timeout(LEASE_TTL),
         grace: report_checks::grace_periods(cluster),
         guards,
+        left_on,
         bugs: Bugs::default(),
     }
 }

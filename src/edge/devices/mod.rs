@@ -11,6 +11,7 @@
 //!
 //! The [`Gateway`] is the entry point for commands, whichever board the device is on.
 
+mod abandoned;
 mod agent;
 mod check;
 mod cleanup;
@@ -30,6 +31,7 @@ mod lines;
 mod locations;
 mod markers;
 mod names;
+mod newer_features;
 mod pigpio_calls;
 mod pigpio_pwm;
 mod program_file;
@@ -44,6 +46,7 @@ mod view;
 
 pub use solder_control::device::{Bias, Command};
 
+pub use self::abandoned::find_abandoned_outputs;
 pub use self::agent::run;
 pub use self::check::{HardwareProblem, check_hardware};
 pub use self::cleanup::delete_published_keys;
@@ -62,6 +65,7 @@ pub use self::markers::Marker;
 pub use self::names::{
     NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
 };
+pub use self::newer_features::newer_features;
 pub use self::reload::{DeviceChanges, RetireError};
 pub use self::settings::{
     DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, PwmTarget,

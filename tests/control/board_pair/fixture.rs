@@ -156,6 +156,7 @@ impl BoardPair {
             lease_ttl: self.lease_ttl,
             grace: self.grace,
             guards: Some(member.guard_file.clone()),
+            left_on: [].into(),
             bugs: Bugs::default(),
         };
         // The volatile file is newer, so its entries replace those of the durable file.
@@ -440,7 +441,7 @@ impl BoardPair {
             Effect::Write { request, devices, .. } => {
                 controller.written(uptime, &devices, store.txn(&request).map(drop));
             }
-            Effect::Save { all, durable } => {
+            Effect::Save { all, durable, .. } => {
                 member.volatile_file = all;
                 if let Some(durable) = durable {
                     member.durable_file = durable;

@@ -122,6 +122,7 @@ impl World {
             lease_ttl: LEASE_TTL,
             grace: GRACE,
             guards: Some(board.guard_file.clone()),
+            left_on: [].into(),
             bugs: self.bugs,
         };
         // The volatile file is newer, so its entries replace those of the durable file.

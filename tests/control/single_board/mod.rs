@@ -100,6 +100,7 @@ impl SingleBoard {
             grace: GRACE,
             // The guard file, which holds what keeps outputs off, is empty. `None` means damaged.
             guards: Some(Guards::new()),
+            left_on: [].into(),
             bugs: Bugs::default(),
         };
         // The file serves both as the newest local state and as the state on the disk.

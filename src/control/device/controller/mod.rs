@@ -42,7 +42,9 @@
 //! | `startup`, `candidate`, `resume`, `guards` | what is restored after a restart |
 //! | `retirement`, `retired_output` | when a reload may drop an old definition |
 //! | `reconfigure`, `renaming` | what a new definition takes over |
-//! | `inherited` | what does not survive a restore |
+//! | `start_level`, `left_on` | the level at a start, and which hardware may still be on |
+//! | `inherited`, `carried_limits` | what survives a restore |
+//! | `newer_rules` | which rules forbid a downgrade |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
 //! Terms:
@@ -55,6 +57,7 @@
 mod attempt;
 mod budget;
 mod candidate;
+mod carried_limits;
 mod cause;
 mod decision;
 mod device;
@@ -70,11 +73,13 @@ mod input;
 mod interlock;
 mod keys;
 mod latest;
+mod left_on;
 mod limit;
 mod link;
 mod loading;
 mod mailbox;
 mod manual;
+mod newer_rules;
 mod observation;
 mod observe;
 mod outbox;
@@ -101,6 +106,7 @@ mod saved;
 mod sensor;
 mod simulated_press;
 mod stale_keys;
+mod start_level;
 mod startup;
 mod status;
 mod switching;
@@ -128,7 +134,9 @@ pub use self::guard_file::{Guard, Guards, OffOverride};
 pub use self::input::CounterSpec;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
+pub use self::left_on::LeftOnOutputs;
 use self::link::ClusterLink;
+pub use self::newer_rules::{NewerRules, newer_rules, outputs_in};
 use self::output::Output;
 use self::persistence::Persistence;
 use self::publish::ReportPublisher;
@@ -141,6 +149,7 @@ use self::retirement::RetiredDevices;
 pub use self::retirement::Retirement;
 pub use self::saved::{SavedOutputs, SavedRules, SavedState};
 pub use self::sensor::SensorSpec;
+pub use self::start_level::{OutputMemory, StartLevel, start_level};
 use self::timer::Deadlines;
 use super::{
     BoardList, Control, DeviceName, KeyPart, KeyRow, Level, LineMode, ListedLine, Outcome, Report,
@@ -167,6 +176,8 @@ pub struct Config {
     pub grace: GracePeriods,
     /// The content of the guard file. `None`: the file is damaged.
     pub guards: Option<Guards>,
+    /// The outputs whose programs had not confirmed "off" when the previous process ended.
+    pub left_on: BTreeSet<String>,
     pub bugs: Bugs,
 }
 
@@ -194,8 +205,8 @@ pub enum Effect {
     /// use the given reserve.
     Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
     /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
-    /// power cut: `saved`.
-    Save { all: SavedOutputs, durable: Option<SavedOutputs> },
+    /// power cut, as `left_on` must: `saved`.
+    Save { all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
     /// Replace the guard file, so that it survives a power cut: `guards_saved`.
     SaveGuards(Guards),
     /// Answer the local command with this ID.
@@ -284,6 +295,7 @@ impl Controller {
         if self.effects.is_empty() {
             self.poll_sensors(&mut timer);
             self.prune_guards();
+            self.poll_left_on(&mut timer);
             self.poll_replies(&mut timer);
             self.poll_retirement(&mut timer);
             self.poll_guards(&mut timer);

@@ -177,6 +177,7 @@ impl Controller {
                 ops.push(op);
             }
         }
+        ops.extend(self.carried_limit_ops(timer));
         if let Some(op) = self.list_op(timer) {
             ops.push(op);
         }

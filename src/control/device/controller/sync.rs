@@ -24,6 +24,7 @@ impl Controller {
     /// Replaces the cached keys, and loads the automations in them.
     pub(super) fn load_keys(&mut self, now: Duration, rows: &[KeyRow]) {
         self.keys = KeyCache::default();
+        self.guards.known_outputs = super::outputs_in(rows);
         for row in rows {
             self.cache_row(row);
         }

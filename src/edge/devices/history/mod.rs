@@ -39,7 +39,7 @@ use super::agent::unix_time_of_zero;
 use super::handle::AgentHandle;
 
 /// The name of the history directory inside the data directory.
-pub(super) const HISTORY_DIR: &str = "past";
+pub(super) const HISTORY_DIR: &str = solder_node::board::record::DIR;
 
 /// The history has one entry per sensor for each interval of this length.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);
