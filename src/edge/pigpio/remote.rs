@@ -19,7 +19,7 @@ use solder_base::logging::RateLimit;
 use solder_base::signal::Signal;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_control::device::{Action, DEVICES, DeviceName, KeyPart, Level, Report, parse_level};
-use solder_core::store::RevRecord;
+use solder_core::store::{RecordRef, RevRecord};
 use solder_node::member::into_events;
 
 use super::notifier::CHANGES_MAX;
@@ -326,10 +326,10 @@ impl RemoteBoard {
 
     async fn watch(&self) -> Result<(), Error> {
         let range = KeyRange::prefix(format!("{DEVICES}{}/", self.board).as_bytes());
-        let (rows, mut stream) = self.view.cluster().follow(range).await?;
-        for row in &rows {
-            self.apply_record(row);
-        }
+        let cluster = self.view.cluster();
+        let mut apply = |record: RecordRef<'_>| self.apply_record(&record.into());
+        let revision = cluster.scan(range.clone(), Revision(0), &mut apply).await?;
+        let mut stream = cluster.watch_after(range, revision)?;
         self.notify_levels();
 
         while let Some(events) = into_events(stream.next().await?.payload) {

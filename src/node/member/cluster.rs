@@ -17,7 +17,7 @@ use super::{BoardCallHandle, Member, MemberInfo, OwnLease, WatchId, WatchStream,
 use crate::engine::internal_keys::expect_txn;
 use crate::health::LivenessTimes;
 
-/// The id of the single watch on a stream returned by `Cluster::follow`.
+/// The id of the single watch on a stream returned by `Cluster::watch_after`.
 const WATCH_ID: WatchId = WatchId(0);
 
 /// A handle to the local member. Methods without a comment forward to `Member` or its handles.
@@ -346,13 +346,6 @@ impl Cluster {
         matches: impl Fn(&[u8]) -> bool,
     ) -> Result<(Vec<RevRecord>, Revision), Error> {
         self.member.read_matching(range, revision, matches).await
-    }
-
-    /// Like `read_local`, but also returns a stream of all later changes.
-    pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
-        let (rows, revision) = self.read_local(range.clone()).await?;
-        let changes = self.watch_after(range, revision)?;
-        Ok((rows, changes))
     }
 
     /// A stream of the changes after this revision.

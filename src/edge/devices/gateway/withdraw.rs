@@ -123,11 +123,12 @@ async fn previous_command(
 
     for _ in 0..LOOKBACK_MAX {
         let before = Revision(revision.0 - 1);
-        let rows = match cluster.read_matching(KeyRange::prefix(&prefix), before, |_| true).await {
-            Ok((rows, _)) => rows,
-            Err(Error::Compacted(_)) => break,
-            Err(error) => return Err(error),
-        };
+        let rows =
+            match cluster.read_matching(KeyRange::prefix(&prefix), before, is_command_key).await {
+                Ok((rows, _)) => rows,
+                Err(Error::Compacted(_)) => break,
+                Err(error) => return Err(error),
+            };
 
         let Some(set) = rows.iter().find(|row| row.key == set_key) else { break };
         let values = values_since(&rows, set.rev.main);
@@ -139,6 +140,11 @@ async fn previous_command(
     }
 
     Ok(BTreeMap::new())
+}
+
+/// A device's other keys can be too large to read.
+fn is_command_key(key: &[u8]) -> bool {
+    matches!(DeviceName::from_key(key), Some((_, KeyPart::Set | KeyPart::Asked | KeyPart::Reason)))
 }
 
 /// Returns the values that were written in `revision` or later.
