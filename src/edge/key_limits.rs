@@ -37,7 +37,8 @@ impl KeyFault {
 pub struct KeyProblem {
     pub key: Bytes,
     pub fault: KeyFault,
-    /// The device, board or service that is affected. `None`: the key belongs to nothing that exists.
+    /// The device, board or service that is affected. `None`: the key belongs to nothing that
+    /// exists.
     pub owner: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! An oversized or invalid key affects only its own device or service, and `solder status` names it.
+//! An oversized or invalid key affects only its own device or service, and `solder status` names
+//! it.
 
 use test_support::wait;
 

@@ -1,5 +1,5 @@
-//! A board's own outputs can be read and switched off while it has no free connection or cannot read
-//! its store.
+//! A board's own outputs can be read and switched off while it has no free connection or cannot
+//! read its store.
 
 use solder_node::access::AccessUrl;
 use test_support::http::{Connection, Response};

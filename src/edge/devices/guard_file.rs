@@ -7,8 +7,8 @@
 //!   {"heater":{"line":"GPIO17","limit":"while hall/window off","limit_revision":12,...}}
 //! ```
 //!
-//! The file is replaced atomically, and exists only while there are guards. It is part of the board's
-//! `record`.
+//! The file is replaced atomically, and exists only while there are guards. It is part of the
+//! board's `record`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

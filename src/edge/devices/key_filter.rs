@@ -2,8 +2,8 @@
 //!
 //! - An oversized value is replaced with a value that does not parse. So an oversized limit counts
 //!   as tripped, and an oversized report makes its device unknown.
-//! - A device is *known* if its board is a member and lists it. It always gets its keys, except that
-//!   its wires have a quota.
+//! - A device is *known* if its board is a member and lists it. It always gets its keys, except
+//!   that its wires have a quota.
 //! - The keys of all unknown devices share a few quotas.
 //!
 //! Memory thus depends on the boards' configuration, and not on what clients write. A board's list

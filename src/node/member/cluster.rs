@@ -256,8 +256,9 @@ impl Cluster {
         self.member.engine.revision()
     }
 
-    /// Passes each key of a visible or hidden range to `visit`, so the range may have any size. Reads
-    /// the local store at `revision`, or at the latest revision if that is 0, and returns which.
+    /// Passes each key of a visible or hidden range to `visit`, so the range may have any size.
+    /// Reads the local store at `revision`, or at the latest revision if that is 0, and returns
+    /// which.
     pub async fn scan(
         &self,
         range: KeyRange,

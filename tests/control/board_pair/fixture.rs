@@ -86,7 +86,8 @@ impl BoardPair {
     /// Renewals would dominate a simulated year, so tests end a lease with `expire_lease`.
     pub(crate) const LEASE_TTL: Duration = secs(400 * 86_400);
 
-    /// Checks would dominate too, so the fixture repeats a board's last check only when keys change.
+    /// Checks would dominate too, so the fixture repeats a board's last check only when keys
+    /// change.
     const LONG_GRACE: GracePeriods = GracePeriods {
         check_interval: secs(100 * 86_400),
         overdue_after: secs(200 * 86_400),

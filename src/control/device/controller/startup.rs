@@ -173,10 +173,14 @@ impl Controller {
 
         for name in names {
             let keys = self.keys.device(&name);
-            // A command on a lease may never have run, so then only `saved` proves that the line
-            // was an output.
-            let was_output =
-                if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() };
+            // A toggle or a command on a lease may never have run, so then only `saved` proves that
+            // the line was an output.
+            let is_toggle = keys.command == Some(Ok(StoredCommand::Toggle));
+            let was_output = if is_toggle || keys.is_leased() {
+                keys.saved.is_some()
+            } else {
+                keys.action().is_some()
+            };
             let was_guarded =
                 keys.saved.as_ref().is_some_and(|saved| saved.limited || saved.off.is_some());
             let mode = match keys.command {

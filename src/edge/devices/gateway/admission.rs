@@ -29,7 +29,7 @@ pub(super) fn check(
     if let Command::Action(action) = request.command {
         check_support(action, registry, board)?;
     }
-    if request.if_offline == IfOffline::Wait && is_pulse(registry, request) {
+    if request.if_offline == IfOffline::Wait && is_pulse(registry, device, request.command) {
         return Err(Rejection::PulseCannotWait.into());
     }
     Ok(())
@@ -45,9 +45,9 @@ pub(super) fn is_offline(registry: &DeviceRegistry, device: &DeviceName) -> bool
     has_devices && !registry.is_online(&device.board)
 }
 
-fn is_pulse(registry: &DeviceRegistry, request: &CommandRequest) -> bool {
-    let is_momentary = registry.state(&request.device).is_some_and(|state| state.momentary);
-    match request.command {
+pub(super) fn is_pulse(registry: &DeviceRegistry, device: &DeviceName, command: Command) -> bool {
+    let is_momentary = registry.state(device).is_some_and(|state| state.momentary);
+    match command {
         Command::Action(Action::Pulse) => true,
         Command::Action(action) => is_momentary && action.level().is_on(),
         Command::Toggle => is_momentary,

@@ -22,6 +22,7 @@ mod withdraw;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::signal::within;
 use solder_base::types::{AlarmKind, Backoff, Error, LeaseId, ReservePurpose};
 use solder_control::device::{
     Command, DeviceName, DeviceRegistry, Failure, Level, StoredCommand, UNKNOWN,
@@ -38,6 +39,9 @@ use super::view::View;
 
 /// The pauses of a toggle that waits until the board has taken an earlier command.
 const TOGGLE_RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
+
+/// The disk that has stalled a write may stall a read too, and the withdrawal must not wait for it.
+const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(1500);
 
 type CommandResult = Result<CommandReply, CommandError>;
 
@@ -100,9 +104,17 @@ impl Gateway<'_> {
         Ok(restore_previous(self.cluster(), device, revision, previous).await?)
     }
 
-    /// Withdraws a command that a client has written without a lease, if that write timed out.
-    pub async fn cancel_unconfirmed(&self, device: &DeviceName, command: StoredCommand) {
-        withdraw_unconfirmed(self.cluster(), device, command, LeaseId::NONE).await;
+    /// Call this if a client's own write of a command has timed out. That write can be committed
+    /// much later. A level may wait for its board, but a pulse or a toggle may not.
+    pub async fn cancel_unless_level(&self, device: &DeviceName, command: StoredCommand) {
+        let read = within(STALLED_READ_TIMEOUT, self.view.read_boards([device.board.as_str()]));
+        let registry = read.await.and_then(Result::ok).unwrap_or_default();
+
+        if command == StoredCommand::Toggle
+            || admission::is_pulse(&registry, device, command.into())
+        {
+            withdraw_unconfirmed(self.cluster(), device, command, LeaseId::NONE).await;
+        }
     }
 
     /// Returns the reserve that a write to `set` may use while the store is full, if it is known to

@@ -98,8 +98,8 @@ impl Cache {
         }
     }
 
-    /// Like `get`, but reads the store instead of loading the cache, which would keep its memory and
-    /// its watch from then on.
+    /// Like `get`, but reads the store instead of loading the cache, which would keep its memory
+    /// and its watch from then on.
     pub(super) async fn get_without_loading(&self, prefix: &str) -> Result<SharedState, Error> {
         if self.loaded().is_some() {
             return self.get(prefix).await;
@@ -206,7 +206,8 @@ impl Cache {
         }
     }
 
-    /// Returns `Ok` if the keys must be read again, as after a compaction that the watch has missed.
+    /// Returns `Ok` if the keys must be read again, as after a compaction that the watch has
+    /// missed.
     async fn load_and_watch(&self) -> Result<(), CacheError> {
         let (state, mut changes) = self.load().await?;
         let mut members_hash = self.cluster.members_hash();

@@ -1,8 +1,8 @@
 //! Decides which keys under `services/` the catalog holds in memory. There is no I/O here.
 //!
 //! An instance that a board has registered is always admitted, because each board limits their
-//! number. The instances that clients write as plain keys have a quota for each service, and a quota
-//! for all services together.
+//! number. The instances that clients write as plain keys have a quota for each service, and a
+//! quota for all services together.
 
 use std::collections::BTreeSet;
 

@@ -88,8 +88,9 @@ impl Catalog {
         Ok(state.borrow().list(query))
     }
 
-    /// Lists all instances, and the keys that cannot be used. Without `may_probe`, this starts neither
-    /// a probe nor a watch, and a board that is cut off uses the results of its latest probes.
+    /// Lists all instances, and the keys that cannot be used. Without `may_probe`, this starts
+    /// neither a probe nor a watch, and a board that is cut off uses the results of its latest
+    /// probes.
     pub async fn list_with_problems(
         &self,
         may_probe: bool,

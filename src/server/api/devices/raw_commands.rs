@@ -6,7 +6,7 @@
 
 use futures_lite::future::zip;
 use solder_base::types::{self, AlarmKind, Error, ReservePurpose, TxnRequest};
-use solder_control::device::{Action, Command, DeviceName, Level, StoredCommand};
+use solder_control::device::{Command, DeviceName, Level, StoredCommand};
 use solder_edge::devices::{CommandRequest, CommandSender, IfOffline};
 use solder_node::member::Applied;
 
@@ -31,21 +31,13 @@ pub(crate) async fn propose_commands(
     let ((), stored) = zip(switching, store(api, view, txn, writes)).await;
 
     if matches!(stored, Err(Error::Timeout | Error::LeaderChanged)) {
-        cancel_pulses_and_toggles(view, writes).await;
-    }
-    stored.map_err(ApiError::from_write)
-}
-
-/// A stalled write can be committed much later. A level may wait for its board, but a pulse or a
-/// toggle may not.
-async fn cancel_pulses_and_toggles(view: &View, writes: &DeviceWrites) {
-    for (device, command) in &writes.commands {
-        if let Ok(command @ (StoredCommand::Action(Action::Pulse) | StoredCommand::Toggle)) =
-            command
-        {
-            view.gateway().cancel_unconfirmed(device, *command).await;
+        for (device, command) in &writes.commands {
+            if let Ok(command) = command {
+                view.gateway().cancel_unless_level(device, *command).await;
+            }
         }
     }
+    stored.map_err(ApiError::from_write)
 }
 
 /// Executes a put as a command, instead of storing it, if its output is on this board and this
