@@ -149,6 +149,7 @@ fn access_rules_survive_a_restart_in_the_middle_of_a_copy() {
     let url = AccessUrl::parse(created["url"].as_str().unwrap()).unwrap();
     let token = format!("Authorization: Bearer {}", url.credential.to_token());
     cli.ok("user add root:secret");
+    cli.ok("user grant-role root root");
     cli.ok("auth enable");
     // The WAL records that an entry is committed only together with a later entry.
     cli.ok("put later entry --user root:secret");

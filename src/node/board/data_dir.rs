@@ -35,7 +35,7 @@ use solder_core::store::FileLock;
 
 use super::identity::Identity;
 use super::open_error::{OpenError, UnusableStore};
-use super::record::{self, BoardName};
+use super::record;
 use super::swap;
 
 pub(super) const LOCK: &str = "LOCK";
@@ -98,10 +98,6 @@ impl DataDir {
     }
 
     fn remove_member_files(&self) -> io::Result<()> {
-        if let Some(name) = BoardName::read(&self.path) {
-            name.save(&self.path)?;
-        }
-
         // While the marker exists, a start continues the removal.
         let marker = self.path.join(MEMBER_OLD);
         if has_data(&self.path) {

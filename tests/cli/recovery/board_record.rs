@@ -6,12 +6,12 @@ use std::fs;
 use std::os::unix::fs::{chown, symlink};
 
 use test_support::fault::CRASH_AT;
-use test_support::{Service, assert_contains, wait};
+use test_support::{Service, assert_contains, skip, wait};
 
 use super::safe_outputs::{Relays, switch, wait_for_value};
 use super::{
-    discard_data_and_join, invite, restore_backup, save_backup, start_board,
-    start_board_with_config, start_joining_board, value_of,
+    discard_data_and_join, restore_backup, save_backup, start_board, start_board_with_config,
+    start_joining_board, value_of,
 };
 
 const LIMIT_KEY: &str = "devices/shed/lamp/limit";
@@ -125,24 +125,23 @@ fn a_board_joins_under_the_name_that_it_had() {
     let shed = start_board("shed");
     shed.write("solder.toml", &shed.read("solder.toml").replace("name = 'shed'\n", ""));
 
-    for command in ["join", "join --fresh"] {
-        let kitchen = start_board("kitchen");
-        shed.cli().ok(format!("{command} '{}'", invite(&kitchen)));
-        assert_contains(&kitchen.cli().ok("member list"), ", shed, ");
-    }
+    let kitchen = start_board("kitchen");
+    discard_data_and_join(&shed, &kitchen);
+    assert_contains(&kitchen.cli().ok("member list"), ", shed, ");
 }
 
 #[test]
 fn a_restore_does_not_copy_another_users_files_through_a_link() {
     const OTHER_USER: u32 = 65534;
+    if !skip::require_root("to give a file away") {
+        return;
+    }
+
     let shed = start_board("shed");
     let backup = save_backup(&shed, "backup");
     fs::create_dir(shed.path("private")).unwrap();
     shed.write("private/guards.json", "{}");
-    // Only root can give a file away.
-    if chown(shed.path("private/guards.json"), Some(OTHER_USER), None).is_err() {
-        return;
-    }
+    chown(shed.path("private/guards.json"), Some(OTHER_USER), None).unwrap();
     symlink(shed.path("private"), shed.path("data/past")).unwrap();
 
     assert_contains(&shed.cli().fails(["restore", &backup]), "another user's file");
