@@ -7,7 +7,7 @@ use test_support::Cluster;
 use test_support::fault::Hold;
 use test_support::server::free_address;
 
-use super::interfaces::Interface;
+use super::interfaces::{Interface, output_for};
 use super::{House, OTHER, OWNER, PUMP_LINE};
 use crate::devices::fixture::pigpio::{Command, HIGH, LOW, NOT_PERMITTED, OUTPUT, PigpioClient};
 use crate::devices::fixture::{input_config, output_config, start_cluster};
@@ -17,7 +17,7 @@ const STALL: Duration = Duration::from_secs(14);
 
 /// With two boards, nothing is committed while one of their disks stalls. A raw toggle must
 /// expire too.
-fn check_pulse_during_stall(stalled: usize, leader: usize) {
+fn check_pulse_during_stall(stalled: usize, leader: usize, send_pulse: fn(&House)) {
     let mut cluster = Cluster::named(&["m0", "m1"]);
     // With these timeouts, the boards do not notice the stall.
     cluster
@@ -36,25 +36,37 @@ fn check_pulse_during_stall(stalled: usize, leader: usize) {
             disk.release();
         });
         scope.spawn(|| house.send(Interface::Put, "toggle").unwrap_err());
-        house.send(Interface::Http, "pulse").unwrap_err();
+        send_pulse(&house);
     });
 
     house.assert_never_on();
 }
 
+fn pulse_over_http(house: &House) {
+    house.send(Interface::Http, "pulse").unwrap_err();
+}
+
+#[test]
+fn a_raw_on_for_a_momentary_output_does_not_outlast_a_stall() {
+    check_pulse_during_stall(OTHER, OTHER, |house| {
+        let key = format!("devices/m0/{}/set", output_for("pulse"));
+        house.cluster.cli(OTHER).fails(["put", &key, "on", "--command-timeout=30s"]);
+    });
+}
+
 #[test]
 fn a_pulse_does_not_outlast_a_stall_of_the_leader() {
-    check_pulse_during_stall(OTHER, OTHER);
+    check_pulse_during_stall(OTHER, OTHER, pulse_over_http);
 }
 
 #[test]
 fn a_pulse_does_not_outlast_a_stall_of_its_sender() {
-    check_pulse_during_stall(OTHER, OWNER);
+    check_pulse_during_stall(OTHER, OWNER, pulse_over_http);
 }
 
 #[test]
 fn a_pulse_does_not_outlast_a_stall_of_its_board() {
-    check_pulse_during_stall(OWNER, OTHER);
+    check_pulse_during_stall(OWNER, OTHER, pulse_over_http);
 }
 
 #[test]

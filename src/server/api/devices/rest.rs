@@ -89,7 +89,7 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let name = decode_name(name)?;
 
     let is_linearizable = true;
-    let read_all = api.pacer.run(overview(api, caller, is_linearizable));
+    let read_all = Box::pin(api.pacer.run(overview(api, caller, is_linearizable)));
     let overview = match CommandTarget::find_own(api, caller, &name).await? {
         Some(own) => {
             within(DETAILS_TIMEOUT, read_all).await.and_then(Result::ok).unwrap_or(own.overview)

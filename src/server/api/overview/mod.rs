@@ -194,8 +194,8 @@ async fn assemble(
     mut overview: Value,
 ) -> Value {
     let parse = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
-    overview["cluster"] = parse(&status.cluster);
     overview["boards"] = status.boards.values().map(parse).collect();
+    overview["cluster"] = parse(&status.cluster);
     overview["isPartial"] = (!may_read_all_parts(api, caller).await).into();
 
     summarize(&mut overview);

@@ -258,6 +258,8 @@ fn hardware_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
 
     let condition = if health == "failed" && has_alarm {
         conditions::DEVICE_FAILED.with(reason, "clear the cluster's alarm first")
+    } else if health == "failed" && device["virtual"] == true {
+        conditions::DEVICE_FAILED.with(reason, "run `solder gpio why` to see which input it lacks")
     } else if health == "failed" || is_stuck {
         let fix = "check its wiring or its program, and its entry in the board's config file";
         conditions::DEVICE_FAILED.with(reason, fix)

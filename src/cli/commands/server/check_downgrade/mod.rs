@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
+use solder_node::board;
 use solder_server::config::{self, Flags, HostInfo, Sources};
 
 use self::requirements::Requirement;
@@ -52,6 +53,13 @@ impl Report for DowngradeReport {
 
 pub(crate) fn run(args: &CheckDowngradeArgs, printer: Printer) -> CliResult {
     let (sources, data_dir) = find_server(args)?;
+    if !board::has_data(&data_dir) {
+        errln!(
+            "Warning: found no data in {}. To check another directory, use --data-dir",
+            data_dir.display()
+        );
+    }
+
     let mut requirements = requirements::find(&sources, &data_dir);
     let needs = requirements.iter().map(|it| it.version).fold(Version::V0_2, Version::max);
 
