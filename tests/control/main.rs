@@ -87,6 +87,7 @@ const REQUIRED_EVENTS: [&str; 21] = [
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         world.add_random_boards();
+        world.schedule_partial_faults(sim::FAULT_RARITY);
         world.run_faults_and_recovery();
         // Commands and inputs must now take effect within a second, even with noisy inputs.
         world.run_latency_phase();

@@ -4,7 +4,8 @@
 //! the board's version. *Early 0.2.0* is the first of the two releases with that version number.
 
 use super::{
-    Automation, BoardList, BoardOverview, Gate, Gesture, ListedLine, Overview, Rule, Trigger,
+    Automation, BoardList, BoardOverview, Gate, Gesture, ListedLine, Overview, Priority, Report,
+    Rule, Trigger,
 };
 
 /// A feature that older versions lack. It is displayed as the CLI names it.
@@ -99,6 +100,23 @@ impl Automation {
             features.push(Feature::Pausing);
         }
         features
+    }
+}
+
+impl Report {
+    /// Tells whether a virtual switch of version 0.3 is off only because its rules do not run, or
+    /// lack an input. That version has no `trust`, and says so only in these fixed words.
+    pub(super) fn is_v0_3_fallback(&self) -> bool {
+        let Some(control) = &self.control else { return false };
+        let Some(rules) = control.row(Priority::Rules) else { return false };
+        let is_old_switch = self.device.is_virtual && self.clock.is_none();
+        if !is_old_switch || self.state != "off" || control.decided_by == Priority::Override {
+            return false;
+        }
+
+        let lacks_input = self.progress.is_empty()
+            || self.progress.values().any(|rule| rule.note.ends_with(" is unknown"));
+        lacks_input || rules.level.is_empty() || rules.reason == "shutdown"
     }
 }
 

@@ -34,6 +34,9 @@ pub struct Report {
     /// Since 0.4.0: the trust in a virtual switch. See [`Report::shown_state`].
     #[serde(skip_serializing_if = "is_zero")]
     pub trust: Trust,
+    /// Since 0.4.0: a virtual switch is on until a rule or a timer of its board switches it off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub timed: bool,
     #[serde(flatten)]
     pub device: ListedDevice,
     /// How often an input has come on since its board started. Since 0.3.0: also an output.
@@ -117,7 +120,11 @@ impl Report {
 
     /// Returns `None` if another program has written the key, or if it was deleted.
     pub fn parse(value: &[u8]) -> Option<Report> {
-        serde_json::from_slice(value).ok()
+        let mut report: Report = serde_json::from_slice(value).ok()?;
+        if report.is_v0_3_fallback() {
+            report.trust = Trust::Unknown;
+        }
+        Some(report)
     }
 }
 

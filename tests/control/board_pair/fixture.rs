@@ -214,6 +214,15 @@ impl BoardPair {
         self.with_controller(board, |controller, now| controller.set_quorum(now, false));
     }
 
+    /// Makes the other board's values unknown to a board that was just cut off. With real timeouts,
+    /// their age does that.
+    pub(crate) fn expire_remote_values(&mut self, board: usize) {
+        let lease = self.boards[if board == HALL { SHED } else { HALL }].lease;
+        let reports = self.store.snapshot().into_iter().filter(|row| row.lease == lease);
+        let deletions: Vec<_> = reports.map(|row| KeyRow { tombstone: true, ..row }).collect();
+        self.with_controller(board, |controller, now| controller.keys_changed(now, &deletions));
+    }
+
     /// Deletes a board's reports, as the cluster does when the board has been offline for a while.
     pub(crate) fn expire_lease(&mut self, board: usize) {
         self.store.revoke_lease(self.boards[board].lease);

@@ -1,7 +1,7 @@
 //! A virtual switch that rules drive is unknown while their inputs are.
 
 use solder_control::device::controller::Role;
-use solder_control::device::{Level, OutputRules};
+use solder_control::device::{Level, OutputRules, Report, Trust};
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
 use crate::time::{millis, secs};
@@ -133,4 +133,39 @@ fn switches_that_exclude_each_other_become_known() {
         assert!(pair.is_on_after("heat", secs(3)), "{name}");
         assert_eq!(pair.store.text(&format!("devices/{name}/cool")), "off");
     }
+}
+
+#[test]
+fn follower_of_a_dead_thermostat_goes_off_after_a_minute() {
+    let mut pair = setup(BOARDS[SHED]);
+    pair.cut_power(HALL);
+    assert!(pair.is_on_after("heater", secs(50)));
+    assert!(!pair.is_on_after("heater", secs(10)));
+}
+
+#[test]
+fn fallback_of_version_0_3_reads_as_unknown() {
+    let state_in_old_report = |pair: &BoardPair| {
+        let old = Report {
+            trust: Trust::Current,
+            uncertain: false,
+            clock: None,
+            ..pair.report("hall/frost")
+        };
+        Report::parse(&serde_json::to_vec(&old).unwrap()).unwrap().shown_state().to_owned()
+    };
+
+    let mut pair = setup(BOARDS[SHED]);
+    pair.set_reading("temp", 10.0);
+    pair.wait(secs(2));
+    assert_eq!(state_in_old_report(&pair), "off");
+
+    pair.break_sensor("temp");
+    pair.wait(secs(2));
+    assert_eq!(state_in_old_report(&pair), "unknown");
+
+    pair.set_reading("temp", -5.0);
+    pair.wait(secs(2));
+    pair.stop(HALL);
+    assert_eq!(state_in_old_report(&pair), "unknown");
 }

@@ -45,7 +45,10 @@ impl World {
                 self.check_command_does_not_resume(board_id, name, *level);
 
                 let output = &self.boards[board_id].outputs[name.as_str()];
-                if !may_have_waited_for_another_device(output, *level) {
+                // An interlock switches an output off if its new partner cannot confirm "off".
+                let may_yield = output.rules.interlock.is_some()
+                    && self.now < self.boards[board_id].faults.broken_drivers_until;
+                if !may_yield && !may_have_waited_for_another_device(output, *level) {
                     self.check_step_may_use(board_id, name);
                 }
             }

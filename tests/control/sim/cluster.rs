@@ -174,6 +174,9 @@ impl World {
         // while the controller waits for a snapshot, which covers the changes that are skipped
         // here.
         let Some(watched) = self.process_mut(board_id).watched_revision else { return };
+        if !self.controller(board_id).is_watching() {
+            return;
+        }
         self.process_mut(board_id).watched_revision = Some(self.store.history.len());
 
         let rows = self.store.history[watched..].concat();

@@ -54,7 +54,7 @@ pub(crate) const FAULT_PHASE: Duration = secs(40);
 const RECOVERY_PHASE: Duration = secs(75);
 
 /// A standard run enables each kind of fault with a probability of 1 in this number.
-const FAULT_RARITY: u8 = 2;
+pub(crate) const FAULT_RARITY: u8 = 2;
 
 /// An index into [`World::boards`]. In keys and messages, board 0 is called `b0`.
 pub(crate) type BoardId = usize;
@@ -141,7 +141,6 @@ impl World {
             self.schedule_input_changes(board_id);
         }
         self.schedule_faults(FAULT_RARITY);
-        self.schedule_partial_faults(FAULT_RARITY);
         self.schedule_commands();
         self.expire_leases_every_second();
 

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use solder_control::device::controller::{Config, Controller, Effect, WallClock};
+use solder_control::device::controller::{Config, Controller, Effect, GracePeriods, WallClock};
 use solder_control::device::{BoardList, Calendar, KeyRow, Level};
 
 use super::{BoardId, World};
@@ -109,6 +109,9 @@ impl World {
 
     fn new_controller(&self, board_id: BoardId, rows: &[KeyRow]) -> Controller {
         let board = &self.boards[board_id];
+
+        // Checks would take most of the run time. The invariants do not depend on their interval.
+        let check_interval = if self.has_model() { GRACE.check_interval } else { secs(4) };
         let config = Config {
             board: format!("b{board_id}"),
             // A stamp identifies the data directory from which state was saved. Older versions
@@ -120,7 +123,7 @@ impl World {
             allows_free_lines: false,
             report_bytes_per_day: REPORT_BYTES_PER_DAY,
             lease_ttl: LEASE_TTL,
-            grace: GRACE,
+            grace: GracePeriods { check_interval, ..GRACE },
             guards: Some(board.guard_file.clone()),
             left_on: [].into(),
             bugs: self.bugs,

@@ -24,8 +24,7 @@ const READ_INTERVAL_MINUTES: usize = 30;
 
 const SENSOR_SECOND: u64 = 0;
 const SHED_FAULT_SECOND: u64 = 10;
-/// A board considers remote devices unknown after ten seconds without a quorum.
-const PARTITION_NOTICED_SECOND: u64 = SHED_FAULT_SECOND + 10;
+const PARTITION_NOTICED_SECOND: u64 = SHED_FAULT_SECOND + 9;
 const COMMAND_SECOND: u64 = 30;
 const WINDOW_SECOND: u64 = 40;
 const HALL_FAULT_SECOND: u64 = 50;
@@ -66,7 +65,7 @@ struct HallState {
 struct ShedState {
     is_running: bool,
     starts_at: usize,
-    /// Whether the shed still trusts the hall's reports. This lags a partition by ten seconds.
+    /// Whether the shed still trusts the hall's reports.
     is_connected: bool,
     reconnects_at: usize,
     /// After a start without a real-time clock, the minute in which NTP sets the clock.
@@ -301,7 +300,10 @@ impl YearSimulation {
         } else if self.shed.is_connected && self.happens_about_every(Hours(150), "partitions") {
             self.shed.reconnects_at = self.random_fault_end();
             self.step(SHED_FAULT_SECOND, |year| year.pair.disconnect(SHED));
-            self.step(PARTITION_NOTICED_SECOND, |year| year.shed.is_connected = false);
+            self.step(PARTITION_NOTICED_SECOND, |year| {
+                year.pair.expire_remote_values(SHED);
+                year.shed.is_connected = false;
+            });
         }
     }
 

@@ -134,6 +134,8 @@ pub(super) struct InputState {
     pub(super) unpublished_since: Option<Duration>,
     /// The time of the oldest edge that no report has included yet.
     pub(super) unsent_since: Option<Duration>,
+    /// A virtual switch is about to follow a change of unknown age, which is no press.
+    pub(super) is_catching_up: bool,
     /// See `Report::late`.
     pub(super) late_reports: u64,
     /// A client holds the simulated input down.
@@ -405,6 +407,7 @@ impl Device {
             state,
             uncertain: self.is_uncertain(),
             trust: self.published_trust(),
+            timed: self.spec.is_virtual() && self.output.as_ref().is_some_and(Output::has_deadline),
             device: self.to_listed(),
             presses: status.presses,
             late: self.input.late_reports,

@@ -67,6 +67,11 @@ impl Controller {
         self.outputs().any(|output| output.rules.failsafe.is_some_and(|it| it.after.is_some()))
     }
 
+    /// Tells whether `keys_changed` has an effect. It has none while a snapshot is due.
+    pub fn is_watching(&self) -> bool {
+        self.link.sync == SyncState::Done
+    }
+
     /// The watch has ended, so an unknown number of changes is missing.
     pub fn watch_lost(&mut self) {
         self.link.sync = SyncState::Needed;

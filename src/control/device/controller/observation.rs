@@ -23,6 +23,8 @@ pub(super) struct Observation {
     pub(super) level: Level,
     /// The trust in a virtual switch.
     pub(super) trust: Trust,
+    /// The input is on another board, and has `Report::timed`.
+    pub(super) is_timed: bool,
     pub(super) is_output: bool,
     /// How often the input has come on.
     pub(super) presses: u64,

@@ -107,6 +107,7 @@ impl Controller {
         let observation = device.status.level.map(|level| Observation {
             level,
             trust: device.status.trust,
+            is_timed: false,
             is_output,
             presses: device.status.presses,
             gestures: device.status.gestures,
@@ -128,6 +129,7 @@ impl Controller {
         let observation = report.and_then(|report| {
             Some(Observation {
                 trust: report.trust,
+                is_timed: report.timed,
                 level: Level::parse(&report.state)?,
                 is_output: report.device.is_output(),
                 presses: report.presses,

@@ -39,6 +39,9 @@ struct ReceivedReport {
     row: KeyRow,
     value: (Reading, Trust),
     clock: Option<ReportClock>,
+    /// Its board has marked a change in it as late. See `Report::late`.
+    is_marked_late: bool,
+    late_count: u64,
 }
 
 #[derive(Default)]
@@ -91,7 +94,14 @@ impl RemoteInput {
         }
 
         let value = (Reading::from_report(report), report.trust);
-        let received = ReceivedReport { row: row.clone(), value, clock: report.clock };
+        let is_marked_late = self.report.as_ref().is_some_and(|it| it.late_count != report.late);
+        let received = ReceivedReport {
+            row: row.clone(),
+            value,
+            clock: report.clock,
+            is_marked_late,
+            late_count: report.late,
+        };
         let previous = self.report.replace(received);
 
         // A delayed write may bring a value that was true only before the last proof.
@@ -117,7 +127,8 @@ impl RemoteInput {
             None if self.is_from_later_start() => self.proven_at,
             None => self.alive_at,
         };
-        if is_recent(now, changed_at) { Timing::Live } else { Timing::Late }
+        let is_marked_late = self.report.as_ref().is_some_and(|report| report.is_marked_late);
+        if is_recent(now, changed_at) && !is_marked_late { Timing::Live } else { Timing::Late }
     }
 
     /// Tells whether even the level in the report is too old to start a wire's hold time.

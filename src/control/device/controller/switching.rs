@@ -190,6 +190,11 @@ impl Controller {
             let Some(output) = &mut device.output else { continue };
             let inputs = self.inputs.seen_by(output, &self.config.board, self.link.has_synced);
             output.poll(&inputs, &self.link, timer);
+
+            let will_switch =
+                device.spec.is_virtual() && device.status.level != Some(output.wanted());
+            device.input.is_catching_up =
+                will_switch && (device.input.is_catching_up || self.inputs.is_late);
         }
 
         self.inputs.is_late = false;
@@ -242,6 +247,13 @@ impl Controller {
             device.outbox.quiet_until = now;
         }
 
+        let mut timing = Timing::Live;
+        if std::mem::take(&mut device.input.is_catching_up) {
+            timing = Timing::Late;
+            device.input.late_reports += 1;
+            self.inputs.is_late = true;
+        }
+
         match result {
             Ok(()) => {
                 let by = output.cause().name();
@@ -256,7 +268,7 @@ impl Controller {
                 }
             }
         }
-        self.observe_local(now, name, Timing::Live);
+        self.observe_local(now, name, timing);
     }
 
     /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].

@@ -179,7 +179,7 @@ impl WireRunner {
         current: Option<Observation>,
         timing: Timing,
     ) -> Option<WireRequest> {
-        let unknown_switch = current.filter(|seen| !seen.trust.is_known());
+        let falls_to_off = self.falls_to_off(current);
         let current = current.filter(|seen| seen.trust.is_known());
         let previous = std::mem::replace(&mut self.last_observation, current);
         self.awaits_input = false;
@@ -196,7 +196,7 @@ impl WireRunner {
                 self.follows_output = current.is_output;
                 self.apply_trigger(now, self.level_of(current), NO_NEW_PRESS, Origin::CatchUp)?
             }
-            (_, None) => self.fall_back(now, unknown_switch)?,
+            (_, None) => self.fall_back(now, falls_to_off)?,
         };
         Some(WireRequest::Level(level, origin))
     }
@@ -285,12 +285,18 @@ impl WireRunner {
         self.apply_trigger(timer.now, input, is_new_press, self.live_origin())
     }
 
+    /// Tells whether a follow wire goes off although its input is unknown, and it has no
+    /// `if_unknown`. It does if that input is a virtual switch that has fallen back to "off", or
+    /// would have done so on a working board. So a dead thermostat still stops its heater.
+    fn falls_to_off(&self, current: Option<Observation>) -> bool {
+        match current {
+            Some(switch) => !self.level_of(switch).is_on(),
+            None => self.last_observation.is_some_and(|switch| switch.is_timed),
+        }
+    }
+
     /// Applies `if_unknown`, because the state of the input is unknown.
-    ///
-    /// Without `if_unknown`, a follow wire keeps its level. But if a virtual `switch` has fallen
-    /// back, the wire follows it to "off", so that a failed thermometer still stops a heater.
-    fn fall_back(&mut self, now: Duration, switch: Option<Observation>) -> Option<Change> {
-        let falls_to_off = switch.is_some_and(|seen| !self.level_of(seen).is_on());
+    fn fall_back(&mut self, now: Duration, falls_to_off: bool) -> Option<Change> {
         let assumed = match (self.wire.if_unknown, self.wire.trigger) {
             (Some(IfUnknown::On), _) => Level::ON,
             (Some(IfUnknown::Off), _) => {
