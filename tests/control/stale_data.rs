@@ -209,6 +209,12 @@ fn no_output_is_on_because_of_stale_data() {
     }
 }
 
+/// In this seed, the write of a press times out and is committed anyway.
+#[test]
+fn press_pulses_once_although_its_write_has_timed_out() {
+    assert_eq!(simulate(14796, Bugs::default()).err(), None);
+}
+
 #[test]
 fn finds_every_deliberate_bug() {
     for (bug, invariant) in [

@@ -26,7 +26,7 @@ use super::stale_keys::StaleKeys;
 use super::throttle::{DueReport, Throttle};
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::device::{BoardList, KeyPart, txn};
+use crate::device::{BoardList, KeyPart, Report, txn};
 
 /// The lease is renewed this often per TTL, so that it survives a lost renewal.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -216,7 +216,16 @@ impl Controller {
     /// report is due again.
     pub(super) fn report_arrived(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(report) = device.outbox.delivered_report(self.keys.device(name)) else {
+        let keys = self.keys.device(name);
+        let Some(report) = device.outbox.delivered_report(keys) else {
+            // A write that timed out may have succeeded. Its press must not be shown again.
+            if let Some(stored) =
+                keys.rows.get(&KeyPart::Info).and_then(|row| Report::parse(&row.value))
+                && stored.clock.is_some_and(|clock| clock.start == self.config.start_number)
+            {
+                device.outbox.published_presses = stored.presses;
+            }
+
             device.outbox.requeue();
             return;
         };
