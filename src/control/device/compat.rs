@@ -105,7 +105,7 @@ impl Automation {
 
 impl Report {
     /// Tells whether a virtual switch of version 0.3 is off only because its rules do not run, or
-    /// lack an input. That version has no `trust`, and says so only in these fixed words.
+    /// lack an input. That version has no `trust`, and reports it only in these words.
     pub(super) fn is_v0_3_fallback(&self) -> bool {
         let Some(control) = &self.control else { return false };
         let Some(rules) = control.row(Priority::Rules) else { return false };

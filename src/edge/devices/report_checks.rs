@@ -35,7 +35,7 @@ pub(super) fn serve(cluster: &Cluster, agent: AgentHandle) {
     });
 }
 
-/// Runs a check. Its timeout bounds the number of checks that run at once.
+/// Runs a check. Its timeout bounds the number of concurrent checks.
 pub(super) async fn run(cluster: &Cluster, check: &ReportCheck) -> CheckResult {
     let timeout = cluster.liveness_times().grace;
     within(timeout, ask_board(cluster, check, timeout)).await.unwrap_or(CheckResult::NoResponse)
