@@ -4,7 +4,7 @@
 const js = require("@eslint/js");
 const globals = require("globals");
 
-const WEB_UI = "src/server/web/**";
+const WEB_UI = "src/web_ui/assets/**";
 
 module.exports = [
   js.configs.recommended,

@@ -6,7 +6,7 @@
 use std::fs;
 
 use solder_cli::{EtcdSnapshot, HashCheck};
-use solder_core::snapshot;
+use solder_raft_store::snapshot;
 
 use super::disk::{options, temp_dir};
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use solder_server::http::{
+use solder_http::{
     BadChunk, BoardIdentity, ChunkedDecoder, OriginGuard, RequestSource, decode_path, decode_query,
     parse_head,
 };

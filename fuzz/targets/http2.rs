@@ -1,6 +1,6 @@
 //! The fuzz target for the HPACK rewriter, which repairs `:authority` before h2 reads a request.
 
-use solder_server::http::AuthorityRewriter;
+use solder_http::AuthorityRewriter;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_BYTES: usize = 9;

@@ -1,6 +1,6 @@
 //! Fuzz targets for bytes from peers, including unauthenticated ones.
 
-use solder_node::peer::{FRAME_HEADER_BYTES, Frame, GREETING_BYTES, Greeting, Validity};
+use solder_peer::{FRAME_HEADER_BYTES, Frame, GREETING_BYTES, Greeting, Validity};
 
 const FRAME_BYTES_MAX: u32 = 1 << 16;
 

@@ -4,6 +4,7 @@
 pub mod budget;
 pub mod dbus;
 pub mod input;
+pub mod key_limits;
 pub mod logging;
 pub mod secret;
 pub mod signal;

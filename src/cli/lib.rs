@@ -32,7 +32,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory as _, Parser, Subcommand};
 use solder_base::logging::hide_secrets;
-use solder_server::config::{self, Dialect};
+use solder_config::Dialect;
 
 use self::commands::client;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
@@ -79,7 +79,7 @@ enum Command {
     /// Run the server
     ///
     /// The server accepts etcd's flags. By default, it listens for clients on 127.0.0.1:2379.
-    Serve(config::Flags),
+    Serve(solder_config::Flags),
     /// Join a cluster using an invite URL
     ///
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd
@@ -277,7 +277,7 @@ fn parse_and_run() -> CliResult {
     let command = values::use_config_parsers(command(as_etcdctl));
     // Rewrite what clap would not accept: typographic dashes, Go's `-flag` and `--switch=true`.
     let args = flags::normalize_dashes(args.into_iter(), &command);
-    let args = config::normalize_args(args).into_iter().skip(1);
+    let args = solder_config::normalize_args(args).into_iter().skip(1);
     let args = flags::normalize_switches(args, &command);
     let command = values::allow_dashes(command, &args);
     set_error_format(&args);

@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
-use solder_node::join::JoinUrl;
+use solder_cluster::join::JoinUrl;
 
 use crate::{Handling, KEYS, Key};
 

@@ -12,7 +12,7 @@ use std::{fs, io};
 use solder_base::input::{self, DurationError, PathError};
 use solder_base::secret::Secret;
 use solder_base::tls::{TlsFileError, read_private_key, read_public_key};
-use solder_node::auth::{self, Jwt, JwtError, JwtKeys, password};
+use solder_cluster::auth::{self, Jwt, JwtError, JwtKeys, password};
 
 use crate::HostInfo;
 use crate::error::ConfigError;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use solder_base::input;
 use solder_base::secret::SecretUrl;
 use solder_base::types::limits;
-use solder_node::board::AutopilotOptions;
-use solder_node::join::JoinUrl;
-use solder_node::peer::token_label;
+use solder_cluster::board::AutopilotOptions;
+use solder_cluster::join::JoinUrl;
+use solder_peer::token_label;
 
 use crate::error::{ConfigError, ValueError};
 use crate::member::validate_name;

@@ -20,16 +20,16 @@ use std::time::Duration;
 
 use solder_base::input;
 use solder_base::types::scaled_timeout;
-use solder_control::device::controller::CounterSpec;
-use solder_control::device::{
+use solder_device_logic::controller::CounterSpec;
+use solder_device_logic::{
     DeviceKind, Failsafe, Interlock, Level, OutputRules, RulesError, parse_level,
 };
-use solder_edge::devices::{
+use solder_devices::mqtt::{classes, units_of};
+use solder_devices::{
     Bias, DeviceConfig, Drive, HardwareKind, NameError, Pwm, PwmTarget, SensorConfig, SensorSource,
     parse_line_name, unit_of_sensor, validate_name,
 };
-use solder_edge::mqtt::{classes, units_of};
-use solder_edge::programs::Program;
+use solder_programs::Program;
 
 use crate::error::{ConfigError, ValueError};
 use crate::file::{FileEntry, Section};

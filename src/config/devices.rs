@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::input;
-use solder_control::device::{Interlock, Level, Location};
-use solder_edge::devices::{
-    DeviceConfig, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
-};
+use solder_device_logic::{Interlock, Level, Location};
+use solder_devices::{DeviceConfig, DeviceSettings, GpioBackend, HardwareKind, parse_line_name};
 
 use crate::device_table::{self, DeviceTableError};
 use crate::error::{ConfigError, ValueError};

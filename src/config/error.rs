@@ -11,12 +11,10 @@ use solder_base::input::{
 };
 use solder_base::secret::SecretUrl;
 use solder_base::types;
-use solder_control::device::{ActionError, LocationError};
-#[cfg(feature = "gpio")]
-use solder_edge::devices;
-use solder_edge::programs::ParseProgramError;
-use solder_edge::services::{DefinitionError, ParseNetworkError};
-use solder_node::join::JoinUrlError;
+use solder_cluster::join::JoinUrlError;
+use solder_device_logic::{ActionError, LocationError};
+use solder_programs::ParseProgramError;
+use solder_services::{DefinitionError, ParseNetworkError};
 
 use crate::authentication::TokenOptionError;
 use crate::definitions::Definition;
@@ -292,7 +290,7 @@ pub enum ValueError {
     InvalidPwmChannel { text: String },
     #[cfg(feature = "gpio")]
     #[error(transparent)]
-    LineName(#[from] devices::NameError),
+    LineName(#[from] solder_devices::NameError),
     #[error(transparent)]
     Level(#[from] ActionError),
     #[error(transparent)]

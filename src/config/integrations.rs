@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use solder_base::input;
-use solder_edge::mqtt::{Broker, Tls};
-use solder_edge::pigpio::PigpioSettings;
+use solder_devices::mqtt::{Broker, Tls};
+use solder_devices::pigpio::PigpioSettings;
 
 use crate::error::{ConfigError, ValueError};
 use crate::reader::SettingsReader;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use solder_base::input::{self, Url};
 use solder_base::types::{Error, limits};
-use solder_node::board::PeerNetwork;
-use solder_node::join::JoinUrl;
-use solder_node::peer::Tls;
+use solder_cluster::board::PeerNetwork;
+use solder_cluster::join::JoinUrl;
+use solder_peer::Tls;
 
 use crate::error::{ConfigError, ConflictError, ValueError};
 use crate::reader::{SettingsReader, url_strings};

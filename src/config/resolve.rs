@@ -9,7 +9,7 @@
 //! `solder check-config` prints. `record_derived` replaces that entry with a computed value.
 
 use solder_base::logging;
-use solder_edge::programs::{Program, alert};
+use solder_programs::{Program, alert};
 
 use crate::error::{ConfigError, ConflictError, ValueError};
 use crate::file::TableKind;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use solder_base::input;
-use solder_edge::services::{IpNetwork, KEYS, Service, ServiceSettings};
+use solder_services::{IpNetwork, KEYS, Service, ServiceSettings};
 
 use crate::error::{ConfigError, TableError, ValueError};
 use crate::file::{Collection, FileEntry, Section, TableKind};

@@ -10,14 +10,14 @@ use std::time::Duration;
 use solder_base::logging;
 use solder_base::system::ListenAddress;
 use solder_base::tls::{CertificateRules, ClientPolicy};
-use solder_edge::programs::Program;
-use solder_edge::services::ServiceSettings;
+use solder_cluster::auth;
+use solder_cluster::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
+use solder_cluster::join::JoinUrl;
 #[cfg(feature = "gpio")]
-use solder_edge::{devices::DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
-use solder_node::auth;
-use solder_node::board::{AutoCompaction, AutopilotOptions, PeerNetwork};
-use solder_node::join::JoinUrl;
-use solder_node::peer::{PeerUrl, Tls};
+use solder_devices::{DeviceSettings, mqtt::Broker, pigpio::PigpioSettings};
+use solder_peer::{PeerUrl, Tls};
+use solder_programs::Program;
+use solder_services::ServiceSettings;
 
 use crate::{Dialect, SettingLocation};
 

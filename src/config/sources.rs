@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use solder_base::system::if_exists;
 #[cfg(feature = "gpio")]
-use solder_edge::devices::DeviceSettings;
-use solder_edge::programs::Program;
-use solder_edge::services::ServiceSettings;
+use solder_devices::DeviceSettings;
+use solder_programs::Program;
+use solder_services::ServiceSettings;
 
 use crate::error::ConfigError;
 use crate::file::{self, FileEntry};

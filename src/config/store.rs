@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use solder_base::input::{self, write_duration};
-use solder_core::wal;
-use solder_node::board::AutoCompaction;
+use solder_cluster::board::AutoCompaction;
+use solder_raft_store::wal;
 
 use crate::error::{ConfigError, ValueError};
 use crate::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};

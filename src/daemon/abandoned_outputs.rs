@@ -13,7 +13,7 @@ use std::path::Path;
 use solder_base::system::{if_exists, write_atomic};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OUTPUT_ABANDONED;
-use solder_server::config::Settings;
+use solder_config::Settings;
 
 use super::{devices, notify};
 

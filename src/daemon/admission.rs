@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_cluster::member::Member;
 use solder_config::Settings;
-use solder_node::member::Member;
 
 use super::devices;
 use super::error::ServeError;

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use futures_lite::future;
 use solder_client::rpc::conditions;
+use solder_cluster::board::{PeerNetwork, mdns_source_addresses, source_address_for};
+use solder_cluster::join::Discovery;
+use solder_cluster::member::Member;
 use solder_config::Settings;
-use solder_node::board::{PeerNetwork, mdns_source_addresses, source_address_for};
-use solder_node::join::Discovery;
-use solder_node::mdns::{self, Announcer};
-use solder_node::member::Member;
+use solder_mdns::Announcer;
 
 /// Runs the board's mDNS responder, which also publishes the services, and announces the member.
 pub(super) async fn advertise_mdns(
@@ -32,7 +32,7 @@ async fn announce_member(
 ) {
     let network = settings.peers.network.as_ref();
     let port = network.map_or(0, PeerNetwork::port);
-    let service = mdns::MdnsService::member(&member.name(), &member.id().to_string(), port);
+    let service = solder_mdns::MdnsService::member(&member.name(), &member.id().to_string(), port);
 
     let mdns_url = settings.cluster.discovery.as_ref().filter(|url| url.uses_mdns());
     let Some(url) = mdns_url else {
@@ -54,7 +54,7 @@ async fn announce_member(
 /// Warns if another cluster is on the local network. A board that has just founded its own cluster
 /// may have been meant to join that cluster.
 async fn warn_of_nearby_cluster(member: &Member, port: u16) {
-    let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
+    let found = solder_mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
     let others: Vec<String> = found
         .iter()
         .filter(|address| !is_this_member(address, port))

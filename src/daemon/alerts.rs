@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use smol::Task;
 use smol::channel::{Sender, bounded};
+use solder_api::{Api, send_alerts};
 use solder_config::Settings;
-use solder_edge::programs::{Program, ProgramRunner};
-use solder_server::api::{Api, send_alerts};
+use solder_programs::{Program, ProgramRunner};
 
 use super::Executor;
 

@@ -15,8 +15,8 @@ use rustls::sign::CertifiedKey;
 use solder_base::input::Url;
 use solder_base::system::{host_name, sync_directory, write_atomic};
 use solder_base::tls::{self, Clock, Validity};
+use solder_cluster::board::addresses;
 use solder_config::{CertificateSource, ClientSettings, ClientTls};
-use solder_node::board::addresses;
 
 use super::error::ServeError;
 

@@ -11,13 +11,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use smol::Task;
+use solder_api::Api;
+use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
-use solder_edge::devices::{
-    self, AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, Marker, View,
-};
-use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
-use solder_node::member::{Cluster, Member};
-use solder_server::api::Api;
+use solder_devices::pigpio::{self, PinBackend, RemoteBoard};
+use solder_devices::{AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, Marker, View};
 
 use super::Executor;
 use super::error::ServeError;
@@ -36,7 +34,8 @@ pub(super) fn has_devices(settings: &Settings) -> bool {
 pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
     let Some(local) = settings.devices.clone() else { return true };
     let data_dir = settings.data_dir.clone();
-    let results = smol::unblock(move || devices::drive_to_safe_levels(&local, &data_dir)).await;
+    let results =
+        smol::unblock(move || solder_devices::drive_to_safe_levels(&local, &data_dir)).await;
 
     for (name, result) in &results {
         match result {
@@ -50,7 +49,9 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
 /// Returns the outputs that may be on although the settings lack them, each with its marker file.
 pub(super) fn abandoned_outputs(settings: &Settings) -> Vec<(String, PathBuf)> {
     let mut outputs = Vec::new();
-    for name in devices::find_abandoned_outputs(settings.devices.as_ref(), &settings.data_dir) {
+    for name in
+        solder_devices::find_abandoned_outputs(settings.devices.as_ref(), &settings.data_dir)
+    {
         let marker = Marker::left_on(&settings.data_dir, &name);
         outputs.push((name, marker.path()));
     }
@@ -124,7 +125,10 @@ impl DeviceTasks {
 
         match settings.devices.clone() {
             Some(local) => started.start_agent(local, &settings.data_dir),
-            None => started.cleanup = Some(executor.spawn(devices::delete_published_keys(cluster))),
+            None => {
+                started.cleanup =
+                    Some(executor.spawn(solder_devices::delete_published_keys(cluster)))
+            }
         }
         started.start_pigpio(pigpio, settings);
         started
@@ -142,7 +146,8 @@ impl DeviceTasks {
         let cluster = self.view.cluster().clone();
         let history = self.view.history().clone();
         let (agent, requests) = AgentHandle::new(local.report_bytes_per_day);
-        let serving = devices::run(cluster, local, data_dir.to_owned(), history.clone(), requests);
+        let serving =
+            solder_devices::run(cluster, local, data_dir.to_owned(), history.clone(), requests);
 
         self.tasks.push(self.executor.spawn(Box::pin(serving)));
         self.tasks.push(self.executor.spawn(history.run(agent.clone())));

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use solder_base::input::UrlError;
 use solder_base::tls::{SelfSignError, TlsFileError};
-use solder_edge::dns::DnsBindError;
+use solder_cluster::board::OpenError;
+use solder_cluster::join::{JoinFailure, JoinFileError};
+use solder_cluster::member::FatalError;
+use solder_cluster::startup::BootstrapError;
 #[cfg(feature = "gpio")]
-use solder_edge::pigpio::PigpioBindError;
-use solder_node::board::OpenError;
-use solder_node::join::{JoinFailure, JoinFileError};
-use solder_node::member::FatalError;
-use solder_node::peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
-use solder_node::startup::BootstrapError;
-use solder_server::http::BindError;
+use solder_devices::pigpio::PigpioBindError;
+use solder_http::BindError;
+use solder_peer::{ExchangeError, IdentityError, ListenError, PeerTlsError};
+use solder_services::dns::DnsBindError;
 
 use super::etcd_guard::EtcdGuardError;
 

@@ -7,14 +7,14 @@
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
+use solder_cluster::board::DataDir;
+use solder_cluster::join::{JoinUrl, KeyOrigin};
+use solder_cluster::startup::{StoreUse, find_store_use};
 use solder_config::Settings;
-use solder_edge::DeviceKeyLayout;
-use solder_node::board::DataDir;
-use solder_node::join::{JoinUrl, KeyOrigin};
-use solder_node::peer::TlsIdentity;
-use solder_node::startup::{StoreUse, find_store_use};
+use solder_peer::TlsIdentity;
 
 use super::error::ServeError;
+use crate::device_keys::DeviceKeyLayout;
 
 /// What a board with existing data does about the join URL.
 pub(super) enum DataDecision {

@@ -23,10 +23,10 @@ use solder_base::tls::{
     self, CertificateFilter, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings,
 };
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
+use solder_cluster::board::addresses;
+use solder_cluster::member::Member;
 use solder_config::{CertificateSource, ClientTls, Settings};
-use solder_node::board::addresses;
-use solder_node::member::Member;
-use solder_server::http::{CertificateSlot, HttpServer, Listener};
+use solder_http::{CertificateSlot, HttpServer, Listener};
 
 use super::error::ServeError;
 use super::readiness::until_ready;

@@ -25,6 +25,7 @@ mod advertise;
 mod alerts;
 mod auto_tls;
 mod bootstrap;
+mod device_keys;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
 mod error;
@@ -64,13 +65,14 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::logging;
+use solder_cluster::board;
+use solder_cluster::join::FounderState;
+use solder_cluster::member::{FatalError, Member};
 use solder_config::{Dialect, Settings, Sources};
-use solder_node::board;
-use solder_node::join::FounderState;
-use solder_node::member::{FatalError, Member};
-use solder_node::peer::{PeerListener, Peers};
+use solder_peer::{PeerListener, Peers};
 
 use self::advertise::advertise_mdns;
+pub use self::device_keys::DeviceKeyLayout;
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
 use self::listeners::Listeners;

@@ -7,13 +7,13 @@ use std::time::Instant;
 
 use futures_lite::future;
 use smol::Task;
+use solder_api::{Api, Frontend, poll_after_scrapes, serve_board_calls, watch_wear};
 use solder_base::system::{is_own_address, local_server};
+use solder_cluster::member::{Cluster, Member};
 use solder_config::{ListenUrl, Settings};
-use solder_edge::dns::DnsSockets;
-use solder_node::mdns::Announcer;
-use solder_node::member::{Cluster, Member};
-use solder_server::api::{Api, Frontend, poll_after_scrapes, serve_board_calls, watch_wear};
-use solder_server::http::{self, HttpServer, Listener};
+use solder_http::{HttpServer, Listener};
+use solder_mdns::Announcer;
+use solder_services::dns::DnsSockets;
 
 use super::alerts::AlertTask;
 use super::devices::{DeviceTasks, PigpioSockets};
@@ -170,7 +170,7 @@ impl HttpTasks {
         executor: &Executor,
     ) -> HttpTasks {
         let stop = StopSignal::new();
-        let slot = http::CertificateSlot::default();
+        let slot = solder_http::CertificateSlot::default();
         if let Some(cert) = &mut cert {
             cert.install(&slot);
         }

@@ -5,8 +5,8 @@ use std::fs;
 use smol::Task;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 use solder_config::Settings;
-use solder_edge::devices::View;
-use solder_edge::mqtt::{self, Broker, Tls};
+use solder_devices::View;
+use solder_devices::mqtt::{self, Broker, Tls};
 
 use super::Executor;
 

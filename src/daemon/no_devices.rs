@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
+use solder_api::Api;
+use solder_cluster::member::Member;
 use solder_config::Settings;
-use solder_node::member::Member;
-use solder_server::api::Api;
 
 use super::Executor;
 use super::error::ServeError;

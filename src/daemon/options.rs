@@ -2,16 +2,15 @@
 //! the API.
 
 use solder_base::types::limits;
+use solder_cluster::board::{self, AutoCompaction};
+use solder_cluster::join::KeyOrigin;
+use solder_cluster::member;
+use solder_cluster::startup::MemberIds;
 use solder_config::Settings;
-use solder_core::store;
-use solder_edge::DeviceKeyLayout;
-use solder_node::board::{self, AutoCompaction};
-use solder_node::join::KeyOrigin;
-use solder_node::startup::MemberIds;
-use solder_node::{member, peer};
-use solder_server::{api, http};
+use solder_raft_store::store;
 
 use super::{devices, storage};
+use crate::device_keys::DeviceKeyLayout;
 
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
@@ -147,48 +146,51 @@ fn host_name(settings: &Settings) -> Option<String> {
 }
 
 /// The options for connections to peers.
-pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember) -> peer::Options {
+pub(super) fn peer_options(
+    tls: Option<solder_peer::Tls>,
+    opened: &member::OpenedMember,
+) -> solder_peer::Options {
     let MemberIds { cluster, member, incarnation } = opened.ids();
-    peer::Options {
+    solder_peer::Options {
         tls,
         start: opened.start_mark(),
         former_incarnations: opened.former_incarnations(),
-        ..peer::Options::new(cluster, member, incarnation)
+        ..solder_peer::Options::new(cluster, member, incarnation)
     }
 }
 
 /// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.
 pub(super) fn http_options(
     settings: &Settings,
-    certificate: Option<http::CertificateSlot>,
-) -> http::Options {
+    certificate: Option<solder_http::CertificateSlot>,
+) -> solder_http::Options {
     let connections_max = crate::resources::connections_max(settings);
-    http::Options {
-        limits: http::Limits { connections_max, ..http::Limits::default() },
+    solder_http::Options {
+        limits: solder_http::Limits { connections_max, ..solder_http::Limits::default() },
         host_whitelist: settings.api.host_whitelist.clone(),
         cors: settings.api.cors.clone(),
         certificate,
-        ..http::Options::default()
+        ..solder_http::Options::default()
     }
 }
 
 /// Returns the options of the API: request limits, the discovery service, authentication and SD
 /// card wear.
-pub(super) fn api_options(settings: &Settings) -> api::Options {
+pub(super) fn api_options(settings: &Settings) -> solder_api::Options {
     // Valid settings have at least one client URL.
     let first_client_url =
         member::client_urls(&settings.clients.advertise_client_urls).swap_remove(0);
 
-    api::Options {
+    solder_api::Options {
         request_bytes_max: settings.api.request_bytes_max,
         txn_ops_max: settings.api.txn_ops_max,
-        watches_max: api::watches_max(settings.resources.connections_max),
+        watches_max: solder_api::watches_max(settings.resources.connections_max),
         watch_progress_interval: settings.api.watch_progress_interval,
-        discovery: api::DiscoveryOptions {
+        discovery: solder_api::DiscoveryOptions {
             public: settings.api.discovery_public,
             standalone: settings.api.discovery_only,
             url: first_client_url,
-            ..api::DiscoveryOptions::default()
+            ..solder_api::DiscoveryOptions::default()
         },
         auth: settings.api.auth.clone(),
         wear: wear_options(settings),
@@ -196,10 +198,10 @@ pub(super) fn api_options(settings: &Settings) -> api::Options {
 }
 
 /// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
-fn wear_options(settings: &Settings) -> api::WearOptions {
-    let mut options = api::WearOptions {
+fn wear_options(settings: &Settings) -> solder_api::WearOptions {
+    let mut options = solder_api::WearOptions {
         card_endurance_bytes: settings.board.card_endurance_bytes,
-        ..api::WearOptions::default()
+        ..solder_api::WearOptions::default()
     };
 
     if storage::is_in_memory(&settings.data_dir) {

@@ -11,7 +11,7 @@ use async_io::Timer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use solder_base::signal::Signal;
 use solder_config::Settings;
-use solder_server::http::SPARE_CONNECTIONS_MAX;
+use solder_http::SPARE_CONNECTIONS_MAX;
 
 /// All work within this time shares one release of free pages, which visits every free block.
 const RELEASE_DELAY: Duration = Duration::from_secs(1);

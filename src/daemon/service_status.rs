@@ -5,7 +5,7 @@ use std::cell::{OnceCell, RefCell};
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
-use solder_node::member::Member;
+use solder_cluster::member::Member;
 
 use super::notify;
 

@@ -4,12 +4,12 @@
 use std::rc::Rc;
 
 use smol::Task;
+use solder_api::Api;
+use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
-use solder_edge::dns::{self, DnsSockets};
-use solder_edge::services::{self, Catalog, HealthyNames, ServicesHandle};
-use solder_node::mdns::Announcer;
-use solder_node::member::{Cluster, Member};
-use solder_server::api::Api;
+use solder_mdns::Announcer;
+use solder_services::dns::{self, DnsSockets};
+use solder_services::{Catalog, HealthyNames, ServicesHandle};
 
 use super::Executor;
 use super::error::ServeError;
@@ -57,7 +57,8 @@ impl ServiceTasks {
 
         let data_dir = settings.data_dir.clone();
         let config = settings.services.clone();
-        let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
+        let serving =
+            solder_services::run(cluster.clone(), config, data_dir, requests, names.clone());
         let mut tasks = vec![executor.spawn(Box::pin(serving))];
 
         let catalog = api.catalog().clone();
@@ -68,8 +69,9 @@ impl ServiceTasks {
         if settings.services.mdns_enabled {
             let cluster = cluster.clone();
             let catalog = catalog.clone();
-            let announcing =
-                async move { services::announce(&cluster, &catalog, &names, &announcer).await };
+            let announcing = async move {
+                solder_services::announce(&cluster, &catalog, &names, &announcer).await
+            };
             tasks.push(executor.spawn(Box::pin(announcing)));
         }
 

@@ -10,8 +10,8 @@
 
 use futures_lite::future;
 use solder_base::signal::returning;
+use solder_cluster::member::FatalError;
 use solder_config::Settings;
-use solder_node::member::FatalError;
 
 use super::devices::{self, DeviceTasks};
 use super::signals::{self, StopSignal};

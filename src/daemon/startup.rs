@@ -10,10 +10,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use solder_client::rpc::Condition;
+use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
+use solder_cluster::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
 use solder_config::Settings;
-use solder_node::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
-use solder_node::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
-use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
+use solder_peer::{PeerUrl, Tls, TlsIdentity};
 
 use super::error::ServeError;
 use super::foreign_data::{self, DataDecision};

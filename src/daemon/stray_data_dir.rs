@@ -7,10 +7,11 @@ use std::{env, fs};
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::OTHER_DATA_DIR;
+use solder_cluster::board;
+use solder_cluster::startup::find_store_use;
 use solder_config::Settings;
-use solder_edge::DeviceKeyLayout;
-use solder_node::board;
-use solder_node::startup::find_store_use;
+
+use crate::device_keys::DeviceKeyLayout;
 
 /// The default for `--data-dir` is NAME.solder.
 const EXTENSION: &str = "solder";

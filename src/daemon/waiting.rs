@@ -10,8 +10,7 @@ use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
 use solder_config::Settings;
-use solder_server::api;
-use solder_server::http::Listener;
+use solder_http::Listener;
 
 use super::signals::StopSignal;
 use super::{Executor, Listeners, START_TIMEOUT, devices, https, notify, options, watchdog};
@@ -30,7 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct WaitingServer<'a> {
     sockets: &'a Listeners,
     settings: &'a Settings,
-    handler: Rc<api::WaitingHandler>,
+    handler: Rc<solder_api::WaitingHandler>,
     reason: RefCell<String>,
 }
 
@@ -39,7 +38,7 @@ impl<'a> WaitingServer<'a> {
         let mut names = vec![settings.name.clone()];
         names.extend_from_slice(&settings.clients.advertise_client_urls);
 
-        let handler = Rc::new(api::WaitingHandler::new(names));
+        let handler = Rc::new(solder_api::WaitingHandler::new(names));
         let reason = RefCell::new("contacting the other boards".to_owned());
         WaitingServer { sockets, settings, handler, reason }
     }
@@ -103,7 +102,7 @@ impl<'a> WaitingServer<'a> {
         let mut options = options::http_options(self.settings, Some(certificate));
         options.limits.stop_timeout = STOP_TIMEOUT;
 
-        let frontend = api::Frontend::Waiting(self.handler.clone());
+        let frontend = solder_api::Frontend::Waiting(self.handler.clone());
         let stopped = stop.clone().triggered();
         let serving = frontend.into_server(options, executor.clone()).serve(listeners, stopped);
         executor.spawn(Box::pin(serving))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_node::member::{self, Member};
+use solder_cluster::member::{self, Member};
 
 use super::notify;
 

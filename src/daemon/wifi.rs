@@ -26,7 +26,7 @@ use rustix::ioctl::{Opcode, Updater, ioctl};
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
-use solder_node::member::Member;
+use solder_cluster::member::Member;
 
 /// Also the delay of the first check, because the Wi-Fi driver may load after Solder has started.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

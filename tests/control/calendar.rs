@@ -3,7 +3,7 @@
 //!
 //! `calendar(zone, location)` takes a POSIX TZ string, and "latitude, longitude".
 
-use solder_control::device::{Automation, Calendar, KeyPart, Rule};
+use solder_device_logic::{Automation, Calendar, KeyPart, Rule};
 
 use crate::time::{BERLIN, calendar, unix_s};
 

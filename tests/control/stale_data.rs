@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use solder_base::types::{Bug, Bugs};
-use solder_control::device::{Level, OutputRules};
+use solder_device_logic::{Level, OutputRules};
 use test_support::random;
 
 use crate::sim::board::{SimBoard, SimInput, SimOutput};

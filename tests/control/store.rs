@@ -11,8 +11,8 @@ use solder_base::types::limits::TXN_OPS_MAX;
 use solder_base::types::{
     Bytes, Compare, CompareValue, Error, KeyRange, KeyRev, LeaseId, Revision, TxnOp, TxnRequest,
 };
-use solder_control::device::{KeyRow, txn};
-use solder_core::store::check_txn;
+use solder_device_logic::{KeyRow, txn};
+use solder_raft_store::store::check_txn;
 
 /// A *row* is one version of a key. A row with `tombstone` records a deletion.
 #[derive(Default)]

@@ -5,7 +5,7 @@
 //! *schedule* is a list of daily windows, separated by semicolons. The expected error messages are
 //! in `syntax.golden`.
 
-use solder_control::device::{Automation, DeviceName, KeyPart};
+use solder_device_logic::{Automation, DeviceName, KeyPart};
 use test_support::golden;
 
 fn wire_key() -> KeyPart {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use solder_control::device::controller::GracePeriods;
-use solder_control::device::{Calendar, Location};
+use solder_device_logic::controller::GracePeriods;
+use solder_device_logic::{Calendar, Location};
 
 pub(crate) const HOUR: Duration = secs(3600);
 

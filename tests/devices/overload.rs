@@ -1,7 +1,7 @@
 //! A board's own outputs can be read and switched off while it has no free connection or cannot
 //! read its store.
 
-use solder_node::access::AccessUrl;
+use solder_cluster::access::AccessUrl;
 use test_support::http::{Connection, Response};
 use test_support::program::skip_on_etcd;
 use test_support::server::free_address;

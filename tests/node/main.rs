@@ -1,4 +1,4 @@
-//! Tests of `solder-node`. Members run in this process, with real threads, files and sockets.
+//! Tests of `solder-cluster`. Members run in this process, with real threads, files and sockets.
 
 mod engine;
 mod peer;

@@ -1,4 +1,4 @@
-//! Tests of `solder-server`. The server runs in this process, and clients use real sockets.
+//! Tests of `solder-api`. The server runs in this process, and clients use real sockets.
 
 mod api;
 mod http;

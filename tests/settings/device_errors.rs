@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::Level;
+use solder_device_logic::Level;
 use test_support::{assert_contains, golden};
 
 use super::ConfigFile;

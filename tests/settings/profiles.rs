@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use solder_cluster::board::AutoCompaction;
 use solder_config::{DiskSpace, HostInfo, Profile, Settings};
-use solder_node::board::AutoCompaction;
 use test_support::golden;
 
 use super::{ConfigFile, error_for_flags, fake_host, parse_flags, resolve, settings_for_flags};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Parser as _;
 use clap::error::ErrorKind;
 use solder_base::logging;
-use solder_node::board::AutoCompaction;
+use solder_cluster::board::AutoCompaction;
 use test_support::assert_contains;
 
 use super::{CommandLine, settings_for_flags};

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, mem};
 
 use fastrand::Rng;
-use solder_core::wal::{Disk, Slot};
+use solder_raft_store::wal::{Disk, Slot};
 
 use crate::wal::BLOCK;
 

@@ -9,13 +9,13 @@ use solder_base::types::{
     Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload,
     ProposalId, Term,
 };
-use solder_core::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalError};
+use solder_raft_store::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalError};
 
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const MEMBER: NodeId = NodeId(1);
 
 /// The WAL writes whole blocks of this size.
-pub const BLOCK: usize = solder_core::wal::BLOCK as usize;
+pub const BLOCK: usize = solder_raft_store::wal::BLOCK as usize;
 
 /// A segment starts with two copies of its header, of one block each. Its batches follow.
 pub const SEGMENT_HEADERS_BYTES: usize = 2 * BLOCK;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, Args, Command, ValueHint};
 use serde::Serialize;
-use solder_server::config::Profile;
+use solder_config::Profile;
 
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 

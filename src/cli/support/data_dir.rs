@@ -33,10 +33,10 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
-use solder_node::board::record::{self, BoardName};
-use solder_node::board::swap::ContentSwap;
-use solder_node::board::{has_data, swap};
-use solder_node::startup;
+use solder_cluster::board::record::{self, BoardName};
+use solder_cluster::board::swap::ContentSwap;
+use solder_cluster::board::{has_data, swap};
+use solder_cluster::startup;
 
 use crate::{CliError, CliResult, Progress};
 
@@ -103,7 +103,7 @@ impl Replacement {
         let evidence_of_use = startup::find_store_use(
             &self.backup,
             no_discovery_token,
-            &solder_edge::DeviceKeyLayout,
+            &solder_daemon::DeviceKeyLayout,
         );
         let is_unused = matches!(evidence_of_use, Ok(None));
         if is_unused && fs::remove_dir_all(&self.backup).is_ok() {
@@ -389,7 +389,7 @@ fn foreign_link_error(path: &Path) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use solder_node::board::record::SERVICES_FILE;
+    use solder_cluster::board::record::SERVICES_FILE;
 
     use super::*;
 

@@ -10,8 +10,8 @@ use clap::ValueEnum;
 use serde::Serialize;
 use solder_base::types::AuthError;
 use solder_client::client::{ClientError, ErrorKind};
-use solder_core::wal::WalError;
-use solder_server::config::ConfigError;
+use solder_config::ConfigError;
+use solder_raft_store::wal::WalError;
 
 use super::systemd::config_edit::EditError;
 

@@ -12,7 +12,7 @@ use solder_base::input;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Keepalive, Options, Security};
-use solder_node::access::AccessUrl;
+use solder_cluster::access::AccessUrl;
 
 use super::login::{self, Login, LoginError};
 use super::prompt;

@@ -21,8 +21,8 @@ use solder_base::tls::{Trust, pem};
 use solder_base::types::from_hex;
 use solder_client::client::{Client, Endpoint, Security};
 use solder_client::rpc::{KnownMember, KnownMembersResponse};
-use solder_node::access::{AccessUrl, AccessUrlError};
-use solder_node::board::distinct;
+use solder_cluster::access::{AccessUrl, AccessUrlError};
+use solder_cluster::board::distinct;
 
 use crate::{CliError, CliResult};
 

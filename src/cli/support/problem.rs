@@ -14,7 +14,7 @@ use solder_base::system::host_name;
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{LeaseRevokeRequest, PutRequest};
-use solder_edge::services::TASK_ERRORS_PREFIX;
+use solder_services::TASK_ERRORS_PREFIX;
 
 use crate::{CliError, store};
 

@@ -12,7 +12,7 @@ use solder_base::system::{is_own_address, local_server};
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError, Endpoint, ErrorKind, Options};
 use solder_client::rpc::{Condition, MemberListResponse, RangeRequest, RangeResponse};
-use solder_node::access::AccessUrl;
+use solder_cluster::access::AccessUrl;
 
 use super::error::needs_diagnosis;
 use super::login::{self, Login};

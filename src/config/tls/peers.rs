@@ -3,7 +3,7 @@
 
 use solder_base::input::{self, Url};
 use solder_base::tls::{AllowedNames, CertificateRules};
-use solder_node::peer::{Tls, TlsFiles};
+use solder_peer::{Tls, TlsFiles};
 
 use super::certificates::{allowed_hosts, cert_and_key, first_set, missing};
 use crate::error::{ConfigError, ConflictError};

@@ -5,9 +5,9 @@
 //! lists its fields and doc comments, and this file converts that to JSON Schema.
 
 use serde_json::{Map, Value, json};
+use solder_api::CallInfo;
 use solder_client::rpc::Kind;
 use solder_client::rpc::schema::{ObjectSchema, Schema};
-use solder_server::api::{self, CallInfo};
 
 use super::builders::{Annotate as _, JSON, base64, reference, response, schema_ref};
 use super::errors::{ErrorFormat, error_responses};
@@ -15,7 +15,7 @@ use super::errors::{ErrorFormat, error_responses};
 /// Adds each call that has an HTTP path to `paths`, and its message types to `schemas`.
 pub(super) fn add_calls(paths: &mut Value, schemas: &mut Value) {
     // A call with an empty path has no HTTP route.
-    for call in api::calls().filter(|call| !call.target.path.is_empty()) {
+    for call in solder_api::calls().filter(|call| !call.target.path.is_empty()) {
         let mut operation = call_operation(&call, schemas);
         paths[call.target.path] = json!({"post": operation});
 

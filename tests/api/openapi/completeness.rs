@@ -19,9 +19,9 @@ use super::document::DOCUMENT;
 /// The web UI's private routes, Consul's API, and etcd's old prefix for `/v3/`.
 const UNDESCRIBED_ROUTES: [&str; 3] = ["/page", "/v1", "/v3beta/"];
 
-/// Returns the code of a file in `src/server/api`, without comments and unit tests.
+/// Returns the code of a file in `src/api`, without comments and unit tests.
 fn read_source(file: &str) -> String {
-    let text = fs::read_to_string(repo_path("src/server/api").join(file)).expect(file);
+    let text = fs::read_to_string(repo_path("src/api").join(file)).expect(file);
     let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");
     let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
     code.join("\n")
@@ -68,7 +68,7 @@ fn every_readiness_check_is_described() {
 
 #[test]
 fn every_v3_call_is_described() {
-    for path in solder_server::api::paths() {
+    for path in solder_api::paths() {
         assert!(Operation::find("POST", path).is_some(), "{path} is not described");
     }
 }
@@ -125,7 +125,7 @@ fn every_query_parameter_is_described() {
 fn every_service_setting_is_described() {
     let described = described_parameters("/services");
 
-    for name in solder_edge::services::KEYS {
+    for name in solder_services::KEYS {
         // Only the config file can set `check-command`.
         assert!(name == "check-command" || described.contains(&name), "describe {name}");
     }

@@ -13,7 +13,7 @@ use std::{fs, thread};
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use solder_base::tls::{Clock, ServerTlsSettings};
-use solder_node::peer::{HttpsIdentity, TlsIdentity};
+use solder_peer::{HttpsIdentity, TlsIdentity};
 use tempfile::TempDir;
 use test_support::{Cli, golden, wait};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use solder_core::store::{Backend, Lmdb, LmdbOptions, Table};
+use solder_raft_store::store::{Backend, Lmdb, LmdbOptions, Table};
 use test_support::client::b64;
 use test_support::http::{Connection, Request, Stream};
 use test_support::{Cluster, assert_fields, wait};

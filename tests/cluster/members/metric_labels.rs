@@ -5,7 +5,7 @@
 //! would write. A *condition* is a problem that `solder status` reports.
 
 use serde_json::json;
-use solder_node::access::AccessUrl;
+use solder_cluster::access::AccessUrl;
 use test_support::client::b64;
 use test_support::cluster::Cluster;
 use test_support::program::skip_on_etcd;
@@ -15,7 +15,7 @@ use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 /// Each error includes the secret "hunter2".
 fn report_five_errors_with_secret(cluster: &Cluster, long_host: &str) {
     // Three long-running commands fail. The first two have the same host, and must share a series.
-    let prefix = solder_edge::services::TASK_ERRORS_PREFIX;
+    let prefix = solder_services::TASK_ERRORS_PREFIX;
     let special_host = "a\"b\\c\nd";
     for (host, task) in [(special_host, "render"), (special_host, "mirror"), (long_host, "render")]
     {

@@ -13,11 +13,11 @@ use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bugs, LeaseId};
-use solder_control::device::controller::{
+use solder_device_logic::controller::{
     CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards,
     ReportCheck, Role, SavedOutputs, WallClock,
 };
-use solder_control::device::{
+use solder_device_logic::{
     Action, BoardList, Calendar, Control, Failure, KeyRow, Level, Outcome, Report,
 };
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use solder_control::device::{EffectError, Level};
+use solder_device_logic::{EffectError, Level};
 
 /// The message of a failed driver call.
 pub(crate) const DRIVER_ERROR: &str = "it is broken";

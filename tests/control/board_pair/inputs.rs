@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::Level;
-use solder_control::device::controller::{CounterSpec, Role};
+use solder_device_logic::Level;
+use solder_device_logic::controller::{CounterSpec, Role};
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output};
 use crate::time::{millis, secs};

@@ -12,8 +12,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Blocked, Failsafe, Failure, Level, OutputRules, Priority};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Blocked, Failsafe, Failure, Level, OutputRules, Priority};
 
 use super::{BoardPair, HALL, INPUT, SHED, sensor};
 use crate::time::{HOUR, secs, unix_s};

@@ -10,8 +10,8 @@
 //! external command. Tests that loop over both boards cover a limit on a local device, and a limit
 //! that reads another board's published reports.
 
-use solder_control::device::controller::{Role, SensorSpec};
-use solder_control::device::{Level, OutputRules, Priority};
+use solder_device_logic::controller::{Role, SensorSpec};
+use solder_device_logic::{Level, OutputRules, Priority};
 use test_support::golden;
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor_spec};

@@ -21,8 +21,8 @@ mod wires;
 
 use std::time::Duration;
 
-use solder_control::device::controller::{Role, SensorSpec};
-use solder_control::device::{Bias, Failsafe, Level, OutputRules};
+use solder_device_logic::controller::{Role, SensorSpec};
+use solder_device_logic::{Bias, Failsafe, Level, OutputRules};
 
 pub(crate) use self::fixture::{BoardPair, HALL, SHED};
 pub(crate) use self::hardware::DRIVER_ERROR;

@@ -1,6 +1,6 @@
 //! How long each consumer relies on the value of a board that has fallen silent.
 
-use solder_control::device::{Failure, Level};
+use solder_device_logic::{Failure, Level};
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output};
 use crate::time::secs;

@@ -11,8 +11,8 @@
 //! source. A clock is *trusted* if NTP or a real-time clock has confirmed it. The expected texts
 //! are in `overrides.golden`.
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Level, OutputRules, Priority};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Level, OutputRules, Priority};
 use test_support::golden;
 
 use super::{BoardPair, INPUT, SHED, plain_output, sensor};

@@ -12,8 +12,8 @@
 //! *threshold* `below 20 until 21` wants the output on below 20 degrees, so it always does here.
 //! `follow` copies an input. The command `off keep` keeps an output off until the next command.
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Blocked, Interlock, Level, OutputRules};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Blocked, Interlock, Level, OutputRules};
 
 use super::{BoardPair, INPUT, SHED, failsafe, sensor};
 use crate::time::{HOUR, secs};

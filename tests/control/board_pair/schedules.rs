@@ -8,8 +8,8 @@
 //! *failsafe* forces a level while the board has no quorum. An *interlock* allows only one output
 //! of a group to be on. The expected notes are in `schedules.golden`.
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Interlock, Level, OutputRules};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Interlock, Level, OutputRules};
 use test_support::golden;
 
 use super::{BoardPair, HALL, INPUT, SHED, failsafe, plain_output, sensor};

@@ -10,7 +10,7 @@
 //! copies a switch. With `combine` set to `all`, all of them must want the heater on. A command
 //! with `keep` lasts until the next command, and `auto` ends it.
 
-use solder_control::device::Level;
+use solder_device_logic::Level;
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
 use crate::time::secs;

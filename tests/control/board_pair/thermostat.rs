@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::OutputRules;
-use solder_control::device::controller::{Role, SensorSpec};
+use solder_device_logic::OutputRules;
+use solder_device_logic::controller::{Role, SensorSpec};
 use test_support::golden;
 
 use super::{BoardPair, HALL, SHED, sensor_spec};

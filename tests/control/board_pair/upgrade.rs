@@ -17,8 +17,8 @@ use std::{env, fs};
 
 use serde::Deserialize;
 use solder_base::types::{KeyRev, LeaseId};
-use solder_control::device::controller::{Role, SavedOutputs};
-use solder_control::device::{KeyRow, Level, OutputRules};
+use solder_device_logic::controller::{Role, SavedOutputs};
+use solder_device_logic::{KeyRow, Level, OutputRules};
 use test_support::repo_path;
 
 use super::{BoardPair, HALL, INPUT, SHED, sensor};

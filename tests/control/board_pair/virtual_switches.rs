@@ -1,7 +1,7 @@
 //! A virtual switch that rules drive is unknown while their inputs are.
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Level, OutputRules, Report, Trust};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Level, OutputRules, Report, Trust};
 
 use super::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
 use crate::time::{millis, secs};

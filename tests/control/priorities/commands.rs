@@ -18,7 +18,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Action, Level, Outcome};
+use solder_device_logic::{Action, Level, Outcome};
 
 use super::logic::{Fact, Maybe, No, Yes};
 use super::view::View;

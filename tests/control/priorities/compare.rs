@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::Level;
+use solder_device_logic::Level;
 
 use super::logic::{Fact, Maybe, No, Yes};
 use super::model::{Prediction, Row};

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::controller::{ConfirmedReports, SavedState};
-use solder_control::device::{KeyRow, Level, Outcome};
+use solder_device_logic::controller::{ConfirmedReports, SavedState};
+use solder_device_logic::{KeyRow, Level, Outcome};
 
 use super::observer::Observer;
 use super::settings::{BOILER, INTERLOCK_PARTNER, MANUAL_OUTPUT, SENSOR};

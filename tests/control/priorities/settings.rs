@@ -9,7 +9,7 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_control::device::{Failsafe, Interlock, Level, OutputRules};
+use solder_device_logic::{Failsafe, Interlock, Level, OutputRules};
 
 use crate::sim::board::HOLD_TIME;
 use crate::sim::{BoardId, one_in, pick};

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::Level;
+use solder_device_logic::Level;
 
 use super::compare::SWITCH_ON_DELAY_MAX;
 use super::logic::{Maybe, No};

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use solder_control::device::{Level, OutputRules};
+use solder_device_logic::{Level, OutputRules};
 
 use super::logic::{Fact, Maybe, No, Yes};
 use super::settings::{CombineMode, Rule, RuleKind, Setting, Source};

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use solder_base::types::TxnOp;
-use solder_control::device::{Action, Level, OutputRules};
+use solder_device_logic::{Action, Level, OutputRules};
 
 use super::observation::Observation;
 use super::observer::Observer;

@@ -5,7 +5,7 @@
 //! simulator counts the pulses that it sends, and compares that with each count that the board
 //! saves.
 
-use solder_control::device::controller::{CounterSpec, Role, SavedOutputs};
+use solder_device_logic::controller::{CounterSpec, Role, SavedOutputs};
 
 use crate::sim::invariants::Invariant;
 use crate::sim::{BoardId, World};

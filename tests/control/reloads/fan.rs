@@ -6,7 +6,7 @@
 //! input `motion` is on. A rename switches the fan between two names.
 
 use solder_base::types::TxnOp;
-use solder_control::device::{Level, Trigger, Wire};
+use solder_device_logic::{Level, Trigger, Wire};
 
 use crate::sim::board::{SimOutput, SimWire};
 use crate::sim::invariants::Invariant;

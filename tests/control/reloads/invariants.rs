@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_control::device::Level;
-use solder_control::device::controller::{Controller, Effect};
+use solder_device_logic::Level;
+use solder_device_logic::controller::{Controller, Effect};
 
 use crate::sim::board::SimOutput;
 use crate::sim::invariants::Invariant;

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose};
-use solder_control::device::txn::{delete, put};
-use solder_control::device::{DeviceName, KeyPart, KeyRow};
+use solder_device_logic::txn::{delete, put};
+use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use crate::sim::{BoardId, World};
 use crate::store::unconditional;

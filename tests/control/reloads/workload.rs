@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use solder_control::device::controller::{Reconfiguration, Retirement};
+use solder_device_logic::controller::{Reconfiguration, Retirement};
 
 use super::fan::{new_fan, put_fan_limit};
 use super::renames::DeviceNames;

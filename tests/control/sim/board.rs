@@ -22,10 +22,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use solder_control::device::controller::{
+use solder_device_logic::controller::{
     DeviceSpec, Dimming, Guards, Role, SavedOutputs, SensorSpec,
 };
-use solder_control::device::{
+use solder_device_logic::{
     Bias, Failsafe, IfUnknown, Interlock, Level, OutputRules, Trigger, Wire,
 };
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{EffectError, Level};
+use solder_device_logic::{EffectError, Level};
 
 use super::board::{DriverCall, HANGING_SENSOR};
 use super::{BoardId, World, one_in};

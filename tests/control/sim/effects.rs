@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, LeaseId, ReservePurpose, TxnRequest};
-use solder_control::device::controller::{
+use solder_device_logic::controller::{
     CheckResult, Effect, Guards, ReportCheck, SavedOutputs, is_relevant, remote_inputs_of,
 };
-use solder_control::device::{EffectError, KeyPart, KeyRow};
+use solder_device_logic::{EffectError, KeyPart, KeyRow};
 
 use super::cluster::{NO_RESERVE, REQUEST_TIMEOUT};
 use super::process::LEASE_TTL;

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Action, IfUnknown, Level, Report, UNKNOWN};
+use solder_device_logic::{Action, IfUnknown, Level, Report, UNKNOWN};
 
 use super::clients::Delivery;
 use super::invariants::Invariant;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Action, Level};
+use solder_device_logic::{Action, Level};
 
 use super::clients::Delivery;
 use super::drivers::PROGRAM_RUN_TIME_MAX;

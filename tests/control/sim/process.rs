@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use solder_control::device::controller::{Config, Controller, Effect, GracePeriods, WallClock};
-use solder_control::device::{BoardList, Calendar, KeyRow, Level};
+use solder_device_logic::controller::{Config, Controller, Effect, GracePeriods, WallClock};
+use solder_device_logic::{BoardList, Calendar, KeyRow, Level};
 
 use super::{BoardId, World};
 use crate::priorities::Observation;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Action, Level};
+use solder_device_logic::{Action, Level};
 
 use super::clients::Delivery;
 use super::{BoardId, FAULT_PHASE, World, one_in, pick};

@@ -9,7 +9,7 @@
 //! `command` calls the controller directly, as a client on the same board does, and its result
 //! appears in `outcomes`. The expected error messages are in `commands.golden`.
 
-use solder_control::device::{Failure, Outcome, OutputRules};
+use solder_device_logic::{Failure, Outcome, OutputRules};
 use test_support::golden;
 
 use super::SingleBoard;

@@ -20,10 +20,10 @@ use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bugs, TxnOp};
-use solder_control::device::controller::{
+use solder_device_logic::controller::{
     CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs,
 };
-use solder_control::device::{
+use solder_device_logic::{
     Action, Bias, BoardList, EffectError, Level, ListedLine, Outcome, OutputRules, Report,
 };
 

@@ -6,8 +6,8 @@
 //! goes to the lamp, and `start` also restarts a running board.
 
 use solder_base::logging::format_utc;
-use solder_control::device::controller::{Role, SensorSpec};
-use solder_control::device::{EffectError, Level, OutputRules};
+use solder_device_logic::controller::{Role, SensorSpec};
+use solder_device_logic::{EffectError, Level, OutputRules};
 
 use super::SingleBoard;
 use crate::time::secs;

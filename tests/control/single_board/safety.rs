@@ -11,7 +11,7 @@
 //! off until the next command. An *interlock* allows only one output of a group to be on. The
 //! expected error messages are in `safety.golden`.
 
-use solder_control::device::{Failsafe, Interlock, Level, OutputRules};
+use solder_device_logic::{Failsafe, Interlock, Level, OutputRules};
 use test_support::golden;
 
 use super::SingleBoard;

@@ -14,8 +14,8 @@
 //! Older versions did not maintain `saved`. After an upgrade, the board therefore uses the keys
 //! `set` (the last command) and `reason` (who gave it).
 
-use solder_control::device::OutputRules;
-use solder_control::device::controller::{SavedOutputs, SavedState};
+use solder_device_logic::OutputRules;
+use solder_device_logic::controller::{SavedOutputs, SavedState};
 
 use super::SingleBoard;
 use crate::time::{millis, secs};

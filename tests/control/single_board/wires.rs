@@ -6,7 +6,7 @@
 //! goes to the lamp, and `start` also restarts a running board. `take_calls` returns the driver
 //! calls since its last use.
 
-use solder_control::device::{Level, OutputRules};
+use solder_device_logic::{Level, OutputRules};
 
 use super::SingleBoard;
 use crate::time::{millis, secs};

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use solder_control::device::Level;
+use solder_device_logic::Level;
 
 use super::schedule::{self, ScheduleModel};
 use super::thermostat::{self, ThermostatInputs, ThermostatModel};

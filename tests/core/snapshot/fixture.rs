@@ -12,12 +12,12 @@ use sha2::{Digest, Sha256};
 use solder_base::types::{
     AlarmKind, Bugs, ClusterId, LeaseId, Membership, MembershipChange, NodeId, Revision, Term,
 };
-use solder_core::snapshot::{
+use solder_raft_store::snapshot::{
     BlockReader, RestoreOptions, RestoreReport, SnapshotCursor, SnapshotError, SnapshotScope,
     SnapshotSummary, next_chunk, restore, verify,
 };
-use solder_core::store::{Backend, LmdbOptions, Options, SimBackend, Store};
-use solder_core::wal;
+use solder_raft_store::store::{Backend, LmdbOptions, Options, SimBackend, Store};
+use solder_raft_store::wal;
 use tempfile::TempDir;
 
 use crate::store::commands::{

@@ -16,9 +16,9 @@ use fastrand::Rng;
 use solder_base::types::{
     ClusterId, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId,
 };
-use solder_core::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
-use solder_core::store::{StoreError, TransferBase};
-use solder_core::wal::{Record, StoreCheckpoint, Wal, WalDirectory};
+use solder_raft_store::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
+use solder_raft_store::store::{StoreError, TransferBase};
+use solder_raft_store::wal::{Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
 use test_support::golden;
 

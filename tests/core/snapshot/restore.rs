@@ -15,8 +15,8 @@ use solder_base::types::{
     AuthState, ClusterId, Error, KeyRange, KeyRev, LeaseId, Membership, MembershipChange, NodeId,
     Revision, USERS_ROW,
 };
-use solder_core::snapshot::{InternalKeys, RestoreOptions, count_keys};
-use solder_core::store::{ReadError, Store};
+use solder_raft_store::snapshot::{InternalKeys, RestoreOptions, count_keys};
+use solder_raft_store::store::{ReadError, Store};
 use test_support::golden;
 
 use super::fixture::{

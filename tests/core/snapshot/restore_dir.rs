@@ -15,7 +15,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use fastrand::Rng;
-use solder_core::snapshot::{SnapshotError, clean_up_unfinished, restore};
+use solder_raft_store::snapshot::{SnapshotError, clean_up_unfinished, restore};
 use test_support::files::file_names;
 use test_support::golden;
 

@@ -9,7 +9,7 @@
 //! `ALL_SYNCED` lets a flush write every applied entry.
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
-use solder_core::store::{LmdbOptions, TransferId};
+use solder_raft_store::store::{LmdbOptions, TransferId};
 
 use super::commands::{compact, delete_range};
 use super::fixture::{ALL_SYNCED, StoreFixture, temp_dir};

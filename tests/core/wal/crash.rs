@@ -18,7 +18,7 @@ use std::iter;
 
 use fastrand::Rng;
 use solder_base::types::{Bug, Bugs, EntryId, Index};
-use solder_core::wal::{Options, Record, Recovered, Wal, WalError};
+use solder_raft_store::wal::{Options, Record, Recovered, Wal, WalError};
 use test_support::random;
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{

@@ -1,7 +1,7 @@
 //! Tests of the write-ahead log (WAL) on a simulated disk. Start with the golden scripts in
 //! `tests/scripts/wal`, which `script` runs and documents.
 //!
-//! `src/core/wal/mod.rs` describes the format. `tests/storage/wal_files` tests real files.
+//! `src/raft_store/wal/mod.rs` describes the format. `tests/storage/wal_files` tests real files.
 
 mod batching;
 mod crash;

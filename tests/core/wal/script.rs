@@ -64,7 +64,7 @@ use solder_base::types::{
     self, Bytes, Entry, EntryId, HardState, Index, MembershipChange, NodeId, Payload, ProposalId,
     PutRequest,
 };
-use solder_core::wal::{
+use solder_raft_store::wal::{
     Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal, WalItem,
     WalSummary,
 };

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_io::block_on;
 use solder_base::types::{Bytes, Command, MemberRow, NodeId};
-use solder_node::join::{Discovery, JoinUrl};
-use solder_node::peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
+use solder_cluster::join::{Discovery, JoinUrl};
+use solder_peer::{JoinClient, JoinCredentials, JoinRequest, JoinResponse, TlsIdentity};
 use test_support::{assert_contains, wait};
 
 use crate::joining::fixture::{InviteUrl, LanFixture, assert_golden};

@@ -11,8 +11,8 @@ use std::path::Path;
 
 use futures_lite::future;
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::board::{Bootstrap, OpenError, Options};
-use solder_node::startup;
+use solder_cluster::board::{Bootstrap, OpenError, Options};
+use solder_cluster::startup;
 use tempfile::{TempDir, tempdir};
 use test_support::files::{file_names, permissions};
 use test_support::golden;

@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, Revision};
-use solder_core::store::{Fault, SimBackend};
-use solder_node::member::Member;
+use solder_cluster::member::Member;
+use solder_raft_store::store::{Fault, SimBackend};
 use test_support::golden;
 use test_support::sim_disk::Faults;
 

@@ -12,11 +12,11 @@ use solder_base::types::{
     Command, DeleteRangeRequest, Error, KeyRange, NodeId, Outcome, PutRequest, RangeRequest,
     Revision,
 };
-use solder_core::store::{RevRecord, SimBackend};
-use solder_node::board::Options;
-use solder_node::member::{FatalError, Member, OpenedMember};
-use solder_node::peer::Peers;
-use solder_node::startup;
+use solder_cluster::board::Options;
+use solder_cluster::member::{FatalError, Member, OpenedMember};
+use solder_cluster::startup;
+use solder_peer::Peers;
+use solder_raft_store::store::{RevRecord, SimBackend};
 use tempfile::{TempDir, tempdir};
 use test_support::sim_disk::SimDisk;
 

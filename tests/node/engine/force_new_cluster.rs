@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 
 use solder_base::types::{ClusterId, LeaseId, NodeId};
-use solder_node::board::{Bootstrap, InitialCluster, Options};
-use solder_node::startup;
+use solder_cluster::board::{Bootstrap, InitialCluster, Options};
+use solder_cluster::startup;
 use tempfile::{TempDir, tempdir};
 use test_support::files::copy_dir;
 use test_support::golden;

@@ -15,8 +15,8 @@ use futures_lite::future::zip;
 use solder_base::types::{
     AutopilotChange, Command, Error, Forming, KeyRange, LeaseId, Revision, TxnOp, TxnRequest,
 };
-use solder_node::board::{Bootstrap, Formation, Options};
-use solder_node::member::{ClusterSettingsChange, Member};
+use solder_cluster::board::{Bootstrap, Formation, Options};
+use solder_cluster::member::{ClusterSettingsChange, Member};
 use tempfile::tempdir;
 
 use super::fixture::{

@@ -6,8 +6,8 @@
 use solder_base::types::{
     Command, Error, KeyRange, OpOutcome, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_core::store::RevRecord;
-use solder_node::member::Member;
+use solder_cluster::member::Member;
+use solder_raft_store::store::RevRecord;
 use tempfile::tempdir;
 
 use super::fixture::{

@@ -12,8 +12,8 @@ use async_io::Timer;
 use solder_base::types::{
     Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision,
 };
-use solder_node::board::Options;
-use solder_node::member::Member;
+use solder_cluster::board::Options;
+use solder_cluster::member::Member;
 use tempfile::tempdir;
 
 use super::fixture::{

@@ -5,8 +5,8 @@
 //! if another contender is ahead of it.
 
 use solder_base::types::{Bytes, LeaseId};
-use solder_node::member::Member;
-use solder_node::recipes::{AcquireError, Contender};
+use solder_cluster::member::Member;
+use solder_cluster::recipes::{AcquireError, Contender};
 
 use super::fixture::with_new_member;
 

@@ -8,7 +8,7 @@ use std::pin::pin;
 
 use futures_lite::future;
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Error};
-use solder_node::member::Member;
+use solder_cluster::member::Member;
 use tempfile::tempdir;
 
 use super::fixture::{

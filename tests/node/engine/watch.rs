@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future;
 use solder_base::types::{Command, KeyRange, KeyRev, Revision, TxnOp, TxnRequest};
-use solder_node::member::{WatchId, WatchRequest, WatchStream, WatchUpdate};
+use solder_cluster::member::{WatchId, WatchRequest, WatchStream, WatchUpdate};
 use tempfile::tempdir;
 
 use super::fixture::{compact, options, put, put_request, with_member, with_new_member};

@@ -10,7 +10,7 @@
 
 use futures_lite::future::zip;
 use solder_base::types::{KeyRange, Revision};
-use solder_node::member::{Member, WatchRequest, WatchStream, WatchUpdate};
+use solder_cluster::member::{Member, WatchRequest, WatchStream, WatchUpdate};
 
 use super::fixture::{compact, put, spawn_put, with_new_member};
 use super::watch_fixture::{

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_lite::future;
 use solder_base::types::{KeyRange, KeyRev, Revision};
-use solder_node::member::{Member, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
+use solder_cluster::member::{
+    Member, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate,
+};
 
 use crate::runtime::within;
 

@@ -11,7 +11,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use solder_base::types::NodeId;
-use solder_node::peer::CaBackup;
+use solder_peer::CaBackup;
 use test_support::files::permissions;
 use test_support::golden;
 

@@ -9,9 +9,7 @@
 //! member, and `keys.start(N)` starts node N with a certificate from the CA.
 
 use solder_base::types::{Bytes, NodeId};
-use solder_node::peer::{
-    Frame, Greeting, MemberAddress, PeerRejection, PeerTable, Purpose, TlsIdentity,
-};
+use solder_peer::{Frame, Greeting, MemberAddress, PeerRejection, PeerTable, Purpose, TlsIdentity};
 use test_support::golden;
 use test_support::wait::until_async;
 

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use solder_node::peer::{CloseReason, Frame, MemberAddress, PeerUrl, Purpose};
+use solder_peer::{CloseReason, Frame, MemberAddress, PeerUrl, Purpose};
 use test_support::wait::until_async;
 
 use super::fixture::{ConnectionCounts, PeerNode, RawListener, member_at, options, transfer, vote};

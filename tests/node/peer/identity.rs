@@ -23,7 +23,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use solder_base::types::NodeId;
-use solder_node::peer::{IdentityError, TlsIdentity, Validity};
+use solder_peer::{IdentityError, TlsIdentity, Validity};
 use tempfile::tempdir;
 use test_support::files::{file_names, permissions};
 use test_support::{assert_contains, golden};

@@ -13,7 +13,7 @@ use std::fs;
 use std::time::SystemTime;
 
 use solder_base::types::{Bytes, NodeId};
-use solder_node::peer::{
+use solder_peer::{
     Greeting, MemberAddress, Options, PeerListener, PeerRejection, PeerTable, PeerUrl, Purpose, Tls,
 };
 use test_support::wait::{TIMEOUT, until_async, until_ok};

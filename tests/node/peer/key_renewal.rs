@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 
 use solder_base::types::NodeId;
-use solder_node::peer::{MemberAddress, Options, PeerRejection};
+use solder_peer::{MemberAddress, Options, PeerRejection};
 use test_support::files::copy_dir;
 
 use super::fixture::{

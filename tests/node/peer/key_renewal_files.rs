@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::Bytes;
-use solder_node::peer::{IdentityError, TlsIdentity};
+use solder_peer::{IdentityError, TlsIdentity};
 use tempfile::{TempDir, tempdir};
 use test_support::files::copy_dir;
 use test_support::golden;

@@ -7,7 +7,7 @@
 //! message is `greeting(from, to)`. A *guest* is a member that is not in the table.
 
 use solder_base::types::NodeId;
-use solder_node::peer::{CloseReason, MemberAddress, PeerRejection, PeerTable};
+use solder_peer::{CloseReason, MemberAddress, PeerRejection, PeerTable};
 
 use super::fixture::{
     ClusterKeys, Dials, RawTlsConnection, RawTlsListener, authenticate, greeting, member_at,

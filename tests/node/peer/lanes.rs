@@ -9,7 +9,7 @@
 //! MiB until the test calls `messages`. A `RawListener` is a fake peer that reads only when the
 //! test says so.
 
-use solder_node::peer::{Frame, Purpose};
+use solder_peer::{Frame, Purpose};
 use test_support::wait::until_async;
 
 use super::fixture::{

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use futures_lite::future;
 use futures_lite::io::AsyncWriteExt as _;
-use solder_core::raft::PeerMemory;
-use solder_node::peer::{CloseReason, Frame, MemberAddress};
+use solder_peer::{CloseReason, Frame, MemberAddress};
+use solder_raft_store::raft::PeerMemory;
 use test_support::program;
 use test_support::wait::until_async;
 

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_lite::future::zip;
 use solder_base::types::{MemberRow, NodeId};
-use solder_node::peer::{
+use solder_peer::{
     Frame, Greeting, ListedMember, MemberList, MemberListClient, PeerRejection, PeerTable, PeerUrl,
     Purpose, Tls, TlsIdentity,
 };

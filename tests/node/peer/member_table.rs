@@ -6,7 +6,7 @@
 //! immediately. `connect_on_demand_to` does the same, but connects only when there is a message to
 //! send.
 
-use solder_node::peer::{PeerRejection, PeerTable};
+use solder_peer::{PeerRejection, PeerTable};
 
 use super::fixture::{ConnectionCounts, Dials, PeerNode};
 use crate::runtime::run;

@@ -7,9 +7,9 @@
 //! the status itself.
 
 use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
-use solder_core::raft::{Envelope, Message, PeerMemory};
-use solder_core::replica::PeerMessage;
-use solder_node::peer::Options;
+use solder_peer::Options;
+use solder_raft_store::raft::{Envelope, Message, PeerMemory};
+use solder_raft_store::replica::PeerMessage;
 use test_support::wait::until_async;
 
 use super::fixture::{PeerNode, options};

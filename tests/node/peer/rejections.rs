@@ -8,7 +8,7 @@
 //! `rejections` lists the peers that have rejected a node's own connections, with their reasons.
 
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::peer::{Greeting, MemberAddress, Options, PeerRejection, PeerTable};
+use solder_peer::{Greeting, MemberAddress, Options, PeerRejection, PeerTable};
 use test_support::wait::until_async;
 
 use super::fixture::{

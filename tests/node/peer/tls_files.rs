@@ -19,7 +19,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_tim
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
-use solder_node::peer::{Options, Tls, TlsFiles};
+use solder_peer::{Options, Tls, TlsFiles};
 use tempfile::{TempDir, tempdir};
 use test_support::golden;
 use test_support::wait::until_async;

@@ -8,7 +8,7 @@
 //! `try_greeting` sends it a greeting, built by `greeting(from, to)`, and returns its verdict.
 
 use solder_base::types::NodeId;
-use solder_node::peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};
+use solder_peer::{CloseReason, Greeting, MemberAddress, PeerRejection, PeerTable};
 use test_support::wait::until_async;
 
 use super::fixture::{Dials, IncarnationMismatch, PeerNode, RawConnection, greeting, try_greeting};

@@ -4,7 +4,7 @@
 //! Each `Key` is a setting that Solder supports, or a setting of etcd that Solder ignores or
 //! rejects.
 
-use solder_server::config::{Handling, KEYS, Key, KeySpec};
+use solder_config::{Handling, KEYS, Key, KeySpec};
 
 use super::assert_page_is_current;
 use super::markdown::{code, code_list, plain_text_to_markdown, table, with_full_stop};

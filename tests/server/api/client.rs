@@ -9,7 +9,6 @@ use std::fmt::Display;
 
 use serde_json::{Value, json};
 use solder_client::rpc::{Kind, StreamCall as _, WatchRequest};
-use solder_server::api;
 use test_support::client::{b64, unb64};
 use test_support::http::{Connection, Response};
 use test_support::{prometheus, wait};
@@ -217,8 +216,8 @@ pub(super) fn encode_placeholders(template: &str) -> String {
 }
 
 /// Returns the declarations of all JSON calls that are not streams.
-pub(super) fn unary_calls() -> Vec<api::CallInfo> {
-    let mut calls: Vec<_> = api::calls().collect();
+pub(super) fn unary_calls() -> Vec<solder_api::CallInfo> {
+    let mut calls: Vec<_> = solder_api::calls().collect();
     calls.retain(|call| matches!(call.target.kind, Kind::Read | Kind::Write));
     assert!(calls.iter().all(|call| call.target != WatchRequest::TARGET));
 

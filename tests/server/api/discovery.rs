@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use solder_server::api::{self, DiscoveryOptions};
+use solder_api::DiscoveryOptions;
 use test_support::golden;
 use test_support::http::Response;
 
@@ -31,7 +31,7 @@ const INVALID_FIELD: u64 = 209;
 const INVALID_FORM: u64 = 210;
 
 fn server_with(discovery: DiscoveryOptions) -> ApiFixture {
-    ApiFixture::with_options(api::Options { discovery, ..api::Options::default() })
+    ApiFixture::with_options(solder_api::Options { discovery, ..solder_api::Options::default() })
 }
 
 /// Creates a token, and returns its path: `/TOKEN`.

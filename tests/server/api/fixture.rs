@@ -12,13 +12,13 @@ use std::time::Duration;
 use serde_json::json;
 use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender};
+use solder_api::Api;
 use solder_base::tls::ClientPolicy;
 use solder_base::types::{Command, LeaseId, PutRequest};
-use solder_edge::services::{self, HealthyNames, ServiceSettings, ServicesHandle};
-use solder_node::member::{Cluster, Member};
-use solder_node::{board, startup};
-use solder_server::api::{self, Api};
-use solder_server::http::{self, Listener};
+use solder_cluster::member::{Cluster, Member};
+use solder_cluster::{board, startup};
+use solder_http::Listener;
+use solder_services::{HealthyNames, ServiceSettings, ServicesHandle};
 use tempfile::TempDir;
 use test_support::wait;
 
@@ -31,8 +31,8 @@ pub(super) const INVITATION_LEASE: LeaseId = LeaseId(77);
 
 #[derive(Default)]
 pub(super) struct FixtureConfig {
-    pub(super) api: api::Options,
-    pub(super) http: http::Options,
+    pub(super) api: solder_api::Options,
+    pub(super) http: solder_http::Options,
     /// Stores [`INVITATION_KEY`] at revision 2, attached to [`INVITATION_LEASE`].
     pub(super) has_invitation: bool,
 }
@@ -51,12 +51,12 @@ impl ApiFixture {
         ApiFixture::with_config(FixtureConfig::default())
     }
 
-    pub(super) fn with_options(api: api::Options) -> ApiFixture {
+    pub(super) fn with_options(api: solder_api::Options) -> ApiFixture {
         ApiFixture::with_config(FixtureConfig { api, ..FixtureConfig::default() })
     }
 
-    pub(super) fn with_limits(limits: http::Limits) -> ApiFixture {
-        let http = http::Options { limits, ..http::Options::default() };
+    pub(super) fn with_limits(limits: solder_http::Limits) -> ApiFixture {
+        let http = solder_http::Options { limits, ..solder_http::Options::default() };
         ApiFixture::with_config(FixtureConfig { http, ..FixtureConfig::default() })
     }
 
@@ -135,7 +135,7 @@ fn run_server(
         ready.send(listener.address().tcp().unwrap()).unwrap();
 
         let (api, _tasks) = start_api(&member, config.api, dir, &task_executor);
-        let server = api::Frontend::Clients(api).into_server(config.http, task_executor);
+        let server = solder_api::Frontend::Clients(api).into_server(config.http, task_executor);
         server.serve(vec![listener], async move { _ = stop.recv().await }).await;
         member.stop().await;
     });
@@ -145,7 +145,7 @@ fn run_server(
 /// Creates the API and its background tasks, as the daemon does. Dropping a task cancels it.
 fn start_api(
     member: &Member,
-    options: api::Options,
+    options: solder_api::Options,
     dir: PathBuf,
     executor: &LocalExecutor<'static>,
 ) -> (Rc<Api>, Vec<smol::Task<()>>) {
@@ -154,12 +154,17 @@ fn start_api(
     // that this fixture does not run.
     let (services, requests) = ServicesHandle::new();
     let names = Rc::new(HealthyNames::default());
-    let run_services =
-        services::run(Cluster::new(member), ServiceSettings::default(), dir, requests, names);
+    let run_services = solder_services::run(
+        Cluster::new(member),
+        ServiceSettings::default(),
+        dir,
+        requests,
+        names,
+    );
 
     let api = Rc::new(Api::new(member.clone(), options).with_services(services));
     // Handle the requests that boards send to each other.
-    api::serve_board_calls(&api);
+    solder_api::serve_board_calls(&api);
     let catalog = api.catalog();
 
     let tasks = vec![
@@ -167,7 +172,7 @@ fn start_api(
         // Keeps the API's cache of all services up to date.
         executor.spawn(async move { catalog.follow().await }),
         // Keeps the warning about SD card wear up to date.
-        executor.spawn(api::watch_wear(api.clone())),
+        executor.spawn(solder_api::watch_wear(api.clone())),
     ];
     (api, tasks)
 }

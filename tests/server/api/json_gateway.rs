@@ -6,7 +6,6 @@
 //! An error's `code` is a gRPC status: 3 is INVALID_ARGUMENT, and 12 is UNIMPLEMENTED.
 
 use serde_json::json;
-use solder_server::api;
 use test_support::client::b64;
 use test_support::{assert_contains, prometheus};
 
@@ -98,7 +97,8 @@ fn rejects_deeply_nested_requests_without_overflowing_the_stack() {
 
 #[test]
 fn the_limit_on_transaction_operations_is_configurable() {
-    let server = ApiFixture::with_options(api::Options { txn_ops_max: 2, ..Default::default() });
+    let server =
+        ApiFixture::with_options(solder_api::Options { txn_ops_max: 2, ..Default::default() });
     let range = json!({"request_range": {"key": b64(b"a")}});
 
     assert_eq!(server.try_call("/v3/kv/txn", json!({"success": [range, range]})).status, 200);

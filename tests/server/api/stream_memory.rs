@@ -7,7 +7,7 @@
 use std::io::{Read as _, Write as _};
 
 use serde_json::json;
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::client::b64;
 use test_support::http::Connection;
 use test_support::{golden, wait};

@@ -4,7 +4,6 @@
 //! WebSocket or HTTP request to `/v3/watch` is one stream, which numbers its watches from 0.
 
 use serde_json::{Value, json};
-use solder_server::api;
 use test_support::client::b64;
 use test_support::{golden, wait};
 
@@ -12,7 +11,7 @@ use super::fixture::ApiFixture;
 use super::websocket_client::WebSocketClient;
 
 fn server_with_limit(watches_max: usize) -> ApiFixture {
-    ApiFixture::with_options(api::Options { watches_max, ..api::Options::default() })
+    ApiFixture::with_options(solder_api::Options { watches_max, ..solder_api::Options::default() })
 }
 
 /// Requests a watch, and returns the reason if the server rejects it.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use solder_server::api::{Options, WearOptions, WriteSample};
+use solder_api::{Options, WearOptions, WriteSample};
 use test_support::{assert_contains, golden};
 
 use super::client::{int64, items};

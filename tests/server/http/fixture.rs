@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use smol::LocalExecutor;
-use solder_server::http::{HttpServer, Limits, Listener, Options};
+use solder_http::{HttpServer, Limits, Listener, Options};
 use test_support::http::Connection;
 
 use super::handler::TestHandler;

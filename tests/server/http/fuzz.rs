@@ -3,7 +3,7 @@
 //! input is split, and must accept only unambiguous input.
 
 use fastrand::Rng;
-use solder_server::http::{
+use solder_http::{
     BadChunk, ChunkedDecoder, Framing, RequestHead, decode_path, decode_query, parse_head,
 };
 use test_support::random;

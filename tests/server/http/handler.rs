@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use futures_lite::future::or;
-use solder_server::http::{BodyError, Closed, Exchange, Handler, ResponseHead};
+use solder_http::{BodyError, Closed, Exchange, Handler, ResponseHead};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 

@@ -8,7 +8,7 @@
 
 use std::io::Write;
 
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::http::RESPONSE_TIMEOUT;
 use test_support::{assert_contains, golden, wait};
 

@@ -4,7 +4,7 @@
 //! `HttpFixture` runs the HTTP server with a test handler, and `assert_served` checks that a
 //! request has reached that handler. The server recognizes a browser by its `User-Agent`.
 
-use solder_server::http::Options;
+use solder_http::Options;
 use test_support::assert_contains;
 
 use super::fixture::{HttpFixture, assert_served, assert_status};

@@ -15,7 +15,7 @@ use std::net::Shutdown;
 use std::thread;
 use std::time::Duration;
 
-use solder_server::http::Listener;
+use solder_http::Listener;
 use test_support::{assert_contains, golden, wait};
 
 use super::fixture::{GET_IGNORE, HttpFixture, without_cors};

@@ -7,7 +7,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::{assert_contains, wait};
 
 use super::fixture::{GET_IGNORE, HttpFixture, body_of};

@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::http::Connection;
 
 use super::fixture::{GET_IGNORE, HttpFixture, assert_served, assert_status};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::sockopt::set_socket_recv_buffer_size;
 use solder_base::tls::{ClientPolicy, Trust};
-use solder_server::http::{CertificateSlot, Limits, Listener, Options};
+use solder_http::{CertificateSlot, Limits, Listener, Options};
 use test_support::http::raw_header;
 use test_support::{assert_contains, wait};
 

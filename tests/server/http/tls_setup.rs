@@ -6,7 +6,7 @@ use std::sync::{Arc, RwLock};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use solder_base::tls::{ClientPolicy, FIXED_CLOCK, ServerTlsSettings, Trust};
-use solder_server::http::CertificateSlot;
+use solder_http::CertificateSlot;
 use test_support::http::RESPONSE_TIMEOUT;
 
 pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use async_tungstenite::tungstenite::{self, Error, Message, WebSocket};
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::http::Connection;
 
 use super::fixture::{HttpFixture, assert_status, without_cors};

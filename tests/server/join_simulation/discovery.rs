@@ -10,13 +10,13 @@
 
 use std::sync::Arc;
 
+use solder_api::discovery::{Registry, Token};
 use solder_base::types::{
     ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
-use solder_core::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store};
-use solder_node::join::{RegisteredBoard, Registrations};
-use solder_server::api::discovery::{Registry, Token};
+use solder_cluster::join::{RegisteredBoard, Registrations};
+use solder_raft_store::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store};
 
 const TOKEN_BYTES: [u8; 16] = [0xab; 16];
 /// `TOKEN_BYTES` in hex, as it appears in the URL.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use solder_core::store::{
+use solder_raft_store::store::{
     Backend, CopyCheck, Lmdb, LmdbOptions, SimBackend, Snapshot, StoreError, TxnBody, Usage,
 };
 use tempfile::TempDir;

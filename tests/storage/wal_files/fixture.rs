@@ -19,7 +19,9 @@ use fastrand::Rng;
 use solder_base::types::{
     Command, Entry, EntryId, Index, Membership, Payload, ProposalId, PutRequest,
 };
-use solder_core::wal::{Options, Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError};
+use solder_raft_store::wal::{
+    Options, Record, Recovered, StoreCheckpoint, Wal, WalDirectory, WalError,
+};
 use tempfile::TempDir;
 use test_support::Cli;
 use test_support::wal::{

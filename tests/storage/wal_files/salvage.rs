@@ -15,7 +15,7 @@ use rustix::fs::{FlockOperation, flock};
 use solder_base::types::{
     Entry, EntryId, Membership, MembershipChange, NodeId, Payload, ProposalId,
 };
-use solder_core::wal::Record;
+use solder_raft_store::wal::Record;
 use test_support::wal::{MEMBER, members, options, write_and_sync};
 use test_support::{assert_contains, golden};
 

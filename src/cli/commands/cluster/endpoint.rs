@@ -19,7 +19,7 @@ use solder_client::rpc::{
     AlarmMember, AlarmRequest, Condition, HashKVRequest, HashKVResponse, RangeRequest, RelayAction,
     StatusResponse,
 };
-use solder_node::startup;
+use solder_cluster::startup;
 
 use super::targets::{self, Target, TargetError};
 use crate::output::print::{EndpointHealth, HealthFailure};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use solder_base::tls::sha256;
 use solder_client::client::Client;
 use solder_client::rpc::KnownMembersResponse;
-use solder_node::access::AccessUrl;
+use solder_cluster::access::AccessUrl;
 
 use crate::support::login::{Login, endpoints};
 use crate::support::prompt;

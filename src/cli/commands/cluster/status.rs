@@ -3,11 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use solder_api::summarize;
 use solder_base::input::natural_order;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{Condition, conditions};
-use solder_edge::services::SingletonState;
-use solder_server::api::summarize;
+use solder_services::SingletonState;
 
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status};

@@ -14,7 +14,7 @@ use std::fmt::Display;
 use solder_base::input::{Url, natural_order};
 use solder_client::client::{Client, ClientError, Endpoint, ErrorKind};
 use solder_client::rpc::{Member, RelayAction, RelayRequest, RelayResponse, ResponseHeader};
-use solder_node::board;
+use solder_cluster::board;
 
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, Format, Session};

@@ -16,7 +16,7 @@ use solder_client::rpc::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, Permission, PermissionType,
     UserAddOptions,
 };
-use solder_node::access::{CONSOLE, prove_console, withdraw_console};
+use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::error::needs_login;
 use crate::support::{prompt, systemd};

@@ -8,8 +8,8 @@
 //!   off vent        a command keeps the output off
 //! ```
 
-use solder_edge::devices::GuardFile;
-use solder_server::config::{Flags, ProgramSettings, Sources};
+use solder_config::{Flags, ProgramSettings, Sources};
+use solder_devices::GuardFile;
 
 use super::server_settings;
 use crate::support::systemd::config_copy::ConfigCopy;

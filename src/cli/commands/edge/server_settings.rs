@@ -5,7 +5,7 @@
 //! the file. The copy is *incomplete* if a wrapper starts the server, because the server's flags
 //! and environment are then unknown.
 
-use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
+use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
 
 use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::support::systemd::next_start;
@@ -16,7 +16,7 @@ use crate::{CliError, CliResult};
 pub(super) fn of_selected_server(flags: &Flags) -> CliResult<ProgramSettings> {
     let is_outside_service = config_copy::own_invocation().is_none();
     let selects_other_server =
-        is_outside_service && config::has_explicit_settings(flags, &HostInfo::detect()?);
+        is_outside_service && solder_config::has_explicit_settings(flags, &HostInfo::detect()?);
 
     let copy = ConfigCopy::current();
     if selects_other_server {

@@ -3,8 +3,8 @@
 use std::env::consts::{ARCH, OS};
 use std::ffi::{OsStr, OsString};
 
-use solder_server::api::SERVER_VERSION;
-use solder_server::config::Dialect;
+use solder_api::SERVER_VERSION;
+use solder_config::Dialect;
 
 /// etcd has no command `serve`, so `etcd serve` was written for an older Solder. It means the same
 /// as `solder serve`, so that an upgrade neither moves the data directory nor admits more clients.

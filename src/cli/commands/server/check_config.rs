@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _};
 use clap::Args;
 use serde::{Serialize, Serializer, ser};
 use solder_base::logging::hide_secrets;
-use solder_server::config::{self, Dialect, Flags, Settings};
+use solder_config::{Dialect, Flags, Settings};
 use toml::de::DeTable;
 
 use crate::support::systemd;
@@ -84,7 +84,7 @@ pub(crate) fn run(
     }
 
     let context = systemd::settings::config_context(&flags)?;
-    let (settings, text) = config::check_with_settings(&flags, &context)?;
+    let (settings, text) = solder_config::check_with_settings(&flags, &context)?;
 
     let printable = |warning: &String| hide_secrets(warning).replace('\n', " ");
     let report = ConfigReport {
@@ -107,7 +107,7 @@ pub(crate) fn run(
 pub(super) fn warn_of_missing_hardware() -> CliResult {
     let flags = Flags::default();
     let context = systemd::settings::config_context(&flags)?;
-    let (settings, _) = config::check_with_settings(&flags, &context)?;
+    let (settings, _) = solder_config::check_with_settings(&flags, &context)?;
 
     for warning in hardware_warnings(&settings) {
         errln!("Warning: {}", hide_secrets(&warning));
@@ -119,7 +119,7 @@ pub(super) fn warn_of_missing_hardware() -> CliResult {
 /// starts anyway, and the config may be meant for another machine.
 #[cfg(feature = "gpio")]
 fn hardware_warnings(settings: &Settings) -> Vec<String> {
-    let problems = settings.devices.iter().flat_map(solder_edge::devices::check_hardware);
+    let problems = settings.devices.iter().flat_map(solder_devices::check_hardware);
     problems.map(|problem| problem.to_string()).collect()
 }
 

@@ -10,7 +10,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use solder_server::config::{HostInfo, ProgramSettings, Sources};
+use solder_config::{HostInfo, ProgramSettings, Sources};
 
 use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
 use crate::support::systemd::{Unit, exec_start, next_start};
@@ -177,7 +177,7 @@ fn without_shared_devices(
 #[cfg(feature = "gpio")]
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
     use solder_daemon::abandoned_outputs;
-    use solder_edge::devices::Marker;
+    use solder_devices::Marker;
 
     // The socket leads to the systemd unit that runs device programs. Without it, they would be
     // children of this process, and run as root.
@@ -185,8 +185,7 @@ fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
         return;
     };
 
-    let results =
-        solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
+    let results = solder_devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir);
     for (name, result) in results {
         // The server takes over a redefined output, and reports its failures.
         let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));

@@ -1,8 +1,8 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
 use solder_base::logging::hide_secrets;
+use solder_config::{HostInfo, Settings, Sources};
 use solder_daemon::reload::Hooks;
-use solder_server::config::{self, HostInfo, Settings, Sources};
 
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
@@ -12,7 +12,7 @@ use crate::{CliError, CliResult};
 /// with that process.
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
-pub(crate) fn run(flags: &config::Flags) -> CliResult {
+pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
     solder_daemon::signals::remember_hangups();
 
     if let Ok(parent) = std::env::var(PARENT_PID_VAR) {
@@ -33,7 +33,7 @@ pub(crate) fn run(flags: &config::Flags) -> CliResult {
 
 /// Loads the settings, and makes sure that whatever acts for this server has the same
 /// configuration.
-fn prepare(flags: &config::Flags) -> CliResult<(Settings, Sources)> {
+fn prepare(flags: &solder_config::Flags) -> CliResult<(Settings, Sources)> {
     let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
     let settings = sources.settings()?;
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use solder_client::rpc;
-use solder_core::snapshot;
+use solder_raft_store::snapshot;
 
 pub(crate) use self::rows::time_left;
 use crate::{CliError, CliResult, Status, go};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use solder_base::types::{Bytes, limits};
 use solder_client::rpc::proto::Malformed;
-use solder_core::snapshot::SnapshotError;
+use solder_raft_store::snapshot::SnapshotError;
 
 use super::records::RECORD_BYTES_MAX;
 

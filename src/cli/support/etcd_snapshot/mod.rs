@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{AuthState, ClusterId, EntryId, Membership, Revision, USERS_ROW};
-use solder_core::snapshot::{
+use solder_raft_store::snapshot::{
     self, Block, BlockSource, Head, SnapshotError, SnapshotExtract, SnapshotSummary,
 };
 

@@ -9,7 +9,7 @@
 
 use solder_base::types::{KeyRev, LeaseId, Revision, is_private, limits};
 use solder_client::rpc::{KeyValue, proto};
-use solder_core::store::RevRecord;
+use solder_raft_store::store::RevRecord;
 
 use super::error::ImportError::{self, Damaged};
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use solder_base::types::{AuthState, LeaseId, Revision, limits};
 use solder_client::rpc::proto::{self, Wire};
-use solder_core::store::Lease;
+use solder_raft_store::store::Lease;
 
 use super::auth::AuthBuilder;
 use super::bbolt::{Cursor, Database, Row};

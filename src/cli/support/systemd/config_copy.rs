@@ -18,7 +18,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use solder_base::system::{create_private, if_exists, with_suffix, write_atomic};
-use solder_server::config::Sources;
+use solder_config::Sources;
 
 pub(crate) const RUNTIME_FILE: &str = "/run/solder-config.json";
 const DURABLE_FILE: &str = "/etc/solder/.last-start.json";

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::Path;
 
-use solder_node::join::JoinUrl;
-use solder_server::config::{Flags, Key};
+use solder_cluster::join::JoinUrl;
+use solder_config::{Flags, Key};
 
 use super::{UNIT, systemctl};
 

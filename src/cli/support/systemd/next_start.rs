@@ -1,6 +1,6 @@
 //! Reads the configuration that `solder.service` would have if it started now.
 
-use solder_server::config::{Flags, Sources};
+use solder_config::{Flags, Sources};
 
 use super::exec_start;
 use super::settings::config_context;

@@ -8,7 +8,7 @@ use futures_lite::StreamExt as _;
 use futures_lite::future::or;
 use solder_base::system::local_server;
 use solder_client::client::{Client, ClientError, Endpoint, Options};
-use solder_server::config::Settings;
+use solder_config::Settings;
 
 use super::deadline::{Deadline, NotReady};
 use super::{Restart, SystemctlError, Unit, UnitState};

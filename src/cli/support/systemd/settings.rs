@@ -6,8 +6,8 @@ use std::{fs, io};
 
 use solder_base::input::{self, TextError};
 use solder_base::system::if_exists;
-use solder_node::board::is_in_use;
-use solder_server::config::{self, ConfigError, Flags, HostInfo, Settings, Sources};
+use solder_cluster::board::is_in_use;
+use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
 
 use super::Unit;
 use super::config_copy::ConfigCopy;
@@ -39,7 +39,9 @@ pub(crate) enum SettingsError {
 pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, SettingsError> {
     let current = HostInfo::detect()?;
     match Unit::find() {
-        Some(unit) if !config::has_explicit_settings(flags, &current) => unit.config_context(),
+        Some(unit) if !solder_config::has_explicit_settings(flags, &current) => {
+            unit.config_context()
+        }
         _ => Ok(current),
     }
 }
@@ -50,7 +52,7 @@ pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
 
     // The config file may have been edited since the service started. So prefer the copy that was
     // saved at that start, if a server still has its data directory locked.
-    if !config::has_explicit_settings(&flags, &HostInfo::detect()?)
+    if !solder_config::has_explicit_settings(&flags, &HostInfo::detect()?)
         && let Some(copy) = ConfigCopy::current()
         && let Ok(running) = copy.sources.program_settings()
         && is_in_use(&running.data_dir)
@@ -58,7 +60,7 @@ pub(crate) fn data_dir() -> Result<PathBuf, SettingsError> {
         return Ok(running.data_dir);
     }
 
-    let settings = config::resolve(&flags, &config_context(&flags)?)?;
+    let settings = solder_config::resolve(&flags, &config_context(&flags)?)?;
     Ok(settings.data_dir)
 }
 
@@ -74,7 +76,7 @@ impl Unit {
 
     /// Loads the service's settings.
     pub(crate) fn settings(&self) -> Result<Settings, SettingsError> {
-        Ok(config::resolve(&Flags::default(), &self.config_context()?)?)
+        Ok(solder_config::resolve(&Flags::default(), &self.config_context()?)?)
     }
 
     /// Reads the config files in the service's environment.

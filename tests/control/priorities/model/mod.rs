@@ -18,7 +18,7 @@ mod table;
 
 use std::time::Duration;
 
-use solder_control::device::{Action, Level, OutputRules};
+use solder_device_logic::{Action, Level, OutputRules};
 
 pub(crate) use self::table::{Prediction, Row};
 use super::commands::Commands;

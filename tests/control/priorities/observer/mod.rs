@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use solder_base::types::Bytes;
-use solder_control::device::controller::is_relevant;
-use solder_control::device::{KeyRow, OutputRules};
+use solder_device_logic::controller::is_relevant;
+use solder_device_logic::{KeyRow, OutputRules};
 
 use self::reports::{Batch, RemoteDevice, remote_devices};
 use super::logic::{Fact, Maybe, No, Yes};

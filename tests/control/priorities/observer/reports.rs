@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use solder_base::types::Bytes;
-use solder_control::device::controller::ConfirmedReports;
-use solder_control::device::{KeyRow, Report};
+use solder_device_logic::controller::ConfirmedReports;
+use solder_device_logic::{KeyRow, Report};
 
 use super::Observer;
 use crate::priorities::settings::{

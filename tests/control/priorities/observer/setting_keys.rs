@@ -8,7 +8,7 @@
 use std::mem;
 
 use solder_base::types::Bytes;
-use solder_control::device::KeyRow;
+use solder_device_logic::KeyRow;
 
 use super::Observer;
 use crate::priorities::logic::Maybe;

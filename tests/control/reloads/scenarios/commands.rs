@@ -6,8 +6,8 @@
 //! degrees). The hall has the output `lamp` and the input `switch` (off). `on_count` is how often
 //! an output has gone on.
 
-use solder_control::device::controller::Role;
-use solder_control::device::{Failure, Level, OutputRules};
+use solder_device_logic::controller::Role;
+use solder_device_logic::{Failure, Level, OutputRules};
 
 use super::{pair_pumping_for_40s, pair_with_pump};
 use crate::board_pair::{SHED, plain_output};

@@ -5,7 +5,7 @@
 //! degrees). The hall has the output `lamp` and the input `switch` (off). `allow_only_while` sets a
 //! *limit*, which keeps an output off unless its condition is known to be true.
 
-use solder_control::device::Level;
+use solder_device_logic::Level;
 
 use super::pair_with_pump;
 use crate::board_pair::{HALL, INPUT, SHED, plain_output};

@@ -11,8 +11,8 @@ mod safety;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_control::device::controller::{Reconfiguration, Retirement, Role};
-use solder_control::device::{Level, OutputRules};
+use solder_device_logic::controller::{Reconfiguration, Retirement, Role};
+use solder_device_logic::{Level, OutputRules};
 
 use crate::board_pair::{BoardPair, HALL, INPUT, SHED, plain_output, sensor};
 use crate::time::secs;

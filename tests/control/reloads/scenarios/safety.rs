@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use solder_control::device::controller::{Retirement, Role};
-use solder_control::device::{Blocked, Failure, Interlock, Level, OutputRules};
+use solder_device_logic::controller::{Retirement, Role};
+use solder_device_logic::{Blocked, Failure, Interlock, Level, OutputRules};
 
 use super::{pair_pumping_for_40s, pair_with_pump};
 use crate::board_pair::{DRIVER_ERROR, SHED, failsafe, plain_output};

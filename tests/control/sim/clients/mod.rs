@@ -14,8 +14,8 @@ mod remote;
 use std::time::Duration;
 
 use solder_base::types::{Bytes, LeaseId, TxnRequest};
-use solder_control::device::txn::put;
-use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome};
+use solder_device_logic::txn::put;
+use solder_device_logic::{Action, DeviceName, KeyPart, Level, Outcome};
 
 use self::remote::RemoteClient;
 use super::cluster::NO_RESERVE;

@@ -11,9 +11,9 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnOp};
-use solder_control::device::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
-use solder_control::device::txn::{delete, if_unchanged, put};
-use solder_control::device::{Failure, KeyPart, Level, Outcome, Report};
+use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
+use solder_device_logic::txn::{delete, if_unchanged, put};
+use solder_device_logic::{Failure, KeyPart, Level, Outcome, Report};
 
 use super::{Command, CommandId};
 use crate::sim::{BoardId, World};

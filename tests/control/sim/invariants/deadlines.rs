@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Action, Level, Trigger, UNKNOWN};
+use solder_device_logic::{Action, Level, Trigger, UNKNOWN};
 
 use super::Invariant;
 use crate::sim::board::{HEALTHY_SENSOR, HOLD_TIME, SENSOR_INTERVAL, SimOutput};

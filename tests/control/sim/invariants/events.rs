@@ -10,7 +10,7 @@
 //! `command_identified_by` can trace a driver call back to its command.
 
 use solder_base::types::{TxnOp, TxnRequest};
-use solder_control::device::{Action, DeviceName, KeyPart, Level, Outcome};
+use solder_device_logic::{Action, DeviceName, KeyPart, Level, Outcome};
 
 use super::Invariant;
 use crate::sim::board::SimOutput;

@@ -7,7 +7,7 @@
 //! publishes a device's state. The input `meter` changes 20 times a second, so its board must
 //! *throttle* its reports to stay within a daily budget of bytes.
 
-use solder_control::device::{Action, Level, Report};
+use solder_device_logic::{Action, Level, Report};
 
 use super::Invariant;
 use crate::sim::process::REPORT_BYTES_PER_DAY;

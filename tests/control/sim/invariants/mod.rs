@@ -21,7 +21,7 @@ mod final_state;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use solder_control::device::IfUnknown;
+use solder_device_logic::IfUnknown;
 
 use super::board::SimWire;
 use super::clients::Command;

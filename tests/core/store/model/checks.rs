@@ -11,7 +11,7 @@
 use solder_base::types::{
     Bytes, DeleteOutcome, Error, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome, RangeAt,
 };
-use solder_core::store::{RangeCursor, ReadError, RevRecord, Store, check_range};
+use solder_raft_store::store::{RangeCursor, ReadError, RevRecord, Store, check_range};
 
 use super::driver::Driver;
 use super::faulty_store::FaultyStore;

@@ -9,7 +9,9 @@
 use std::sync::Arc;
 
 use solder_base::types::{Bugs, Index};
-use solder_core::store::{Backend, Fault, LmdbOptions, Options, SimBackend, Store, StoreError};
+use solder_raft_store::store::{
+    Backend, Fault, LmdbOptions, Options, SimBackend, Store, StoreError,
+};
 use tempfile::TempDir;
 
 use super::generator::Generator;

@@ -8,8 +8,8 @@
 //! so their expected values are read from real stores, without interruption, when the reads start.
 
 use solder_base::types::RangeAt;
-use solder_core::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
-use solder_core::store::{
+use solder_raft_store::snapshot::{SnapshotCursor, SnapshotScope, next_chunk};
+use solder_raft_store::store::{
     HashCursor, PinId, RangeCursor, RangeTotals, RevRecord, RevisionHash, SliceLimits, Store,
     check_range,
 };

@@ -13,7 +13,9 @@ use solder_base::types::{
     AlarmRequest, DeleteOutcome, KeyRange, KeyRev, LeaseId, OpOutcome, Outcome, PutOutcome,
     RangeAt, Revision, TxnOutcome,
 };
-use solder_core::store::{Lease, RangeCursor, RevRecord, RevisionHash, SliceLimits, Store, Table};
+use solder_raft_store::store::{
+    Lease, RangeCursor, RevRecord, RevisionHash, SliceLimits, Store, Table,
+};
 
 use super::ScriptResult;
 use crate::store::fixture::{LIMITS, StoreFixture, hash_at};

@@ -20,7 +20,7 @@ mod sample;
 
 use std::ops::Range;
 
-use solder_core::wal::{Recovered, Slot, WalError};
+use solder_raft_store::wal::{Recovered, Slot, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BATCH_HEADER_BYTES, BLOCK, Model};
 

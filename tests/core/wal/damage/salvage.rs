@@ -9,7 +9,7 @@
 //! returns `None` once no damage is left.
 
 use fastrand::Rng;
-use solder_core::wal::{SalvagePlan, WalError};
+use solder_raft_store::wal::{SalvagePlan, WalError};
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{Model, SEGMENT_HEADERS_BYTES};
 

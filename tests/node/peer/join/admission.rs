@@ -7,7 +7,7 @@
 //! request and returns `handler.response`. A `Welcome` response admits the board as member 2.
 
 use solder_base::types::Bytes;
-use solder_node::peer::{
+use solder_peer::{
     Frame, Greeting, JoinErrorKind, JoinFrame, JoinRequest, JoinResponse, PeerRejection, PeerUrl,
     Purpose, TlsIdentity,
 };

@@ -15,7 +15,7 @@ use std::fs;
 use futures_lite::future::zip;
 use solder_base::secret::Secret;
 use solder_base::types::Bytes;
-use solder_node::peer::{
+use solder_peer::{
     JoinCredentials, JoinError, JoinErrorKind, JoinFrame, JoinResponse, JoinVerifier, PeerUrl,
     ProofRejection,
 };

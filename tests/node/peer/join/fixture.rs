@@ -13,7 +13,7 @@ use std::time::Duration;
 use ring::hmac;
 use solder_base::secret::Secret;
 use solder_base::types::{Bytes, ClusterId, NodeId};
-use solder_node::peer::{
+use solder_peer::{
     Frame, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
     JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options, PeerUrl,
     Purpose,

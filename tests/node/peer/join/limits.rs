@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use solder_node::peer::{JoinErrorKind, JoinFrame, JoinRequest, Limits};
+use solder_peer::{JoinErrorKind, JoinFrame, JoinRequest, Limits};
 use test_support::golden;
 use test_support::wait::{TIMEOUT, until_async};
 

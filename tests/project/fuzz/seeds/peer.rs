@@ -6,12 +6,12 @@ use solder_base::types::{
     Bytes, ClusterId, Command, EntryId, Index, KeyRev, MemberRow, NodeId, ProcessStart, ProposalId,
     Term,
 };
-use solder_core::raft::{Envelope, Message, PeerMemory};
-use solder_core::replica::{PeerMessage, TransferMessage, TransferSession};
-use solder_node::peer::{
+use solder_peer::{
     CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, Greeting, JoinFrame, JoinRequest, JoinResponse,
     ListedMember, MemberList, PeerRejection, ProofRejection, Purpose,
 };
+use solder_raft_store::raft::{Envelope, Message, PeerMemory};
+use solder_raft_store::replica::{PeerMessage, TransferMessage, TransferSession};
 
 use super::{Seed, store};
 

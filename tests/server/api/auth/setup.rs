@@ -5,8 +5,7 @@
 //! token from `log_in`, or the result of `basic`.
 
 use serde_json::{Value, json};
-use solder_node::auth;
-use solder_server::api;
+use solder_cluster::auth;
 use test_support::client::b64;
 use test_support::http::Response;
 
@@ -22,7 +21,7 @@ pub(super) fn fast_auth() -> auth::Options {
 }
 
 pub(super) fn server_with_auth_options(auth: auth::Options) -> ApiFixture {
-    ApiFixture::with_options(api::Options { auth, ..api::Options::default() })
+    ApiFixture::with_options(solder_api::Options { auth, ..solder_api::Options::default() })
 }
 
 /// Adds the users `root` and `alice`, and enables authentication. Alice has the role `limited`,

@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::json;
 use solder_base::secret::Secret;
 use solder_base::tls::{ClientPolicy, Trust};
-use solder_node::auth::{self, JwtKeys};
+use solder_cluster::auth::{self, JwtKeys};
 use test_support::client::b64;
 use test_support::golden;
 use test_support::http::Response;

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use solder_client::rpc::{self, proto};
-use solder_server::http::Limits;
+use solder_http::Limits;
 use test_support::assert_contains;
 
 use super::client::{Call, GrpcClient, Status, code, frame, run};

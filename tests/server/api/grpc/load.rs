@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use http::Request;
 use solder_client::rpc::{self, RequestOp};
-use solder_server::http::Limits;
+use solder_http::Limits;
 
 use super::client::{GrpcClient, Status, code, run, spawn};
 use super::requests::{

@@ -6,7 +6,6 @@
 //! `/_solder0`. A request for only private keys is denied, and a wider range skips them.
 
 use serde_json::{Value, json};
-use solder_server::api;
 use test_support::assert_contains;
 use test_support::client::{b64, unb64};
 
@@ -77,7 +76,7 @@ fn requests_for(path: &str) -> Vec<(Value, u16)> {
 
 #[test]
 fn calls_that_take_keys_cannot_reach_private_keys() {
-    for path in api::paths() {
+    for path in solder_api::paths() {
         let requests = requests_for(path);
         if requests.is_empty() {
             continue;

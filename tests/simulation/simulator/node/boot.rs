@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{ClusterId, NodeId, StartHistory};
-use solder_core::replica::{Replica, boot};
-use solder_core::store::{Store, StoreError};
-use solder_core::wal::{self, Record, Recovered, Wal, WalError};
+use solder_raft_store::replica::{Replica, boot};
+use solder_raft_store::store::{Store, StoreError};
+use solder_raft_store::wal::{self, Record, Recovered, Wal, WalError};
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 

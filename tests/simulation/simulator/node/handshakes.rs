@@ -11,8 +11,8 @@
 //! a real server, which keeps the memories and sends them.
 
 use solder_base::types::{NodeId, ProcessStart, Term};
-use solder_core::raft::PeerMemory;
-use solder_core::replica::{Event, PeerMessage};
+use solder_raft_store::raft::PeerMemory;
+use solder_raft_store::replica::{Event, PeerMessage};
 
 use super::NodeProcess;
 use crate::simulator::queue::SimEvent;

@@ -35,9 +35,9 @@ mod wal;
 use std::collections::{BTreeMap, VecDeque};
 
 use solder_base::types::{Membership, NodeId, ProcessStart, StartHistory};
-use solder_core::raft::{self, PeerMemory, Role};
-use solder_core::replica::{Event, Replica, TransferDone};
-use solder_core::store::Store;
+use solder_raft_store::raft::{self, PeerMemory, Role};
+use solder_raft_store::replica::{Event, Replica, TransferDone};
+use solder_raft_store::store::Store;
 use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::raft_safety::RaftState;
 use test_support::sim_disk::{Faults, SimDisk};

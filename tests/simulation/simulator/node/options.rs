@@ -4,7 +4,7 @@
 //! real server, so that a run of a few seconds reaches them.
 
 use solder_base::types::NodeId;
-use solder_core::{raft, replica, store};
+use solder_raft_store::{raft, replica, store};
 
 use crate::simulator::config::TinyFlushes;
 use crate::simulator::simulation::Simulation;

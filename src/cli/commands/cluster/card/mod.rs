@@ -23,7 +23,7 @@ use serde::Serialize;
 use solder_base::input;
 use solder_base::system::{if_exists, rename_durably};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
-use solder_server::config::{self, Flags, HostInfo, Settings, Sources};
+use solder_config::{Flags, HostInfo, Settings, Sources};
 
 use crate::output::print::time_left;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
@@ -129,7 +129,7 @@ pub(super) async fn prepare(
 
 /// Writes the config file with the invite URL, and the hooks that install the package.
 fn write_invitation(card: &Path, config: &str, url: &str, hooks: &[(&str, String)]) -> CliResult {
-    let config = config::with_setting(config.as_bytes(), "discovery", url)?;
+    let config = solder_config::with_setting(config.as_bytes(), "discovery", url)?;
     write(card, CONFIG, config.as_bytes())?;
 
     // The hooks come last. A board that installed the package without a config file would start its
@@ -180,8 +180,8 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
         Some(path) => fs::read(path).map_err(|error| CliError::file(path, &error))?,
         None => Vec::new(),
     };
-    let text = config::with_setting(&original, "name", &settings.name)?;
-    let text = config::with_setting(text.as_bytes(), "discovery", &placeholder)?;
+    let text = solder_config::with_setting(&original, "name", &settings.name)?;
+    let text = solder_config::with_setting(text.as_bytes(), "discovery", &placeholder)?;
     Ok((text, settings))
 }
 

@@ -4,7 +4,6 @@
 mod new;
 
 use clap::{Args, Subcommand};
-use solder_server::config;
 
 use crate::{CliError, CliResult, GlobalArgs, Session};
 
@@ -74,7 +73,7 @@ pub(crate) fn run(command: DiscoveryCommand, globals: GlobalArgs) -> CliResult {
 }
 
 fn serve(args: DiscoveryServeArgs) -> CliResult {
-    let flags = config::Flags::for_discovery([
+    let flags = solder_config::Flags::for_discovery([
         ("listen-client-urls", args.listen_client_urls),
         ("advertise-client-urls", args.advertise_client_urls),
         ("listen-metrics-urls", args.listen_metrics_urls),
@@ -84,6 +83,6 @@ fn serve(args: DiscoveryServeArgs) -> CliResult {
         ("log-level", args.log_level),
         ("log-format", args.log_format),
     ]);
-    let settings = config::load(&flags)?;
+    let settings = solder_config::load(&flags)?;
     Ok(solder_daemon::serve_discovery(settings)?)
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
-use solder_node::board;
+use solder_cluster::board;
 
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, values};
 

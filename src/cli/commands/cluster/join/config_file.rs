@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use solder_node::join::JoinUrl;
-use solder_server::config::{self, Flags, Item, Settings, Sources};
+use solder_cluster::join::JoinUrl;
+use solder_config::{Flags, Item, Settings, Sources};
 
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_edit::{FileEdit, require_permission};
@@ -82,7 +82,7 @@ impl ConfigFiles<'_> {
         let path = existing.map_or(&self.main_file, |definition| &definition.path);
 
         let original = self.sources.content(path).unwrap_or_default();
-        let text = config::with_setting(original, key, value)
+        let text = solder_config::with_setting(original, key, value)
             .map_err(|error| CliError::other(format!("{}: {error}", path.display())))?;
         self.sources.set_content(path, Some(text.as_bytes()));
         self.changed.insert(path.clone());

@@ -7,7 +7,7 @@
 //!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
-//! The join protocol is in `solder_node::join`. The server runs it at every start while
+//! The join protocol is in `solder_cluster::join`. The server runs it at every start while
 //! `discovery` is set.
 
 mod config_file;
@@ -16,9 +16,9 @@ mod wait;
 
 use clap::Args;
 use serde::Serialize;
-use solder_node::board;
-use solder_node::join::{Discovery, JoinUrl};
-use solder_server::config::Settings;
+use solder_cluster::board;
+use solder_cluster::join::{Discovery, JoinUrl};
+use solder_config::Settings;
 
 use self::config_file::ConfigFiles;
 use self::error::JoinError;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, MemberListResponse, conditions};
-use solder_node::join::Discovery;
-use solder_server::config::Settings;
+use solder_cluster::join::Discovery;
+use solder_config::Settings;
 
 use super::error::JoinError;
 use crate::CliError;

@@ -18,7 +18,7 @@
 //! revoked.
 
 use solder_base::types::{AuthState, ROOT};
-use solder_node::startup::{BackupRelation, InheritedTokens, Predecessor};
+use solder_cluster::startup::{BackupRelation, InheritedTokens, Predecessor};
 
 use super::backup::Backup;
 use super::tokens;

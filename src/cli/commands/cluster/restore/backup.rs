@@ -3,10 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use solder_base::types::is_private;
-use solder_core::snapshot::{self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract};
-use solder_edge::services::SERVICES_PREFIX;
-use solder_node::board::Options;
-use solder_node::startup::{self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin};
+use solder_cluster::board::Options;
+use solder_cluster::startup::{
+    self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
+};
+use solder_raft_store::snapshot::{
+    self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract,
+};
+use solder_services::SERVICES_PREFIX;
 
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use crate::{CliResult, progress};

@@ -9,9 +9,9 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::AuthState;
-use solder_edge::services::{Instance, InstanceId, parse_instance_key};
-use solder_node::startup::{ClusterSummary, InheritedTokens};
-use solder_server::config::Settings;
+use solder_cluster::startup::{ClusterSummary, InheritedTokens};
+use solder_config::Settings;
+use solder_services::{Instance, InstanceId, parse_instance_key};
 
 use super::access::CurrentData;
 use super::backup::{Backup, BackupFile};

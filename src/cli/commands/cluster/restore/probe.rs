@@ -10,11 +10,11 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
 use solder_base::types::MemberRow;
-use solder_node::board;
-use solder_node::peer::{
+use solder_cluster::board;
+use solder_config::Settings;
+use solder_peer::{
     ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
 };
-use solder_server::config::Settings;
 
 use crate::CliResult;
 

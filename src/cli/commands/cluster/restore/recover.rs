@@ -17,10 +17,10 @@ use clap::Args;
 use serde::Serialize;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
+use solder_cluster::startup::Predecessor;
+use solder_cluster::{board, startup};
+use solder_config::Settings;
 use solder_daemon::member_options;
-use solder_node::startup::Predecessor;
-use solder_node::{board, startup};
-use solder_server::config::Settings;
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
 use super::service::{poll_serving, require_root, roll_back};

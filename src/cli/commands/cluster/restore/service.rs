@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
-use solder_node::board;
+use solder_cluster::board;
 
 use crate::support::data_dir::{Owner, Replacement};
 use crate::support::error::needs_login;

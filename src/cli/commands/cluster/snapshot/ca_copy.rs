@@ -13,10 +13,10 @@
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, ClusterId, Index, hex};
-use solder_core::snapshot;
-use solder_node::board;
-use solder_node::member::CaBackup;
-use solder_node::startup::ClusterSummary;
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
+use solder_cluster::startup::ClusterSummary;
+use solder_raft_store::snapshot;
 
 use crate::support::systemd;
 use crate::{CliError, CliResult};

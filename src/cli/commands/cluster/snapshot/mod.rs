@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::types::ClusterId;
-use solder_core::snapshot::{self, SnapshotError};
+use solder_cluster::startup;
+use solder_cluster::startup::InheritedTokens;
+use solder_config::{ConfigError, ConflictError, Settings};
 use solder_daemon::member_options;
-use solder_node::startup;
-use solder_node::startup::InheritedTokens;
-use solder_server::config::{self, ConfigError, ConflictError, Settings};
+use solder_raft_store::snapshot::{self, SnapshotError};
 
 pub(crate) use self::save::SnapshotSaveArgs;
 use super::restore::backup::Backup;
@@ -156,7 +156,7 @@ fn status(file: &Path, session: &Session) -> CliResult {
 /// Loads the settings that `serve` would use, including variables and a configuration file.
 fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError> {
     let load = |peer_auto_tls: Option<String>| {
-        config::load(&config::Flags::from_pairs([
+        solder_config::load(&solder_config::Flags::from_pairs([
             ("data-dir", args.data_dir.clone()),
             ("name", args.name.clone()),
             ("initial-cluster", args.initial_cluster.clone()),

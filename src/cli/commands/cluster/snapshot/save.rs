@@ -14,8 +14,8 @@ use solder_base::signal::within;
 use solder_base::system::{create_temporary, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_client::rpc::SnapshotResponse;
-use solder_core::snapshot::{self, SnapshotScope};
-use solder_edge::services::SERVICES_FILE;
+use solder_raft_store::snapshot::{self, SnapshotScope};
+use solder_services::SERVICES_FILE;
 
 use super::ca_copy;
 use crate::{

@@ -7,7 +7,7 @@
 use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
-use solder_control::device::{AutomationStatus, DeviceState, KeyPart, Overview};
+use solder_device_logic::{AutomationStatus, DeviceState, KeyPart, Overview};
 
 use super::list::filter_board;
 use super::output_key::OutputKey;

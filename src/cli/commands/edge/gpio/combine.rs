@@ -5,7 +5,7 @@
 
 use clap::Args;
 use serde::{Serialize, Serializer};
-use solder_control::device::{Combine, DeviceName, KeyPart, Overview};
+use solder_device_logic::{Combine, DeviceName, KeyPart, Overview};
 
 use super::output_key::OutputKey;
 use super::{lookup, output_state, rejected, requests, require_current_server};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::types::{KeyRange, KeyRev, LeaseId};
 use solder_client::rpc::KeyValue;
-use solder_control::device::{
+use solder_device_logic::{
     Command, DEVICES, DeviceName, DeviceRegistry, KeyPart, KeyRow, Overview, Report, parse_level,
 };
 

@@ -1,7 +1,7 @@
 //! The `--while` conditions of rules and limits. The type of one condition is `Gate`.
 
 use clap::Args;
-use solder_control::device::{DeviceName, Gate, Overview};
+use solder_device_logic::{DeviceName, Gate, Overview};
 
 use super::lookup;
 use crate::CliResult;

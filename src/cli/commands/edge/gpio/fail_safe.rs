@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use serde::Serialize;
-use solder_control::device::Level;
-use solder_edge::devices::{
+use solder_cluster::board::is_in_use;
+use solder_config::{Flags, ProgramSettings};
+use solder_device_logic::Level;
+use solder_devices::{
     DeviceSettings, HardwareError, HardwareKind, drive_named_to_safe_levels, drive_to_safe_levels,
 };
-use solder_node::board::is_in_use;
-use solder_server::config::{Flags, ProgramSettings};
 
 use crate::commands::edge::{guards, server_settings};
 use crate::commands::server::crash;

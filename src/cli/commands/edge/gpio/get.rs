@@ -1,7 +1,7 @@
 //! `gpio get`: prints the state of one device.
 
 use serde::Serialize;
-use solder_control::device::{DeviceName, DeviceState, Health};
+use solder_device_logic::{DeviceName, DeviceState, Health};
 
 use super::{lookup, numeric_value, own_board, with_unit};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
-use solder_control::device::{
+use solder_device_logic::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, KeyPart, Limit, Overview,
     Priority,
 };

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
 use solder_base::input::natural_order;
-use solder_control::device::controller::STARTUP_CAUSE;
-use solder_control::device::{
+use solder_device_logic::controller::STARTUP_CAUSE;
+use solder_device_logic::{
     BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
 };
 

@@ -35,8 +35,8 @@ mod wire;
 use std::time::Duration;
 
 use clap::Subcommand;
-use solder_control::device::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
-use solder_edge::devices::{parse_device_name, resolve_device};
+use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
+use solder_devices::{parse_device_name, resolve_device};
 
 use self::automations::{ListArgs, RulesCommand, WiresCommand};
 use self::response::{CancelReport, PressReport};

@@ -5,7 +5,7 @@
 
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::{RequestOp, TxnRequest};
-use solder_control::device::{DeviceName, KeyPart};
+use solder_device_logic::{DeviceName, KeyPart};
 
 use crate::{CliError, CliResult, ErrorCode, Session, store};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use solder_base::signal::within;
-use solder_control::device::Overview;
+use solder_device_logic::Overview;
 
 use super::{lookup, requests};
 use crate::{CliError, CliResult, Session};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_client::client::{ClientError, ErrorKind};
-use solder_control::device::{Action, Command, DeviceName, DeviceState, Overview};
+use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
 
 use super::response::CommandResponse;
 use super::{compat, require_current_server};

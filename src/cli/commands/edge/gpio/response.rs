@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::Value;
 use solder_base::input::write_duration;
-use solder_control::device::{Action, Command, Control, Opinion, Priority};
+use solder_device_logic::{Action, Command, Control, Opinion, Priority};
 
 use super::numeric_value;
 use super::requests::UserCommand;

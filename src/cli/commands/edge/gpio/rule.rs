@@ -5,7 +5,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use solder_control::device::{
+use solder_device_logic::{
     Automation, Combine, DeviceName, Gate, KeyPart, Overview, Rule, Trigger,
 };
 

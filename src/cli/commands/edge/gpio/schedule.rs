@@ -7,9 +7,7 @@ use std::time::Duration;
 use async_io::Timer;
 use clap::Args;
 use solder_base::signal::within;
-use solder_control::device::{
-    Automation, Days, DeviceName, Health, KeyPart, Rule, TimeOfDay, Window,
-};
+use solder_device_logic::{Automation, Days, DeviceName, Health, KeyPart, Rule, TimeOfDay, Window};
 
 use super::automations::SCHEDULE_SOURCE;
 use super::conditions::ConditionArgs;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use solder_control::device::{Action, Level};
+use solder_device_logic::{Action, Level};
 
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;

@@ -7,7 +7,7 @@
 //! check of the other boards if the server cannot list them.
 
 use solder_base::input;
-use solder_control::device::{DeviceName, Overview};
+use solder_device_logic::{DeviceName, Overview};
 
 use super::automations::{
     COMBINE_SOURCE, LIMIT_SOURCE, NewRule, RulesCommand, SCHEDULE_SOURCE, WiresCommand,

@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
-use solder_control::device::{
+use solder_device_logic::{
     Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion, Overview,
     Priority,
 };

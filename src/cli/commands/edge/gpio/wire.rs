@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use solder_base::input;
-use solder_control::device::{
+use solder_device_logic::{
     Automation, AutomationError, Gate, Gesture, IfUnknown, KeyPart, Level, Overview, Rule,
     Threshold, Trigger, Wire, parse_level,
 };

@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input::percent_encode;
 use solder_base::signal::within;
-use solder_edge::services::{Instance, InstanceId, dns_label, validate_id, validate_name};
+use solder_services::{Instance, InstanceId, dns_label, validate_id, validate_name};
 
 use super::instance::InstanceEntry;
 use super::listing::{ServiceListing, from_keys, key_range, on_board};

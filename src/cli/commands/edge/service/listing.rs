@@ -9,9 +9,7 @@ use serde::de::DeserializeOwned;
 use solder_base::types::KeyRange;
 use solder_client::client::ErrorKind;
 use solder_client::rpc::RangeResponse;
-use solder_edge::services::{
-    Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name,
-};
+use solder_services::{Instance, InstanceId, SERVICES_PREFIX, parse_instance_key, validate_name};
 
 use crate::support::error::needs_diagnosis;
 use crate::{CliError, CliResult, Session, store};

@@ -10,7 +10,7 @@ use serde_json::json;
 use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
 use solder_client::client::{Endpoint, ErrorKind, PlainError, PlainRequest, send_plain};
-use solder_edge::services::{Instance, InstanceId};
+use solder_services::{Instance, InstanceId};
 
 use super::description::Description;
 use crate::support::systemd::server_down;

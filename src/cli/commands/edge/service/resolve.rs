@@ -12,7 +12,7 @@ use serde::Serialize;
 use solder_base::input::write_duration;
 use solder_base::signal::within;
 use solder_client::client::ErrorKind;
-use solder_edge::services::{Instance, InstanceId};
+use solder_services::{Instance, InstanceId};
 
 use super::instance::{InstanceEntry, address_text, has_tags};
 use super::listing::{self, ServiceListing};

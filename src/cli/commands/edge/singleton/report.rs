@@ -11,7 +11,7 @@ use solder_base::system::{host_name, is_own_address};
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
-use solder_edge::services::{
+use solder_services::{
     Instance, InstanceId, SingletonHolder, SingletonKeys, dns_label, validate_name,
 };
 

@@ -17,8 +17,8 @@ use sd_notify::NotifyState;
 use solder_base::input;
 use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
-use solder_edge::services::SingletonKeys;
-use solder_node::board::primary_address;
+use solder_cluster::board::primary_address;
+use solder_services::SingletonKeys;
 
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;

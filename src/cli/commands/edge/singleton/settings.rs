@@ -12,7 +12,7 @@ use clap::Parser;
 use solder_base::input;
 use solder_base::system::if_exists;
 use solder_client::client::Client;
-use solder_edge::services::{DefinitionError, Probe};
+use solder_services::{DefinitionError, Probe};
 
 use super::error::{Result, SingletonError};
 use super::holder::{CheckLimits, Limits};

@@ -6,12 +6,12 @@
 //! cluster settings are not keys.
 
 use solder_base::types::PRIVATE_PREFIX;
-use solder_control::device::{
+use solder_cluster::auth::MIRROR_PREFIX;
+use solder_device_logic::{
     Automation, AutomationError, Combine, DEVICES, DeviceName, KeyPart, Label, Limit,
 };
-use solder_edge::programs::alert::ALERTS;
-use solder_edge::services::TASK_ERRORS_PREFIX;
-use solder_node::auth::MIRROR_PREFIX;
+use solder_programs::alert::ALERTS;
+use solder_services::TASK_ERRORS_PREFIX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyKind {

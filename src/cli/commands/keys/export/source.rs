@@ -5,7 +5,7 @@ use std::path::Path;
 
 use solder_base::types::{Bytes, KeyRange, is_private};
 use solder_client::client::{Client, ClientError};
-use solder_core::snapshot::{Block, BlockReader, BlockSource, SnapshotError};
+use solder_raft_store::snapshot::{Block, BlockReader, BlockSource, SnapshotError};
 
 use super::kinds::KeyKind;
 use crate::store::{self, RangeCursor};

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use solder_node::board;
-use solder_server::config::{self, Flags, HostInfo, Sources};
+use solder_cluster::board;
+use solder_config::{Flags, HostInfo, Sources};
 
 use self::requirements::Requirement;
 use self::version::Version;
@@ -81,7 +81,7 @@ fn find_server(args: &CheckDowngradeArgs) -> CliResult<(Sources, PathBuf)> {
         ("data-dir", args.data_dir.clone()),
     ]);
     let host = HostInfo::detect()?;
-    if !config::has_explicit_settings(&flags, &host) {
+    if !solder_config::has_explicit_settings(&flags, &host) {
         let sources = next_start::sources()?;
         let data_dir = service_data_dir(&sources);
         return Ok((sources, data_dir));

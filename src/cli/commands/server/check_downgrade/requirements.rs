@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::Path;
 
 use serde::Serialize;
-use solder_edge::services::newer_instance_ids;
-use solder_node::board;
-use solder_server::config::Sources;
+use solder_cluster::board;
+use solder_config::Sources;
+use solder_services::newer_instance_ids;
 
 use super::version::Version;
 use crate::commands::edge::singleton;
@@ -84,7 +84,7 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
 
 #[cfg(feature = "gpio")]
 fn outputs(data_dir: &Path) -> Vec<String> {
-    let outputs = match solder_edge::devices::newer_features(data_dir) {
+    let outputs = match solder_devices::newer_features(data_dir) {
         Ok(outputs) => outputs,
         Err(error) => return vec![format!("any output may have a limit: {error}")],
     };

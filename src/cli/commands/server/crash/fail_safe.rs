@@ -18,8 +18,8 @@ use std::ptr;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use rustix::fs::{MemfdFlags, memfd_create};
+use solder_config::Sources;
 use solder_daemon::signals;
-use solder_server::config::Sources;
 
 /// The descriptor of the in-memory file that holds the server's `Sources`. Negative until `arm`.
 static SOURCES_FD: AtomicI32 = AtomicI32::new(-1);

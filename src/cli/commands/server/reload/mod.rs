@@ -23,9 +23,9 @@ use std::{env, io};
 use rustix::process::geteuid;
 use serde::Serialize;
 use solder_base::logging::hide_secrets;
+use solder_config::{ConfigError, HostInfo, Sources};
 use solder_daemon::reload::{Request, Response};
 use solder_daemon::signals;
-use solder_server::config::{ConfigError, HostInfo, Sources};
 
 use self::connection::{Connection, ConnectionError};
 use crate::support::systemd::Unit;

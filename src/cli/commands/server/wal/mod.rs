@@ -12,8 +12,10 @@ use std::{io, thread};
 
 use clap::Subcommand;
 use solder_base::system::sync_directory;
-use solder_core::store::FileLock;
-use solder_core::wal::{Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary};
+use solder_raft_store::store::FileLock;
+use solder_raft_store::wal::{
+    Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary,
+};
 
 use self::report::{ItemReport, SalvageEvent, SummaryReport};
 use crate::{CliError, CliResult, ErrorCode, Output, Printer};

@@ -1,7 +1,7 @@
 //! The results of `solder wal`.
 
 use serde::Serialize;
-use solder_core::wal::{Record, WalItem, WalSummary};
+use solder_raft_store::wal::{Record, WalItem, WalSummary};
 
 use crate::{Format, Output, Report};
 

@@ -25,7 +25,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
-use solder_node::auth::MIRROR_PREFIX;
+use solder_cluster::auth::MIRROR_PREFIX;
 
 use crate::store;
 

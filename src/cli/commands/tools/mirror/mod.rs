@@ -42,9 +42,9 @@ use clap::Args;
 use futures_lite::future::or;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::Options;
-use solder_edge::programs::alert::ALERTS;
-use solder_edge::services::TASK_ERRORS_PREFIX;
-use solder_node::auth::MIRROR_PREFIX;
+use solder_cluster::auth::MIRROR_PREFIX;
+use solder_programs::alert::ALERTS;
+use solder_services::TASK_ERRORS_PREFIX;
 
 use self::compare::compare;
 use self::follow::{FollowOutcome, follow, is_unchanged};

@@ -13,7 +13,7 @@
 
 use solder_base::types::KeyRange;
 use solder_client::rpc::{KeyValue, ResponseHeader};
-use solder_node::auth::MIRROR_PREFIX;
+use solder_cluster::auth::MIRROR_PREFIX;
 
 use super::checkpoint::{self, Checkpoint, HistoryMark};
 use super::identity::{cluster_id, has_history, source_mismatch};

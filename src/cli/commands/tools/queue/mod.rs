@@ -14,7 +14,7 @@ use std::io;
 use clap::Subcommand;
 use serde::Serialize;
 use solder_base::types::{KeyRange, hex};
-use solder_node::board::random_secret;
+use solder_cluster::board::random_secret;
 
 use self::keys::{KeyKind, Queue, QueueName};
 use crate::commands::keys::put;

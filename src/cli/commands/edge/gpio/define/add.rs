@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
-use solder_control::device::DeviceState;
-use solder_edge::devices::{
+use solder_config::{ConfigError, Settings};
+use solder_device_logic::DeviceState;
+use solder_devices::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
     parse_line_name,
 };
-use solder_server::config::{ConfigError, Settings};
 
 use super::device_flags::{DeviceFlags, format_flags};
 use super::error::DefineError;

@@ -7,7 +7,7 @@ use std::{env, io};
 
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system::{create_private, sync_directory};
-use solder_server::config::{ConfigError, Definition, Item, Settings, Sources};
+use solder_config::{ConfigError, Definition, Item, Settings, Sources};
 
 use super::error::DefineError;
 use crate::support::systemd::config_copy::ConfigCopy;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 
 use solder_base::system::is_own_address;
 use solder_client::client::{Client, Endpoint, Options};
-use solder_control::device::Overview;
-use solder_server::config::Settings;
+use solder_config::Settings;
+use solder_device_logic::Overview;
 
 use super::error::DefineError;
 use crate::support::systemd::Unit;

@@ -17,7 +17,7 @@ mod local_server;
 pub(super) mod remove;
 
 use solder_base::input;
-use solder_edge::devices::validate_name;
+use solder_devices::validate_name;
 
 use crate::{CliError, CliResult};
 

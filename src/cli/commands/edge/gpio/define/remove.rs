@@ -1,7 +1,7 @@
 //! `gpio remove`: deletes a device's file on this board, and lists the rules that outlive it.
 
 use serde::Serialize;
-use solder_control::device::{Automation, DeviceName, DeviceState, KeyPart, Limit, Overview};
+use solder_device_logic::{Automation, DeviceName, DeviceState, KeyPart, Limit, Overview};
 
 use super::error::DefineError;
 use super::files::ServiceFiles;

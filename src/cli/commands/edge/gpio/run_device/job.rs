@@ -1,9 +1,9 @@
 //! Finds the program that a name such as `blinds`, `service/web` or `alert/send` stands for.
 
-use solder_control::device::parse_level;
-use solder_edge::devices::{HardwareKind, SensorSource};
-use solder_edge::programs::{self, Program, alert};
-use solder_server::config::ProgramSettings;
+use solder_config::ProgramSettings;
+use solder_device_logic::parse_level;
+use solder_devices::{HardwareKind, SensorSource};
+use solder_programs::{Program, alert};
 
 use crate::{CliError, CliResult, ErrorCode};
 
@@ -45,11 +45,11 @@ impl Job {
     }
 
     /// Runs the program as a child of this process, and returns its output.
-    pub(super) fn run(&self) -> Result<String, programs::ProgramError> {
+    pub(super) fn run(&self) -> Result<String, solder_programs::ProgramError> {
         match &self.input {
-            Input::Nothing => smol::block_on(programs::run(&self.program, None)),
-            Input::HealthCheck => smol::block_on(programs::run_check(&self.program)),
-            Input::Level(level) => smol::block_on(programs::run(&self.program, Some(level))),
+            Input::Nothing => smol::block_on(solder_programs::run(&self.program, None)),
+            Input::HealthCheck => smol::block_on(solder_programs::run_check(&self.program)),
+            Input::Level(level) => smol::block_on(solder_programs::run(&self.program, Some(level))),
             Input::Alert(json) => smol::block_on(alert::run(&self.program, json)),
         }
     }

@@ -11,8 +11,8 @@ mod unit;
 use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
-use solder_edge::programs::{ProgramError, ProgramRunner};
-use solder_server::config::{self, Flags, HostInfo, ProgramSettings, Sources};
+use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
+use solder_programs::{ProgramError, ProgramRunner};
 
 use self::job::Job;
 use crate::commands::edge::server_settings;
@@ -76,7 +76,7 @@ fn service_settings(flags: &Flags) -> CliResult<Option<ProgramSettings>> {
 
     let service = server_settings::edited_sources();
     let host = HostInfo::detect()?;
-    if config::has_explicit_settings(flags, &host) {
+    if solder_config::has_explicit_settings(flags, &host) {
         let selected = Sources::read(flags, &host, None)?;
         if !service.as_ref().is_ok_and(|service| service.has_same_files(&selected)) {
             return Ok(None);

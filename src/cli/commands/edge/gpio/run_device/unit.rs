@@ -21,8 +21,8 @@ use rustix::io::retry_on_intr;
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{Shutdown, shutdown};
 use rustix::process::{WaitOptions, wait};
-use solder_edge::programs::{ProgramError, encode_response};
-use solder_server::config::ProgramSettings;
+use solder_config::ProgramSettings;
+use solder_programs::{ProgramError, encode_response};
 
 use super::RunDeviceArgs;
 use super::job::Job;

@@ -6,7 +6,7 @@
 
 use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_client::client::{Client, ErrorKind};
-use solder_control::device::{
+use solder_device_logic::{
     Automation, AutomationError, DEVICES, DeviceName, DeviceRegistry, DeviceState, Feature,
     KeyPart, KeyRow, Limit, Overview, Rule, WiringError,
 };

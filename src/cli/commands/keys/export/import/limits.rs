@@ -1,6 +1,6 @@
 //! Compares two limits of an output. If in doubt, a limit counts as weaker.
 
-use solder_control::device::{Gate, Limit, TimeOfDay, Window};
+use solder_device_logic::{Gate, Limit, TimeOfDay, Window};
 
 /// Whether `limit` keeps the output off whenever `other` does. `None` is no limit.
 pub(super) fn is_as_strict(limit: Option<&[u8]>, other: Option<&[u8]>) -> bool {

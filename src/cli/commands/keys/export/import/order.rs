@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::Bytes;
-use solder_control::device::{Combine, DeviceName, KeyPart, inputs_of};
+use solder_device_logic::{Combine, DeviceName, KeyPart, inputs_of};
 
 use super::plan::Change;
 use crate::commands::keys::export::kinds::KeyKind;

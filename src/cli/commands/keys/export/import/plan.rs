@@ -6,7 +6,7 @@ use std::fmt;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::Bytes;
 use solder_base::types::limits::{KEY_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
-use solder_control::device::KeyPart;
+use solder_device_logic::KeyPart;
 
 use super::order::Boundary;
 use super::{limits, spelling};

@@ -1,0 +1,120 @@
+//! Finds the credential in a request's headers, and rejects clients that lack a valid credential.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::time::Instant;
+
+use solder_cluster::auth::Credential;
+use solder_http::{Closed, Exchange, Requester, ResponseHead};
+
+use super::cookie::access_cookie;
+use crate::Api;
+use crate::codec::text::{NO_SNIFF, text_head};
+use crate::codec::{ApiError, Code, send_error, send_error_with, status};
+use crate::routes::Route;
+
+/// Returns the client's credential header. In order of precedence: the token header of etcd
+/// clients, `Authorization`, or the token in a WebSocket handshake.
+pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
+    if let Some(token) = requester.header("grpc-metadata-token") {
+        return Some(Cow::Borrowed(token));
+    }
+    if let Some(header) = requester.header("authorization") {
+        return Some(Cow::Borrowed(header));
+    }
+
+    let token = requester.websocket_token()?;
+    Some(Cow::Owned([b"Bearer ", token].concat()))
+}
+
+/// Like [`authorization`], but Consul's routes first try the places where Consul's clients put a
+/// token. Some clients send an empty token if they have none.
+pub(super) fn route_authorization<'x>(
+    route: &'x Route,
+    requester: &Requester<'x>,
+) -> Option<Cow<'x, [u8]>> {
+    if let Route::Consul { token, .. } = route {
+        let candidates = [token.as_deref().map(str::as_bytes), requester.header("x-consul-token")];
+        if let Some(token) = candidates.into_iter().flatten().find(|token| !token.is_empty()) {
+            return Some(Cow::Borrowed(token));
+        }
+    }
+
+    authorization(requester)
+}
+
+/// Returns the access token in `header`, which is the result of [`route_authorization`]. Requests
+/// from the web UI carry the token in a cookie instead.
+pub(super) fn access_token(
+    route: &Route,
+    header: Option<&[u8]>,
+    requester: &Requester<'_>,
+) -> Option<Credential> {
+    match (header, route) {
+        (Some(header), _) => Credential::from_header(header),
+        (None, Route::WebUi(_)) => access_cookie(requester),
+        (None, _) => None,
+    }
+}
+
+/// Rejects a client without a valid credential, in the route's format. On most routes, browsers
+/// then prompt for one.
+pub(crate) async fn send_unauthorized(
+    route: &Route,
+    exchange: &mut Exchange<'_>,
+    error: &ApiError,
+) -> Result<(), Closed> {
+    match route {
+        Route::Call(_) | Route::UnknownCall => send_error(exchange, error).await,
+        // The web UI explains what to do. The browser's password prompt would only get in the way.
+        Route::WebUi(_) => {
+            let text = match access_cookie(&exchange.requester()) {
+                Some(_) => b"this device's access token has expired or was revoked\n".as_slice(),
+                None => b"this device is not connected yet\n",
+            };
+            exchange.reply(text_head(error.status()), text).await
+        }
+        // To Consul's clients, status 401 means that the server does not use tokens.
+        Route::Consul { .. } if error.code == Code::Unauthenticated => {
+            let text = format!("Permission denied: {}\n", error.text());
+            exchange.reply(text_head(status::FORBIDDEN), text.as_bytes()).await
+        }
+        _ => {
+            let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];
+            let head = ResponseHead { headers, ..text_head(error.status()) };
+            let text = format!("{}\n", error.text());
+            send_error_with(exchange, error, head, text.as_bytes()).await
+        }
+    }
+}
+
+impl Api {
+    pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
+        self.log_failed_login(requester.peer(), format_args!("a wrong or revoked credential"));
+    }
+
+    /// Logs what a client sent instead of a valid credential. The warning is rate-limited.
+    pub(super) fn log_failed_login(&self, client: impl fmt::Display, sent: fmt::Arguments<'_>) {
+        if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
+            log::warn!("a client at {client} sent {sent}{suppressed}");
+        }
+    }
+}
+
+impl ApiError {
+    /// The error for a client without a valid credential. `is_presented`: the client did send a
+    /// credential.
+    pub(crate) fn no_credential(is_presented: bool) -> ApiError {
+        let problem = if is_presented {
+            "this credential is wrong, or was revoked"
+        } else {
+            "this address needs a credential"
+        };
+        let reason = format!(
+            "{problem}. Create an access token with `solder access new NAME` on a board. Then run \
+             `solder login` here, or use `curl -u NAME:SECRET`"
+        );
+
+        ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(reason)
+    }
+}

@@ -1,0 +1,144 @@
+//! Describes the permissions that a request needs, including its nested operations. `permission`
+//! checks them.
+
+use std::fmt;
+
+use solder_base::types::{Bytes, KeyRange, LeaseId};
+use solder_cluster::auth::Need;
+
+/// All permissions that one request needs.
+#[derive(Debug, Default)]
+pub(crate) struct Needs {
+    /// The individual permissions, such as reading a range. The client must have all of them.
+    pub(crate) needs: Vec<Need>,
+    /// Leases whose keys the request reads or writes.
+    pub(crate) leases: Vec<(LeaseId, LeaseAccess)>,
+    pub(crate) user_rule: UserRule,
+    /// The request stores data. Limited access tokens (read-only, or restricted to a prefix) may
+    /// not do that once 90% of the store's quota is used.
+    pub(crate) uses_quota: bool,
+    /// The request writes a value that exceeds the length limit of its key. The limit applies only
+    /// to limited access tokens.
+    pub(crate) has_oversized_value: bool,
+    /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the
+    /// code `Unknown`.
+    pub(crate) is_unmapped: bool,
+}
+
+/// What a request does to the keys that are attached to a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseAccess {
+    Read,
+    /// The request can affect when the keys are deleted, for example by ending the lease.
+    Write,
+}
+
+/// The requirement for etcd users, where it differs from the requirement for access tokens.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) enum UserRule {
+    /// The user's roles must cover `Needs::needs` and the keys of `Needs::leases`.
+    #[default]
+    SameAsTokens,
+    /// Any client is allowed, even without a login.
+    NoLogin,
+    /// Any logged-in user is allowed.
+    Login,
+    /// The user must have the root role.
+    RootRole,
+    /// The user must be allowed to read the keys of all leases.
+    EveryLease,
+    /// The client must be this user, or have the root role.
+    User(String),
+    /// The user must have this role or the root role.
+    Role(String),
+}
+
+impl Needs {
+    pub(crate) fn of(need: Need) -> Needs {
+        Needs { needs: vec![need], ..Needs::default() }
+    }
+
+    /// For calls that only operators may make.
+    pub(crate) fn manage() -> Needs {
+        Needs::of(Need::Admin).for_users(UserRule::RootRole)
+    }
+
+    pub(crate) fn read(key: &Bytes, range_end: &Bytes) -> Needs {
+        Needs::of(Need::Read(KeyRange { key: key.clone(), range_end: range_end.clone() }))
+    }
+
+    pub(crate) fn and(mut self, need: Need) -> Needs {
+        self.needs.push(need);
+        self
+    }
+
+    /// Adds a lease whose keys the request uses.
+    pub(crate) fn with_lease(mut self, id: i64, access: LeaseAccess) -> Needs {
+        // In a request, ID 0 means "no lease".
+        if id != 0 {
+            self.leases.push((LeaseId(id), access));
+        }
+        self
+    }
+
+    pub(crate) fn for_users(self, user_rule: UserRule) -> Needs {
+        Needs { user_rule, ..self }
+    }
+
+    pub(crate) fn using_quota(self) -> Needs {
+        Needs { uses_quota: true, ..self }
+    }
+
+    /// Gives users' authorization errors the code `Unknown`, as etcd does for this call.
+    pub(crate) fn unmapped(self) -> Needs {
+        Needs { is_unmapped: true, ..self }
+    }
+
+    /// Adds the needs of a nested operation. Its `user_rule` and `is_unmapped` are ignored.
+    pub(crate) fn merge(mut self, part: Needs) -> Needs {
+        self.needs.extend(part.needs);
+        self.leases.extend(part.leases);
+        self.uses_quota |= part.uses_quota;
+        self.has_oversized_value |= part.has_oversized_value;
+        self
+    }
+}
+
+/// Formats the needs for the table of all calls: first for access tokens, then any difference for
+/// users.
+impl fmt::Display for Needs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, need) in self.needs.iter().enumerate() {
+            if index > 0 {
+                f.write_str(" and ")?;
+            }
+            write_need(f, need)?;
+        }
+
+        let user_rule = match &self.user_rule {
+            UserRule::SameAsTokens => "",
+            UserRule::NoLogin => "; users: no login",
+            UserRule::Login => "; users: a login",
+            UserRule::RootRole => "; users: the role root",
+            UserRule::EveryLease => "; users: read the keys of all leases",
+            UserRule::User(_) => "; users: be this user",
+            UserRule::Role(_) => "; users: have this role",
+        };
+        f.write_str(user_rule)
+    }
+}
+
+fn write_need(f: &mut fmt::Formatter<'_>, need: &Need) -> fmt::Result {
+    match need {
+        Need::Authenticated => f.write_str("nothing more"),
+        Need::Read(range) => write!(f, "read {}", describe_keys(range)),
+        Need::Write(range) | Need::Delete(range) => write!(f, "write {}", describe_keys(range)),
+        Need::Mutate => f.write_str("write something"),
+        Need::Admin => f.write_str("manage"),
+        Need::ReadAll => f.write_str("read everything"),
+    }
+}
+
+fn describe_keys(range: &KeyRange) -> &'static str {
+    if *range == KeyRange::all() { "all keys" } else { "the request's keys" }
+}

@@ -1,0 +1,86 @@
+//! Decides whether an access token permits a request. A token is *limited* if it is read-only or
+//! restricted to a key prefix.
+
+use solder_base::types::{AuthError, Error};
+use solder_cluster::auth::{Need, Rights};
+
+use super::permission::AccessGrant;
+use super::requirements::Needs;
+use crate::codec::{ApiError, ApiResult, Code};
+use crate::{Api, key_rules};
+
+impl Api {
+    /// Authorizes a request that carries an access token. A token without limits may do everything.
+    /// A limited token must pass these checks, in order:
+    ///
+    /// 1. The request respects the limits on value sizes and on the quota (`check_token_limits`).
+    /// 2. The token's rights allow every need, including those for the keys of the request's
+    ///    leases. A request that declares no need at all is denied.
+    /// 3. The request writes no reserved key. Those are the outputs' limits, and the keys in which
+    ///    boards report on their devices.
+    pub(super) async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
+        if grant.rights.is_unrestricted() {
+            return Ok(());
+        }
+        self.check_token_limits(grant, &needs)?;
+
+        let Needs { mut needs, leases, .. } = needs;
+        needs.extend(self.unmet_lease_need(&leases, &|need| grant.rights.allows(need)).await?);
+
+        let name = grant.credential.token_name();
+        let unmet_need = needs.iter().find(|need| !grant.rights.allows(need));
+        if unmet_need.is_some() || needs.is_empty() {
+            return Err(ApiError::denied(name, &grant.rights, unmet_need));
+        }
+
+        key_rules::check_reserved(self, &format!("access token {name}"), &needs).await
+    }
+
+    /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is
+    /// reserved for other clients, and some keys limit the size of their values.
+    fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> ApiResult {
+        let name = grant.credential.token_name();
+        if needs.has_oversized_value {
+            let reason = key_rules::explain_oversized(name);
+            return Err(ApiError::from(AuthError::Denied).because(reason));
+        }
+
+        if needs.uses_quota && !self.member.health().allows_restricted_writes() {
+            let reason = format!(
+                "the store has used 90% of its quota, and limited access tokens such as {name} \
+                 cannot use the rest. Delete keys, or raise --quota-backend-bytes"
+            );
+            return Err(ApiError::from(Error::NoSpace).because(reason));
+        }
+        Ok(())
+    }
+}
+
+impl ApiError {
+    /// The error for the limited access token `name`. It describes the token's rights.
+    fn denied(name: &str, rights: &Rights, unmet_need: Option<&Need>) -> ApiError {
+        let prefix = String::from_utf8_lossy(&rights.prefix);
+        let allowed = if !rights.read_only {
+            format!("can only use keys that begin with {prefix:?}")
+        } else if prefix.is_empty() {
+            "can only read".to_owned()
+        } else {
+            format!("can only read keys that begin with {prefix:?}")
+        };
+
+        let advice = match unmet_need {
+            Some(Need::Admin) => {
+                ". Run this command on a board, or use an access token without limits"
+            }
+            Some(Need::ReadAll) => {
+                ". A snapshot contains all data, including secrets, so it needs an access token \
+                 without limits. To create a token just for backups, run `solder access new \
+                 backup` on a board"
+            }
+            _ => "",
+        };
+
+        ApiError::new(Code::PermissionDenied, "etcdserver: permission denied")
+            .because(format!("access token {name} {allowed}{advice}"))
+    }
+}

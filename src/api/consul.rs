@@ -1,0 +1,180 @@
+//! `/v1`: Consul's discovery API. This file authorizes requests and sends responses. The calls
+//! themselves are in `solder_services::consul`.
+
+use std::time::Duration;
+
+use futures_lite::future;
+use solder_base::signal::within;
+use solder_base::types::{Error, NodeId};
+use solder_cluster::member::{Cluster, MemberInfo};
+use solder_http::{Closed, Exchange, ResponseHead};
+use solder_services::consul::{
+    Body, Boxed, Consul, ConsulError, Disconnected, Membership, Outcome, Request, Response, Sink,
+};
+use solder_services::{DrainError, ServiceError, Status};
+
+use crate::Api;
+use crate::auth::Caller;
+use crate::codec::text::{self, bad_request};
+use crate::codec::{ApiError, Code, HandlerError, HandlerResult};
+
+/// Far more than the largest valid registration. The output of a check can be this long.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// How long to wait for the leader's report on the members. The leader may have just failed.
+const CONTACTS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Handles a request. `path` is what follows `/v1`.
+pub(crate) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    let result = serve(api, caller, path, exchange).await;
+    api.consul_served.notify();
+    Box::pin(text::send_if_error(api, result, exchange)).await
+}
+
+async fn serve(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    if api.member.rejects_clients() {
+        return Err(Error::IsLearner.into());
+    }
+    let Some(services) = &api.services else {
+        return Err(bad_request("services are not available on this board").into());
+    };
+
+    let body = exchange.body(BODY_BYTES_MAX).await?;
+    let query = exchange.query().unwrap_or_default();
+    let mut request = match Request::parse(exchange.method(), path, query, &body) {
+        Err(ConsulError::WrongMethod { allowed }) => {
+            return Ok(text::method_not_allowed(exchange, allowed).await?);
+        }
+        parsed => parsed?,
+    };
+    drop(body);
+
+    let consul = Consul {
+        cluster: Cluster::new(&api.member),
+        membership: api,
+        catalog: &api.catalog,
+        services,
+        cache: &api.consul,
+    };
+    // If the client loses a permission while it waits, `serve_until_revoked` ends the request.
+    for need in consul.prepare(&mut request).await {
+        // Boxed, so that a waiting query stays small.
+        Box::pin(api.require(caller, need)).await?;
+    }
+
+    let response = if request.is_blocking() {
+        let responding = async { Ok(consul.respond(request).await?) };
+        future::or(responding, interrupted(exchange)).await?
+    } else {
+        consul.respond(request).await?
+    };
+    Ok(Box::pin(send(response, exchange)).await?)
+}
+
+/// Fails when the client disconnects or the server stops.
+async fn interrupted(exchange: &mut Exchange<'_>) -> HandlerResult<Response> {
+    exchange.closed().await;
+    Err(if exchange.is_stopping() { ApiError::stopped().into() } else { HandlerError::Closed })
+}
+
+/// Sends a short response with its length, and a long response in chunks.
+async fn send(response: Response, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    let code = match response.outcome {
+        Outcome::Success | Outcome::Health(Status::Passing) => Code::Ok,
+        Outcome::Health(Status::Warning) => Code::ResourceExhausted,
+        Outcome::Health(Status::Critical) => Code::Unavailable,
+        Outcome::NotFound => Code::NotFound,
+    };
+    let mut headers = vec![text::NO_SNIFF];
+    headers.extend(response.headers.iter().map(|(name, value)| (*name, value.as_str())));
+    let head = ResponseHead {
+        status: code.status(),
+        content_type: response.content_type,
+        headers: &headers,
+    };
+
+    let last_piece = match response.body {
+        Body::Complete(body) => body,
+        Body::Streamed(rows) => {
+            let mut sink = ChunkSink { exchange, head };
+            rows.write(&mut sink).await.map_err(|Disconnected| Closed)?
+        }
+    };
+
+    if !exchange.has_responded() {
+        return exchange.reply(head, &last_piece).await;
+    }
+    exchange.chunk(&last_piece).await?;
+    exchange.finish().await
+}
+
+struct ChunkSink<'a, 'x> {
+    exchange: &'a mut Exchange<'x>,
+    head: ResponseHead<'a>,
+}
+
+impl Sink for ChunkSink<'_, '_> {
+    fn send(&mut self, piece: Vec<u8>) -> Boxed<'_, Result<(), Disconnected>> {
+        Box::pin(async move {
+            self.exchange.ensure_started(self.head).await.map_err(|Closed| Disconnected)?;
+            self.exchange.chunk(&piece).await.map_err(|Closed| Disconnected)?;
+
+            drop(piece);
+            self.exchange.backpressure().wait().await;
+            Ok(())
+        })
+    }
+}
+
+impl Membership for Api {
+    fn leader(&self) -> Option<NodeId> {
+        self.member.maintenance().status().leader
+    }
+
+    fn members(&self) -> Boxed<'_, Result<Vec<MemberInfo>, Error>> {
+        let linearizable = false;
+        Box::pin(self.member.membership().list(linearizable))
+    }
+
+    fn offline(&self) -> Boxed<'_, Vec<NodeId>> {
+        Box::pin(async {
+            let report = within(CONTACTS_TIMEOUT, self.member.membership().contacts()).await;
+            let roles = report.and_then(Result::ok).unwrap_or_default();
+            self.member.health().unreachable_members(&roles)
+        })
+    }
+}
+
+impl From<ConsulError> for ApiError {
+    fn from(error: ConsulError) -> ApiError {
+        let code = match error {
+            ConsulError::Cluster(error) => return error.into(),
+            ConsulError::Drain(DrainError::Cluster(error)) => return ApiError::from_write(error),
+
+            ConsulError::UnknownPath
+            | ConsulError::UnknownInstance { .. }
+            | ConsulError::UnknownCheck { .. }
+            | ConsulError::Drain(DrainError::UnknownInstance { .. })
+            | ConsulError::Service(
+                ServiceError::NotFound { .. } | ServiceError::CheckNotFound { .. },
+            ) => Code::NotFound,
+            ConsulError::Unsupported { .. } => Code::Unimplemented,
+            ConsulError::Service(ServiceError::Stopping) => Code::Unavailable,
+            ConsulError::UnknownDatacenter { .. } | ConsulError::Service(ServiceError::Save(_)) => {
+                Code::Internal
+            }
+            _ => Code::InvalidArgument,
+        };
+        ApiError::new(code, error.to_string())
+    }
+}

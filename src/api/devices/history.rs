@@ -1,0 +1,89 @@
+//! Serves the history of a device, fetching it from the device's board if necessary:
+//! `/page/past?device=hall/temperature`. Add `&hours=24` to limit the measurements to that period.
+//!
+//! ```text
+//! {"measured":[[1766600100,21.6,20.9,22]],"changes":[[1766600160,"on","phone"]]}
+//! ```
+//!
+//! Each entry starts with a Unix time. A measurement then has the last, lowest and highest value of
+//! its interval. A change has the new state and its cause.
+
+use serde_json::{Value, json};
+use solder_base::types::KeyRange;
+use solder_cluster::auth::Need;
+use solder_device_logic::{DeviceName, KeyPart};
+use solder_devices::DeviceHistory;
+
+use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad_request, view};
+use crate::board_calls::BoardCall;
+use crate::codec::query;
+use crate::codec::text::send_json;
+use crate::peers;
+
+/// Longer than any board keeps its history.
+const HOURS_MAX: u32 = 24 * 8;
+
+const SECONDS_PER_HOUR: i64 = 60 * 60;
+
+pub(crate) async fn handle_history(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
+    let name = query.first("device").unwrap_or_default();
+    let device = DeviceName::parse(name).ok_or_else(|| {
+        bad_request(format!("invalid device name {name:?}. Use BOARD/NAME, such as kitchen/lamp"))
+    })?;
+    api.require(caller, Need::Read(KeyRange::single(device.key(&KeyPart::State)))).await?;
+
+    let hours: u32 = match query.first("hours") {
+        None => HOURS_MAX,
+        Some(text) => {
+            text.parse().map_err(|_| bad_request("hours must be a whole number, such as 24"))?
+        }
+    };
+
+    let history = if device.board == api.member.name() {
+        own_history(api, &device.name, hours).await?
+    } else if query.flag("here")? {
+        // The request was forwarded here, but names another board, as it does just after a rename.
+        // Forwarding it again could send it back to this board.
+        let reason = format!("board {} does not have device {name}", api.member.name());
+        return Err(ApiError::new(Code::Unavailable, reason).into());
+    } else {
+        forward(api, &device, hours).await?
+    };
+    send_json(exchange, history).await
+}
+
+/// Returns the history of one of this board's devices.
+pub(crate) async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
+    let period_s = i64::from(hours) * SECONDS_PER_HOUR;
+    let history = view(api)?.history().query(name, period_s).await;
+    Ok(history_json(&history))
+}
+
+/// Fetches the history from the device's board. `here=true` forbids forwarding the request again.
+async fn forward(api: &Api, device: &DeviceName, hours: u32) -> ApiResult<Value> {
+    let call = BoardCall::DeviceHistory { name: device.name.clone(), hours };
+
+    let full_name = format!("{}/{}", device.board, device.name);
+    let escaped: String = full_name.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let path = format!("/page/past?device={escaped}&hours={hours}&here=true");
+
+    let response = peers::get_from_board(&api.member, &device.board, &call, &path).await;
+    response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
+}
+
+fn history_json(history: &DeviceHistory) -> Value {
+    let measured: Vec<Value> = history
+        .samples
+        .iter()
+        .map(|(at, sample)| json!([at, sample.last, sample.low, sample.high]))
+        .collect();
+    let changes: Vec<Value> =
+        history.changes.iter().map(|(at, change)| json!([at, change.state, change.by])).collect();
+
+    json!({ "measured": measured, "changes": changes })
+}

@@ -1,0 +1,163 @@
+//! Encodes a device for the overview and the web UI, with the conditions (problems and notices)
+//! that explain why an output does not follow its rules or its limit.
+//!
+//! A rule, such as a schedule or a thermostat, switches an output automatically. A limit forces the
+//! output off. An override is a command that holds a level against the rules. `DeviceRegistry`
+//! finds the problems, and this module gives each problem its code and its fix.
+
+use serde_json::{Value, json};
+use solder_client::rpc::{Condition, conditions};
+use solder_device_logic::{
+    Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Limit,
+    Priority,
+};
+
+use crate::codec::text::shell_word;
+
+/// Encodes a device. The field `device` is its state, or null if the device was removed.
+pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
+    let state = registry.state(name);
+    let limit = state.as_ref().and_then(|state| state.limit.as_deref());
+
+    let mut found = Vec::new();
+    for problem in registry.control_problems_of(name) {
+        found.push(problem_condition(name, &problem, limit));
+    }
+    if let Some(control) = state.as_ref().and_then(|state| state.control.as_ref()) {
+        found.extend(override_condition(name, control));
+    }
+    for condition in &mut found {
+        condition.subject = name.to_string();
+    }
+
+    // Clients of version 0.2 know the field `broken`, but not `conditions`.
+    let broken = found.iter().find(|condition| condition.is(conditions::AUTOMATION_BROKEN));
+    json!({
+        "board": name.board,
+        "name": name.name,
+        "device": state,
+        "broken": broken.map(|condition| &condition.details),
+        "conditions": found,
+    })
+}
+
+fn problem_condition(
+    name: &DeviceName,
+    problem: &ControlProblem,
+    limit: Option<&str>,
+) -> Condition {
+    let output = shell_word(&name.to_string());
+    let details = problem.to_string();
+
+    match problem {
+        ControlProblem::LimitIgnored => {
+            let board = &name.board;
+            let fix = format!("upgrade Solder on {board}. Until then, the limit protects nothing");
+            conditions::LIMIT_IGNORED.with(details, fix)
+        }
+        ControlProblem::LimitBroken(_) | ControlProblem::Blocked(Blocked::UnreadableLimit) => {
+            let repair = limit_repair(&output, problem, limit);
+            let fix = format!("{repair}. Until then, the output stays off");
+            conditions::LIMIT_BROKEN.with(details, fix)
+        }
+        ControlProblem::LimitUnknown(_) => {
+            let fix = format!(
+                "check the device or the clock that the condition needs. See `solder gpio why \
+                 {output}`"
+            );
+            conditions::LIMIT_UNKNOWN.with(details, fix)
+        }
+        ControlProblem::Broken(broken) => {
+            conditions::AUTOMATION_BROKEN.with(details, broken_fix(&output, broken))
+        }
+        ControlProblem::Blocked(blocked) => {
+            conditions::OUTPUT_BLOCKED.with(details, blocked_fix(&output, *blocked))
+        }
+        ControlProblem::Uncombined => {
+            let fix = format!(
+                "choose with `solder gpio combine {output} any` (or `all`, or `latest`). If a rule \
+                 is a safety cutoff, replace it with `solder gpio limit`"
+            );
+            conditions::RULES_NOT_COMBINED.with(details, fix)
+        }
+    }
+}
+
+/// The advice must keep the limit's working conditions, because they protect the output.
+fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> String {
+    use BrokenAutomation::{MissingBoard, MissingInput, Miswired};
+
+    let condition = match problem {
+        ControlProblem::LimitBroken(MissingInput(input) | MissingBoard(input)) => {
+            limit.and_then(|limit| quoted_condition_on(input, limit))
+        }
+        ControlProblem::LimitBroken(Miswired(_)) => None,
+        _ => {
+            return format!(
+                "write the limit again with `solder gpio limit {output} --replace`, and a --while \
+                 for each of its conditions"
+            );
+        }
+    };
+    format!(
+        "restore what the limit needs, or remove only that condition with `solder gpio limit \
+         {output} --remove --while {}`",
+        condition.as_deref().unwrap_or("CONDITION")
+    )
+}
+
+fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
+    let limit = Limit::parse(limit).ok()?;
+    let gate = limit.gates.iter().find(|gate| gate.device() == Some(device))?;
+    Some(shell_word(&gate.to_string()))
+}
+
+fn broken_fix(output: &str, broken: &BrokenAutomation) -> String {
+    let repair = match broken {
+        BrokenAutomation::InvalidCombine(_) => {
+            return format!("run `solder gpio combine {output} any` (or `all`, or `latest`)");
+        }
+        BrokenAutomation::MissingOutput | BrokenAutomation::MissingInput(_) => {
+            "add the device again, or remove the automation"
+        }
+        BrokenAutomation::MissingBoard(_) => "let the board join again, or remove the automation",
+        BrokenAutomation::Invalid(_) | BrokenAutomation::Leased | BrokenAutomation::Miswired(_) => {
+            "correct the automation, or remove it"
+        }
+    };
+    format!("{repair}. See `solder gpio automations`")
+}
+
+/// Returns the fix for an output that needs a person before it can come on. `CatchUp` means that
+/// its settings keep it off after a restart, an outage or a failed input.
+fn blocked_fix(output: &str, blocked: Blocked) -> String {
+    let resume = format!("if it is safe to switch on, run `solder gpio set {output} auto`");
+    let setting = match blocked {
+        Blocked::CatchUp => "`restore = \"rules\"` (or `rest`, with `longest-on`)",
+        Blocked::Interlock => "`restore = \"rules\"`",
+        Blocked::LongestOn => "`rest` with `longest-on`",
+        Blocked::UnreadableLimit | Blocked::Other => return resume,
+    };
+    format!("{resume}. To let it resume automatically, set {setting} in the board's config file")
+}
+
+/// Reports an override that keeps the output off while its rules want it on.
+fn override_condition(name: &DeviceName, control: &Control) -> Option<Condition> {
+    if control.decided_by != Priority::Override {
+        return None;
+    }
+
+    let manual = control.row(Priority::Override)?;
+    let manual_level = Level::parse(&manual.level)?;
+    let rules_level = Level::parse(&control.row(Priority::Rules)?.level)?;
+    if manual_level.is_on() || !rules_level.is_on() {
+        return None;
+    }
+
+    let details = format!("its rules want it on, but a command keeps it off {}", manual.end());
+    let fix = format!(
+        "to follow the rules now, run `solder gpio set {} auto`",
+        shell_word(&name.to_string())
+    );
+    Some(conditions::OUTPUT_OVERRIDDEN.with(details.trim_end(), fix))
+}

@@ -1,0 +1,302 @@
+//! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
+//! event stream.
+//!
+//! An *automation*, or *rule*, is a schedule or a *wire*, which lets another device switch an
+//! output. `combine` selects how an output merges its rules. A *limit* lists the conditions without
+//! which the output stays off.
+
+use std::future;
+
+use serde_json::{Value, json};
+use solder_device_logic::{
+    Automation, ChangeSet, Combine, DeviceName, DeviceRegistry, Feature, KeyPart, Limit, Overview,
+};
+use solder_devices::{Command, IfOffline, Subscription};
+
+use super::{
+    Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, add_orphans,
+    bad_request, client, device_json, overview, send_command, view, withdraw,
+};
+use crate::codec::text::{self, read_json, send_json};
+
+/// The maximum number of devices in one event.
+const DEVICES_MAX: usize = 200;
+
+/// Handles a POST request. `path` is what follows `/page`.
+pub(crate) async fn handle_web_ui_post(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/device" => post_command(api, caller, exchange).await,
+        "/automation" => check_automation(api, caller, exchange).await,
+        _ => Ok(text::not_found(exchange).await?),
+    }
+}
+
+/// Handles `{"board":"kitchen","name":"lamp","value":"on"}`. The value `cancel` withdraws a pending
+/// command. With `"when":"back"`, an offline board executes the command when it is back online. The
+/// response is sent when the command has been executed or has failed.
+async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let request = read_json(exchange).await?;
+    let board = text_field(&request, "board");
+    let name = text_field(&request, "name");
+    let value = text_field(&request, "value");
+    let device = parse_device(&format!("{board}/{name}"))?;
+    let when = if request["when"] == "back" { IfOffline::Wait } else { IfOffline::Fail };
+
+    let result = if value == "cancel" {
+        withdraw(api, caller, &device).await.map(|()| None)
+    } else {
+        let sender = client(api, caller, exchange, "the web UI");
+        let command = Command::parse(value).map_err(bad_request)?;
+        send_command(api, caller, &device, &command, &sender, when).await.map(|reply| reply.control)
+    };
+
+    // The web UI receives the new state through its event stream, as for any other device.
+    let response = match result {
+        Ok(None) => json!({}),
+        Ok(Some(control)) => json!({ "control": control }),
+        Err(HandlerError::Api(error)) => json!({ "error": api.explain(error).text() }),
+        Err(HandlerError::Closed) => return Err(HandlerError::Closed),
+    };
+    send_json(exchange, response).await
+}
+
+/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
+/// returns the value in its normal form. `source` selects one of the output's keys: it is the input
+/// of a wire, "schedule", "limit" or "combine". Nothing is stored: the web UI writes the key
+/// afterwards.
+async fn check_automation(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    let request = read_json(exchange).await?;
+    let output = parse_device(text_field(&request, "output"))?;
+    let value = text_field(&request, "value");
+    let part = match text_field(&request, "source") {
+        "limit" => KeyPart::Limit,
+        "combine" => KeyPart::Combine,
+        source => KeyPart::from_automation_id(source),
+    };
+    api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
+
+    let is_linearizable = false;
+    let overview = overview(api, caller, is_linearizable).await?;
+    let value = normalize(&overview, &output, &part, value)?;
+    let needs_combine = will_need_combine(&overview, &output, &part, &value);
+
+    send_json(exchange, json!({ "value": value, "needs_combine": needs_combine })).await
+}
+
+/// Checks a value for one of the output's keys, and returns its normal form.
+fn normalize(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+) -> ApiResult<String> {
+    match part {
+        KeyPart::Limit => {
+            let limit = Limit::parse(value).map_err(bad_request)?;
+            overview.check_limit(output, &limit).map_err(bad_request)?;
+            Ok(limit.to_string())
+        }
+        KeyPart::Combine => {
+            let mode = Combine::parse(value).map_err(bad_request)?;
+            overview.check_combine(output).map_err(bad_request)?;
+            Ok(mode.to_string())
+        }
+        _ => {
+            let automation = Automation::parse(part, value).map_err(bad_request)?;
+            overview.check_automation(output, part, &automation).map_err(bad_request)?;
+            Ok(automation.to_string())
+        }
+    }
+}
+
+/// Whether the user should choose how the output's rules combine, once `value` is stored. An older
+/// board offers no such choice.
+fn will_need_combine(
+    overview: &Overview,
+    output: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+) -> bool {
+    let Some(mut state) = overview.devices.get(&output.to_string()).cloned() else { return false };
+    match part {
+        KeyPart::Combine => state.combine = Some(value.to_owned()),
+        KeyPart::Schedule => state.schedule = Some(value.to_owned()),
+        KeyPart::Wire(input) => {
+            state.wires.insert(input.to_string(), value.to_owned());
+        }
+        _ => {}
+    }
+
+    state.needs_combine() && overview.check_combine(output).is_ok()
+}
+
+/// Returns a string field of a request. A missing field is empty.
+fn text_field<'a>(request: &'a Value, name: &str) -> &'a str {
+    request[name].as_str().unwrap_or_default()
+}
+
+fn parse_device(name: &str) -> ApiResult<DeviceName> {
+    DeviceName::parse(name).ok_or_else(|| bad_request("invalid device name"))
+}
+
+/// A server-sent event: its name and its JSON data.
+type SseEvent = (&'static str, String);
+
+/// Produces the device events for one web UI. It is idle until it is started.
+#[derive(Default)]
+pub(crate) struct DeviceFeed {
+    source: Option<FeedSource>,
+}
+
+/// The changes of all devices, and which of those devices the client may see.
+struct FeedSource {
+    subscription: Subscription,
+    readable: ReadScope,
+}
+
+impl DeviceFeed {
+    /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
+    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> ApiResult<Vec<SseEvent>> {
+        let readable = match ReadScope::for_caller(api, caller).await {
+            Ok(readable) => readable,
+            Err(error) => {
+                let denied = json!({ "show": "devices", "why": error.text() });
+                return Ok(vec![("denied", denied.to_string())]);
+            }
+        };
+
+        let mut subscription = view(api)?.subscribe();
+        let mut all = subscription.loaded().await;
+        if let Some(registry) = subscription.registry() {
+            // Include removed outputs that still have rules or a limit.
+            add_orphans(&mut all, &registry);
+            all.devices.extend(registry.waiting_commands().map(|(name, _)| name));
+        }
+        let source = self.source.insert(FeedSource { subscription, readable });
+
+        let is_full_list = true;
+        Ok(split_into_events(&source.items(api, &all), is_full_list))
+    }
+
+    /// Waits for a change. Cancel-safe.
+    pub(crate) async fn changed(&mut self) -> ChangeSet {
+        match &mut self.source {
+            Some(source) => source.subscription.changed().await,
+            None => future::pending().await,
+        }
+    }
+
+    /// Returns the events for `changed` and for all changes since.
+    pub(crate) fn drain(&self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
+        let Some(source) = &self.source else { return Vec::new() };
+        changed.merge(source.subscription.take_changes());
+
+        let is_full_list = false;
+        split_into_events(&source.items(api, &changed), is_full_list)
+    }
+}
+
+impl FeedSource {
+    /// Encodes the changed boards and devices that the client may read.
+    fn items(&self, api: &Api, changed: &ChangeSet) -> Vec<Value> {
+        let Some(registry) = self.subscription.registry() else { return Vec::new() };
+
+        let mut items = Vec::new();
+        for board in &changed.boards {
+            if self.readable.contains(api, board) {
+                items.push(simulated_lines(board, &registry));
+            }
+        }
+        for device in &changed.devices {
+            if self.readable.contains(api, &device.to_string()) {
+                // The web UI hides the controls that an older board would reject.
+                let mut item = device_json(device, &registry);
+                item["isOldBoard"] = json!(!registry.supports(&device.board, Feature::Overrides));
+                if let Some(waiting) = registry.waiting_command(device) {
+                    item["waiting"] = json!(waiting);
+                }
+                items.push(item);
+            }
+        }
+        items
+    }
+}
+
+/// Splits `items` into events. There is always at least one event. With `is_full_list`, the first
+/// event replaces the web UI's list.
+fn split_into_events(items: &[Value], is_full_list: bool) -> Vec<SseEvent> {
+    let mut events = Vec::new();
+    let mut remaining = items;
+    loop {
+        let (batch, rest) = remaining.split_at(remaining.len().min(DEVICES_MAX));
+        let replaces_list = is_full_list && events.is_empty();
+        let data = json!({ "all": replaces_list, "more": !rest.is_empty(), "items": batch });
+        events.push(("devices", data.to_string()));
+
+        if rest.is_empty() {
+            return events;
+        }
+        remaining = rest;
+    }
+}
+
+/// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use
+/// the free ones. A line is free if nothing uses it yet.
+fn simulated_lines(board: &str, registry: &DeviceRegistry) -> Value {
+    let list = registry.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
+    let lines = list.map(|list| &*list.lines).unwrap_or_default();
+
+    let mut free = Vec::new();
+    let mut used = Vec::new();
+    for line in lines.iter().filter(|line| line.address.starts_with("simulated:")) {
+        if line.consumer.is_empty() {
+            free.push(&line.name);
+        } else {
+            used.push(&line.name);
+        }
+    }
+
+    json!({ "board": board, "lines": { "used": used, "free": free } })
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_device_logic::{BoardList, ListedLine};
+
+    use super::*;
+
+    #[test]
+    fn lists_only_simulated_lines() {
+        let line = |name: &str, address: &str, consumer: &str| ListedLine {
+            name: name.into(),
+            address: address.into(),
+            consumer: consumer.into(),
+            ..ListedLine::default()
+        };
+        let lines = vec![
+            line("GPIO5", "simulated:5", ""),
+            line("GPIO6", "simulated:6", "x"),
+            line("GPIO7", "pinctrl-bcm2711:7", ""),
+        ];
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("hall", Some(BoardList { lines, ..BoardList::default() }));
+
+        assert_eq!(
+            simulated_lines("hall", &registry).to_string(),
+            r#"{"board":"hall","lines":{"free":["GPIO5"],"used":["GPIO6"]}}"#
+        );
+        assert_eq!(
+            simulated_lines("attic", &registry).to_string(),
+            r#"{"board":"attic","lines":{"free":[],"used":[]}}"#
+        );
+    }
+}

@@ -1,0 +1,98 @@
+//! The entry point for gRPC, which etcd's own clients use. It serves the same calls as `/v3/`, on
+//! the same port.
+
+use solder_base::types::AuthError;
+use solder_client::rpc::v3_6::StatusRequest;
+use solder_cluster::auth::Need;
+use solder_http::{Closed, Stream};
+
+use super::Api;
+use super::auth::{Caller, Needs, UserRule, authorization};
+use super::calls::{self, Endpoint};
+use super::codec::{ApiError, ApiResult, Code, GrpcCall, status};
+use super::routes::Route;
+
+const NOT_GRPC_TEXT: &[u8] = b"this server uses HTTP/2 only for gRPC. Use HTTP/1.1 for other \
+    requests, for example with `curl --http1.1`\n";
+
+/// Serves one HTTP/2 stream: finds the method, identifies the client and runs the call.
+pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed> {
+    let content_type = stream.requester().header("content-type").unwrap_or_default();
+    if stream.method() != "POST" || !content_type.starts_with(b"application/grpc") {
+        let headers = &[("content-type", "text/plain; charset=utf-8")];
+        stream.start(status::UNSUPPORTED_MEDIA_TYPE, headers)?;
+        stream.send(NOT_GRPC_TEXT.into()).await?;
+        return stream.finish(&[]);
+    }
+
+    let endpoint = find_endpoint(api, stream.path());
+    let mut grpc = GrpcCall::new(stream, api.options.message_bytes_max());
+    let endpoint = match endpoint {
+        Ok(endpoint) => endpoint,
+        Err(error) => return grpc.finish(Err(&error)),
+    };
+    if let Err(error) = grpc.check_limits(endpoint.is_long_lived()) {
+        return grpc.finish(Err(&error));
+    }
+
+    let route = Route::Call(endpoint);
+    if api.member.auth().users().is_enabled {
+        // Boxed, like every rare path, because a call reserves the memory for its whole future when
+        // it starts.
+        return Box::pin(async move {
+            // This handle has the client's permissions checked again when its writes are applied.
+            let api = api.for_client(grpc.stream.requester().peer());
+            let caller = api.authenticate(&route, &grpc.stream.requester()).await;
+            serve_until_revoked(&api, endpoint, &caller, &mut grpc).await
+        })
+        .await;
+    }
+
+    match api.identify_caller(&route, &grpc.stream.requester()) {
+        // A trusted client needs no credential, so there is none to revoke.
+        Ok(Caller::Trusted) => api.serve_grpc_call(endpoint, &Caller::Trusted, &mut grpc).await,
+        Ok(caller) => Box::pin(serve_until_revoked(api, endpoint, &caller, &mut grpc)).await,
+        // On "invalid auth token", etcd clients retry a hundred times, even if they have no
+        // password to try.
+        Err(_) if authorization(&grpc.stream.requester()).is_none() => {
+            grpc.finish(Err(&AuthError::UserNameEmpty.into()))
+        }
+        Err(error) => grpc.finish(Err(&error)),
+    }
+}
+
+/// Finds the method that `path` names. A standalone discovery server has no gRPC methods.
+fn find_endpoint(api: &Api, path: &str) -> ApiResult<&'static Endpoint> {
+    match calls::find_method(path) {
+        Some(endpoint) if !api.options.discovery.standalone => Ok(endpoint),
+        _ => Err(ApiError::new(Code::Unimplemented, format!("unknown method {path}"))),
+    }
+}
+
+/// Runs a call, and ends it early if the client loses its permission.
+async fn serve_until_revoked(
+    api: &Api,
+    endpoint: &'static Endpoint,
+    caller: &Caller,
+    grpc: &mut GrpcCall<'_>,
+) -> Result<(), Closed> {
+    // Before 3.5.32, etcd required the root role for `Status`. Solder's JSON API does not require
+    // it, so only gRPC behaves as etcd clients expect.
+    if endpoint.handles::<StatusRequest>() && matches!(caller, Caller::User(_)) {
+        let needs = || Needs::of(Need::Authenticated).for_users(UserRule::RootRole);
+        if let Err(error) = api.authorize_with(caller, needs).await {
+            return grpc.finish(Err(&error));
+        }
+    }
+
+    let serving = api.serve_grpc_call(endpoint, caller, grpc);
+    match api.until_revoked(caller, endpoint.is_authorized_once(), serving).await {
+        Some(result) => result,
+        // Close the stream, so that a partial response does not look complete.
+        None if grpc.stream.is_started() => Err(Closed),
+        None => {
+            let is_presented = true;
+            grpc.finish(Err(&ApiError::no_credential(is_presented)))
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The permissions for keys with a special meaning. The authorization code treats all keys alike,
+//! and calls this module. `key_writes` carries out a write once it is authorized.
+//!
+//! Only the keys under `devices/` have such rules. The rules also apply in builds without the
+//! `gpio` feature, because other boards of the cluster may have devices.
+//!
+//! Clients control a device through these keys, which `KeyPart` names:
+//!
+//! - `set` holds a command for an output, and `press` the position of a simulated button.
+//! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time.
+//!   Both are automations. Their `while` conditions make them depend on other devices.
+//! - `combine` selects how an output merges its automations.
+//! - `limit` keeps an output off, even against commands. Limited clients may not change it.
+//!
+//! A limited client is an access token that is read-only or restricted to a prefix, or a user
+//! without the root role. The quota reserve is the last tenth of the store's quota, which limited
+//! access tokens may not fill.
+
+use solder_base::types::{AuthError, Bytes, KeyRange, Revision};
+use solder_client::rpc::WireEnds;
+use solder_cluster::auth::Need;
+use solder_device_logic::{
+    DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write,
+};
+
+use super::Api;
+use super::auth::{Caller, Needs, describe_range};
+use super::codec::{ApiError, ApiResult};
+
+/// The maximum length of a device command or a `combine` mode.
+pub(super) const COMMAND_BYTES_MAX: usize = 256;
+
+/// The maximum length of a wire or a schedule, which can list many conditions and times.
+const AUTOMATION_BYTES_MAX: usize = 1024;
+
+/// Returns what a put needs. Only device commands may use the quota reserve.
+pub(super) fn put_needs(key: &[u8], value: &[u8]) -> Needs {
+    let part = DeviceName::from_key(key).map(|(_, part)| part);
+    let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
+    let bytes_max = match &part {
+        Some(KeyPart::Schedule | KeyPart::Wire(_)) => AUTOMATION_BYTES_MAX,
+        Some(KeyPart::Set | KeyPart::Press | KeyPart::Combine) => COMMAND_BYTES_MAX,
+        _ => usize::MAX,
+    };
+
+    // A wire's input and a condition's device reveal their states through the output.
+    let inputs = match &part {
+        Some(part) if part.is_automation() => inputs_of(part, &String::from_utf8_lossy(value)),
+        _ => Vec::new(),
+    };
+    let mut needs = vec![Need::Write(KeyRange::single(key))];
+    needs.extend(inputs.iter().map(read_state));
+
+    Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
+}
+
+fn read_state(device: &DeviceName) -> Need {
+    Need::Read(KeyRange::single(device.key(&KeyPart::State)))
+}
+
+/// Explains to the access token `name` why its value is too long. Boards keep these values in
+/// memory.
+pub(super) fn explain_oversized(name: &str) -> String {
+    format!(
+        "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
+         {AUTOMATION_BYTES_MAX} bytes to a schedule or a wire"
+    )
+}
+
+fn is_limit_key(key: &[u8]) -> bool {
+    matches!(DeviceName::from_key(key), Some((_, KeyPart::Limit)))
+}
+
+/// Rejects writes to the reserved keys: limits, and the keys in which boards report on their
+/// devices. A limited client may never write those keys, whatever its other permissions are.
+pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
+    for need in needs {
+        let Some(reserved) = reserved_keys(api, need).await? else { continue };
+
+        let reason = if is_limit_key(&reserved.key) {
+            format!(
+                "changing a limit needs unrestricted access, which {client} does not have. Use \
+                 an unrestricted access token, or a user with the root role"
+            )
+        } else {
+            format!(
+                "{client} may change a device only through its keys `combine`, `set`, `press`, \
+                 `label`, `schedule` and `wire/..`. Only boards may write {}",
+                describe_range(&reserved)
+            )
+        };
+        return Err(ApiError::from(AuthError::Denied).because(reason));
+    }
+    Ok(())
+}
+
+/// Returns whether `need` writes a reserved key, which `check_reserved` rejects.
+pub(super) fn writes_reserved(need: &Need) -> bool {
+    matches!(need, Need::Write(range) if protected_from_write(range).is_some())
+}
+
+/// Returns the reserved keys that `need` would change.
+async fn reserved_keys(api: &Api, need: &Need) -> ApiResult<Option<KeyRange>> {
+    match need {
+        Need::Write(range) => Ok(protected_from_write(range)),
+        Need::Delete(range) => {
+            let Some(reserved) = protected_from_delete(range) else { return Ok(None) };
+
+            // A range delete is allowed if the reserved part of the range holds no key.
+            if !reserved.is_single() && !api.member.has_key_in(reserved.clone()).await? {
+                return Ok(None);
+            }
+            Ok(Some(reserved))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Returns the key that a client must be allowed to write in order to use a lease that holds `key`.
+/// `key_writes` attaches a device's `asked` key to the lease of the client's own command.
+pub(super) fn governing_key(key: Bytes) -> Bytes {
+    match DeviceName::from_key(&key) {
+        Some((device, KeyPart::Asked)) => device.key(&KeyPart::Set),
+        _ => key,
+    }
+}
+
+/// Returns the client's display name. `anonymous` is the name for a client without a credential.
+pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String {
+    match caller {
+        Caller::Trusted | Caller::Unauthenticated(_) => {
+            format!("{anonymous} on {}", api.member.name())
+        }
+        Caller::Access(grant) => format!("access {}", grant.credential.token_name()),
+        Caller::User(user) => format!("user {}", user.login.user),
+    }
+}
+
+/// Returns the wires and schedules whose keys start with `prefix`, each with its key.
+pub(super) async fn automations_under(
+    api: &Api,
+    prefix: &[u8],
+) -> ApiResult<Vec<(Bytes, WireEnds)>> {
+    let device_keys = KeyRange::prefix(DEVICES.as_bytes());
+    let Some(range) = KeyRange::prefix(prefix).intersection(&device_keys) else {
+        return Ok(Vec::new());
+    };
+    let is_automation =
+        |key: &[u8]| DeviceName::from_key(key).is_some_and(|(_, part)| part.is_automation());
+    let (rows, _) = api.member.read_matching(range, Revision(0), is_automation).await?;
+
+    let mut automations = Vec::new();
+    for row in &rows {
+        if let Some((output, part)) = DeviceName::from_key(&row.key) {
+            let ends = WireEnds { input: part.automation_id(), output: output.to_string() };
+            automations.push((output.key(&part), ends));
+        }
+    }
+    Ok(automations)
+}

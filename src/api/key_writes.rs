@@ -1,0 +1,148 @@
+//! The hook through which every put of a client passes: Put and Txn over JSON and gRPC, `/kv`, and
+//! the web UI's key editor.
+//!
+//! A write without device keys is proposed unchanged. Otherwise, at any depth of a transaction:
+//!
+//! - A limit with a lease is rejected.
+//! - A command (a put to a device's key `set`) records its client. See `command_author`.
+//! - A command for the safe level gets through although the store is full, or this board is cut
+//!   off. See `devices::raw_commands`.
+
+use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnOutcome, TxnRequest};
+use solder_cluster::member::Applied;
+use solder_device_logic::{ActionError, DeviceName, KeyPart, StoredCommand};
+
+use super::auth::Caller;
+use super::codec::{ApiError, ApiResult, Code};
+pub(super) use super::devices::execute_if_cut_off;
+use super::{Api, command_author, devices, key_rules};
+
+/// What a write does to devices.
+#[derive(Default)]
+pub(crate) struct DeviceWrites {
+    /// The commands in all branches.
+    pub(super) commands: Vec<(DeviceName, Result<StoredCommand, ActionError>)>,
+    /// The store decides whether the commands apply, because of a comparison or a lease.
+    pub(super) is_conditional: bool,
+    /// The write does more than command devices and read single keys of devices.
+    pub(super) has_other_effects: bool,
+    has_leased_limit: bool,
+}
+
+impl DeviceWrites {
+    pub(super) fn of_put(put: &PutRequest) -> DeviceWrites {
+        let mut writes = DeviceWrites::default();
+        writes.add_put(put);
+        writes
+    }
+
+    fn of(command: &Command) -> DeviceWrites {
+        let mut writes = DeviceWrites::default();
+        match command {
+            Command::Put(put) => writes.add_put(put),
+            Command::Txn(txn) => writes.add_txn(txn),
+            _ => writes.has_other_effects = true,
+        }
+        writes
+    }
+
+    fn add_put(&mut self, put: &PutRequest) {
+        let is_leased = !put.lease.is_none();
+        match DeviceName::from_key(&put.key) {
+            Some((device, KeyPart::Set)) => {
+                let command = StoredCommand::parse(&String::from_utf8_lossy(&put.value));
+                self.commands.push((device, command));
+                self.is_conditional |= is_leased;
+            }
+            // A client may name itself along with its command.
+            Some((_, KeyPart::Asked)) if put.value.len() <= key_rules::COMMAND_BYTES_MAX => {}
+            Some((_, KeyPart::Limit)) if is_leased => self.has_leased_limit = true,
+            _ => self.has_other_effects = true,
+        }
+    }
+
+    fn add_txn(&mut self, txn: &TxnRequest) {
+        self.is_conditional |= !txn.compare.is_empty() || !txn.failure.is_empty();
+        for compare in &txn.compare {
+            self.add_read(&compare.range);
+        }
+
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Put(put) => self.add_put(put),
+                TxnOp::Txn(nested) => self.add_txn(nested),
+                TxnOp::Range(read) => self.add_read(&read.range),
+                TxnOp::DeleteRange(_) => self.has_other_effects = true,
+            }
+        }
+    }
+
+    /// Other reads could cover hidden keys, which a write from the reserve does not filter out.
+    fn add_read(&mut self, range: &KeyRange) {
+        self.has_other_effects |= !range.is_single() || DeviceName::from_key(&range.key).is_none();
+    }
+}
+
+impl Api {
+    /// Checks and proposes a client's write, which must have been authorized.
+    pub(super) async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Applied> {
+        let writes = DeviceWrites::of(&command);
+
+        // The limit would disappear with the lease, and the output would come on. The state machine
+        // must not make this check, because older members apply such a write.
+        if writes.has_leased_limit {
+            let reason = "a limit cannot have a lease, because it must not expire. Write the key \
+                          without a lease or TTL";
+            return Err(ApiError::new(Code::InvalidArgument, reason));
+        }
+
+        if writes.commands.is_empty() {
+            return self.propose(command).await;
+        }
+        // Boxed, so that this rare case does not enlarge the future of every write.
+        Box::pin(self.write_commands(caller, command, &writes)).await
+    }
+
+    /// Like [`Api::write`], for a transaction.
+    pub(super) async fn write_txn(
+        &self,
+        caller: &Caller,
+        txn: TxnRequest,
+    ) -> ApiResult<TxnOutcome> {
+        match self.write(caller, Command::Txn(txn)).await?.outcome {
+            Outcome::Txn(txn) => Ok(txn),
+            outcome => panic!("unexpected result of a txn: {outcome:?}"),
+        }
+    }
+
+    /// A put is proposed as a transaction, and so has the outcome of a transaction.
+    async fn write_commands(
+        &self,
+        caller: &Caller,
+        command: Command,
+        writes: &DeviceWrites,
+    ) -> ApiResult<Applied> {
+        self.check_command(&command)?;
+        let txn = match command {
+            Command::Txn(txn) => txn,
+            Command::Put(put) => {
+                TxnRequest { success: vec![TxnOp::Put(put)], ..TxnRequest::default() }
+            }
+            _ => unreachable!("only puts and transactions command devices"),
+        };
+
+        let named = match caller {
+            Caller::Trusted | Caller::Unauthenticated(_) => None,
+            _ => command_author::add(&txn, &key_rules::client_name(self, caller, "")),
+        };
+        let Some(named) = named else {
+            return devices::propose_commands(self, caller, txn, writes).await;
+        };
+
+        let mut applied = devices::propose_commands(self, caller, named, writes).await?;
+        if let Outcome::Txn(outcome) = &mut applied.outcome {
+            command_author::remove_outcomes(&txn, outcome.succeeded, &mut outcome.parts);
+        }
+        Ok(applied)
+    }
+}

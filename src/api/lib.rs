@@ -1,0 +1,498 @@
+//! The client API: etcd's v3 API over JSON and gRPC, raw values under `/kv/`, discovery, monitoring
+//! and the web UI.
+//!
+//! ```text
+//!   http --Exchange--> routes --> auth: authenticates the client and authorizes the request
+//!                        |
+//!                        +-- calls        etcd's RPCs under /v3/, and Solder's extensions
+//!                        +-- rest         for curl: raw values, services, this board's settings
+//!                        +-- consul       Consul's discovery API under /v1/
+//!                        +-- devices      /devices, and the device parts of the other endpoints
+//!                        +-- discovery    /new, /<token>/...
+//!                        +-- monitoring   version, health, metrics
+//!                        +-- web_ui       the web UI at /
+//!                        +-- overview     the health of boards, devices and services
+//!
+//!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
+//!
+//!   codec: request decoding and response encoding, shared by all of the above
+//!   board_calls: requests to the other boards over the peer connections
+//!   board_call_handlers: serves those requests
+//!   peers: polls the other boards, and sends requests to their client URLs
+//!   pacer: keeps expensive requests from delaying the others
+//!   request_class: which requests an overloaded server still serves
+//!   key_rules, key_writes: the permissions and the hook for keys with a special meaning
+//! ```
+//!
+//! - Only `codec/errors.rs` contains numeric status codes. Paths are in `routes`, except RPC paths,
+//!   which are in `rpc`.
+//! - A request that cannot succeed is rejected before it is proposed. The checks run in the same
+//!   order as in etcd.
+//! - A response that can be as large as the store is never built in memory. If a response has
+//!   started and cannot be finished, the connection is closed, so that the client does not mistake
+//!   it for complete.
+//!
+//! Sockets, JSON parsing, files and the storage logic are in other modules.
+
+// Builds without some features leave shared helpers unused. The full build still reports unused
+// code.
+#![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
+
+mod auth;
+mod board_call_handlers;
+mod board_calls;
+mod calls;
+mod codec;
+mod command_author;
+mod consul;
+#[cfg(feature = "gpio")]
+mod devices;
+pub mod discovery;
+mod frontend;
+#[cfg(feature = "grpc")]
+mod grpc;
+mod key_rules;
+mod key_writes;
+mod monitoring;
+// The two stubs are always compiled, so that every build checks them.
+#[allow(dead_code)]
+mod no_devices;
+#[allow(dead_code)]
+mod no_web_ui;
+mod overview;
+mod pacer;
+mod peers;
+mod request_class;
+mod rest;
+mod routes;
+mod trace;
+#[cfg(feature = "page")]
+mod web_ui;
+
+use std::cell::RefCell;
+use std::net::{IpAddr, Ipv4Addr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future;
+use solder_base::logging::RateLimit;
+use solder_base::signal::Signal;
+use solder_base::types::{
+    Command, Error, KeyRange, LeaseId, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest,
+    limits,
+};
+use solder_client::rpc;
+use solder_cluster::member::{self, Applied, Member};
+use solder_http::{Closed, Exchange, Handler, Limits, RequestClass};
+use solder_raft_store::store;
+use solder_services::{Catalog, ServicesHandle};
+
+use self::auth::{Caller, PasswordChecker, send_unauthorized};
+pub use self::board_call_handlers::serve_board_calls;
+pub use self::calls::watches_max;
+use self::calls::{CallCounters, HashCache, WaiterLimit, WatchLimit};
+pub use self::calls::{CallInfo, calls};
+use self::codec::{ApiError, ApiResult, Code, SharedTimer, query, send_error, text};
+pub use self::discovery::Options as DiscoveryOptions;
+use self::discovery::TokenRateLimiter;
+pub use self::frontend::Frontend;
+pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear};
+#[cfg(not(feature = "gpio"))]
+use self::no_devices as devices;
+#[cfg(not(feature = "page"))]
+use self::no_web_ui as web_ui;
+pub use self::overview::{poll_after_scrapes, send_alerts, summarize};
+use self::pacer::Pacer;
+use self::routes::Route;
+pub use self::routes::paths;
+
+/// The etcd version whose API Solder implements.
+pub const SERVER_VERSION: &str = "3.5.30";
+
+/// etcd's cluster version if all members have that version.
+const CLUSTER_VERSION: &str = "3.5.0";
+
+/// What etcd's gRPC server accepts in addition to the request itself.
+const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
+
+/// Values of this size or larger are written in chunks.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
+
+/// The allowance for the field names, numbers and whitespace of a JSON request, on top of its
+/// base64 data.
+const JSON_OVERHEAD_BYTES: usize = 64 << 10;
+
+/// The further allowance for each operation that `max-txn-ops` allows beyond its default.
+const JSON_OP_OVERHEAD_BYTES: usize = 128;
+
+/// The interval of progress notifications in a watch without events, etcd's
+/// `--experimental-watch-progress-notify-interval`.
+const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The limits and settings of the client API.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// etcd's `--max-request-bytes`.
+    pub request_bytes_max: usize,
+    /// etcd's `--max-txn-ops`.
+    pub txn_ops_max: usize,
+    /// The most watches on all `Watch` streams together.
+    pub watches_max: usize,
+    pub watch_progress_interval: Duration,
+    pub discovery: DiscoveryOptions,
+    pub auth: solder_cluster::auth::Options,
+    pub wear: WearOptions,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            request_bytes_max: limits::COMMAND_BYTES_MAX,
+            txn_ops_max: limits::TXN_OPS_MAX,
+            watches_max: watches_max(Limits::default().connections_max),
+            watch_progress_interval: WATCH_PROGRESS_INTERVAL,
+            discovery: DiscoveryOptions::default(),
+            auth: solder_cluster::auth::Options::default(),
+            wear: WearOptions::default(),
+        }
+    }
+}
+
+impl Options {
+    /// The largest gRPC message that etcd would accept.
+    fn message_bytes_max(&self) -> usize {
+        self.request_bytes_max + GRPC_OVERHEAD_BYTES
+    }
+
+    /// The largest JSON request body: the largest gRPC message, entirely in base64.
+    fn body_bytes_max(&self) -> usize {
+        let extra_ops = self.txn_ops_max.saturating_sub(limits::TXN_OPS_MAX);
+        let overhead_bytes = JSON_OVERHEAD_BYTES + extra_ops * JSON_OP_OVERHEAD_BYTES;
+        self.message_bytes_max().div_ceil(3) * 4 + overhead_bytes
+    }
+}
+
+/// The handler for client requests. One instance serves all requests, unless authentication is
+/// enabled. Then each request gets its own instance, see `for_client`.
+#[derive(derive_more::Deref)]
+pub struct Api {
+    /// The handle to the local cluster member. Writes through it are rejected if the client has
+    /// lost its permission by the time they are applied.
+    member: Member,
+    /// The client's address.
+    client_ip: IpAddr,
+    /// The request is essential and comes from this board, so its password is checked first.
+    is_urgent: bool,
+    #[deref(forward)]
+    shared: Rc<ApiState>,
+}
+
+/// What all requests share.
+pub struct ApiState {
+    options: Options,
+    counters: CallCounters,
+    /// For the timeouts that clients send with their requests.
+    timer: SharedTimer,
+    /// For the requests that summarize the whole cluster.
+    pacer: Pacer,
+    /// For `solder status`, which must not queue behind those requests.
+    status_pacer: Pacer,
+    hash_cache: HashCache,
+    token_limiter: TokenRateLimiter,
+    waiters: WaiterLimit,
+    watch_limit: WatchLimit,
+    auth_log_limit: RefCell<RateLimit>,
+    passwords: PasswordChecker,
+    services: Option<ServicesHandle>,
+    catalog: Rc<Catalog>,
+    consul: solder_services::consul::Cache,
+    /// Raised after each request to Consul's API.
+    pub consul_served: Rc<Signal>,
+    devices: Option<devices::View>,
+    overview: overview::OverviewState,
+    #[cfg(feature = "page")]
+    web_ui: web_ui::WebUiState,
+    wear: monitoring::WearMeter,
+}
+
+impl Handler for Api {
+    async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+        let route = self.route(exchange);
+        if self.member.auth().users().is_enabled {
+            let is_urgent =
+                exchange.is_local() && request_class::classify(&route, exchange).is_essential();
+            let api = Api { is_urgent, ..self.for_client(exchange.peer()) };
+            return Box::pin(async move { api.authenticate_and_serve(route, exchange).await })
+                .await;
+        }
+
+        match self.identify_caller(&route, &exchange.requester()) {
+            Ok(Caller::Trusted) => self.serve(route, &Caller::Trusted, exchange).await,
+            // A long-running response ends when the client loses its permission.
+            Ok(caller) => Box::pin(self.serve_until_revoked(route, &caller, exchange)).await,
+            Err(error) => send_unauthorized(&route, exchange, &error).await,
+        }
+    }
+
+    #[cfg(feature = "grpc")]
+    async fn handle_stream(&self, stream: &mut solder_http::Stream) -> Result<(), Closed> {
+        grpc::handle(self, stream).await
+    }
+
+    fn classify(&self, exchange: &Exchange<'_>) -> RequestClass {
+        request_class::classify(&self.route(exchange), exchange)
+    }
+
+    fn host_names(&self) -> Vec<String> {
+        self.member.names_and_urls()
+    }
+}
+
+impl Api {
+    pub fn new(member: Member, options: Options) -> Api {
+        let shared = ApiState {
+            passwords: PasswordChecker::new(options.auth.clone()),
+            wear: monitoring::WearMeter::new(options.wear),
+            watch_limit: WatchLimit::new(options.watches_max),
+            options,
+            counters: CallCounters::default(),
+            timer: SharedTimer::default(),
+            pacer: Pacer::new(),
+            status_pacer: Pacer::new(),
+            hash_cache: HashCache::default(),
+            token_limiter: TokenRateLimiter::default(),
+            waiters: WaiterLimit::default(),
+            auth_log_limit: RefCell::default(),
+            services: None,
+            catalog: Rc::new(Catalog::new(member::Cluster::new(&member))),
+            consul: solder_services::consul::Cache::default(),
+            consul_served: Rc::default(),
+            devices: None,
+            overview: overview::OverviewState::default(),
+            #[cfg(feature = "page")]
+            web_ui: web_ui::WebUiState::new(),
+        };
+
+        Api {
+            member: member.for_client(),
+            client_ip: Ipv4Addr::LOCALHOST.into(),
+            is_urgent: false,
+            shared: Rc::new(shared),
+        }
+    }
+
+    /// Lets clients add services to this board.
+    pub fn with_services(self, services: ServicesHandle) -> Api {
+        self.configure(|shared| shared.services = Some(services))
+    }
+
+    /// Returns this board's service catalog. The caller must run `Catalog::follow`.
+    pub fn catalog(&self) -> Rc<Catalog> {
+        self.catalog.clone()
+    }
+
+    /// Changes the shared state. This is possible only before the first request.
+    fn configure(mut self, change: impl FnOnce(&mut ApiState)) -> Api {
+        let shared = Rc::get_mut(&mut self.shared).expect("no request is served yet");
+        change(shared);
+        self
+    }
+
+    /// Runs the handler of `route`. The futures are boxed, so that an idle connection does not
+    /// reserve memory for the largest handler.
+    async fn serve(
+        &self,
+        route: Route,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        match route {
+            Route::Call(endpoint) if trace::is_requested(endpoint, exchange) => {
+                Box::pin(trace::serve(self, endpoint, caller, exchange)).await
+            }
+            Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
+            Route::UnknownCall => send_error(exchange, &ApiError::not_found()).await,
+            Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
+            Route::Probe(probe) => {
+                Box::pin(monitoring::health::handle(self, probe, exchange)).await
+            }
+            Route::Discovery(path) => {
+                Box::pin(discovery::handle(self, caller, path, exchange)).await
+            }
+            Route::Consul { path, .. } => {
+                Box::pin(consul::handle(self, caller, &path, exchange)).await
+            }
+            Route::Catalog(path) => {
+                Box::pin(rest::catalog::handle(self, caller, &path, exchange)).await
+            }
+            Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
+            Route::SelfInfo(path) => {
+                Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await
+            }
+            Route::WebUi(path) | Route::PublicWebUi(path) => {
+                Box::pin(web_ui::handle(self, caller, &path, exchange)).await
+            }
+            Route::Metrics => Box::pin(self.serve_metrics(caller, exchange)).await,
+            Route::Redirect(to) => text::redirect(exchange, to).await,
+            Route::NotFound => text::not_found(exchange).await,
+        }
+    }
+
+    async fn serve_metrics(
+        &self,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        let cluster_metrics = overview::cluster_metrics(self, caller);
+        self.pacer.run(monitoring::metrics::handle(self, caller, cluster_metrics, exchange)).await
+    }
+
+    /// Like [`Api::serve`], but ends the response early if the client loses its permission.
+    async fn serve_until_revoked(
+        &self,
+        route: Route,
+        caller: &Caller,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        let requested = route.clone();
+        let is_authorized_once = route.is_authorized_once();
+
+        let serving = self.serve(route, caller, exchange);
+        match self.until_revoked(caller, is_authorized_once, serving).await {
+            Some(result) => result,
+            // Close the connection, so that a partial response does not look complete.
+            None if exchange.has_responded() => Err(Closed),
+            None => {
+                let is_presented = true;
+                let error = ApiError::no_credential(is_presented);
+                send_unauthorized(&requested, exchange, &error).await
+            }
+        }
+    }
+
+    /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses
+    /// its permission first.
+    async fn until_revoked<T>(
+        &self,
+        caller: &Caller,
+        is_authorized_once: bool,
+        serving: impl Future<Output = T>,
+    ) -> Option<T> {
+        if is_authorized_once {
+            // Always finish, so that a client that revokes its own access token still gets the
+            // response.
+            return Some(serving.await);
+        }
+
+        let revoked = async {
+            self.wait_for_revocation(caller).await;
+            None
+        };
+        // `revoked` is polled first, so nothing is sent that happened together with the revocation
+        // or after it.
+        future::or(revoked, async { Some(serving.await) }).await
+    }
+
+    /// Returns an instance for one client, whose permissions are checked again when its writes are
+    /// applied.
+    fn for_client(&self, client_ip: IpAddr) -> Api {
+        Api {
+            member: self.member.for_client(),
+            client_ip,
+            is_urgent: false,
+            shared: self.shared.clone(),
+        }
+    }
+
+    /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for
+    /// it. A standalone discovery server has no web UI, and serves only discovery, health and
+    /// metrics.
+    fn route(&self, exchange: &Exchange<'_>) -> Route {
+        let route = routes::find(exchange.path());
+        if self.options.discovery.standalone && !route.is_discovery_route() {
+            return Route::NotFound;
+        }
+
+        match route {
+            Route::NotFound if web_ui::is_requested(exchange) => Route::PublicWebUi("/".to_owned()),
+            Route::Consul { path, .. } => {
+                let query = query::parse_lenient(exchange.query());
+                Route::Consul { path, token: query.first("token").map(str::to_owned) }
+            }
+            route => route,
+        }
+    }
+
+    fn header(&self) -> rpc::ResponseHeader {
+        calls::header(self.member.header())
+    }
+
+    fn header_at(&self, revision: Revision) -> rpc::ResponseHeader {
+        calls::header(member::Header { revision, ..self.member.header() })
+    }
+
+    /// Adds an explanation to an error if the cause is known: this member has no leader, the
+    /// cluster is not founded yet, voters are missing, or a disk is full.
+    fn explain(&self, error: ApiError) -> ApiError {
+        let explanation = error.explanation.clone().or_else(|| self.find_cause(&error));
+        error.with_explanation(explanation)
+    }
+
+    /// Looks for the cause of `error` in this member's health.
+    fn find_cause(&self, error: &ApiError) -> Option<String> {
+        let health = self.member.health();
+        if error.may_lack_leader()
+            && let Some(blocked) = health.explain_blocked()
+        {
+            return Some(blocked.to_string());
+        }
+
+        match error.cause {
+            Some(
+                Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout,
+            ) => Some(health.missing_voters()?.to_string()),
+            Some(Error::NoSpace) => health.explain_no_space(),
+            _ if error.code == Code::DeadlineExceeded => Some(health.explain_stale()?.to_string()),
+            _ => None,
+        }
+    }
+
+    /// Counts the keys in a range.
+    async fn count_keys(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
+        let request = RangeRequest { range, count_only: true, ..RangeRequest::default() };
+        let mut reader = self.member.range(request, serializable).await?;
+
+        // The count arrives with the last slice of the range.
+        loop {
+            if let Some(end) = reader.next().await?.end {
+                return Ok(end.count);
+            }
+        }
+    }
+
+    /// Grants a lease with an ID that the cluster chooses.
+    async fn grant_lease(&self, ttl_s: i64) -> ApiResult<LeaseId> {
+        let granted = self.member.leases().grant(LeaseId::NONE, ttl_s).await;
+        let (lease, ..) = granted.map_err(ApiError::from_write)?;
+        Ok(lease)
+    }
+
+    /// Checks a command, and proposes it. If a client has chosen a key to put, use [`Api::write`].
+    async fn propose(&self, command: Command) -> ApiResult<Applied> {
+        self.check_command(&command)?;
+        self.member.propose(command).await.map_err(ApiError::from_write)
+    }
+
+    fn check_command(&self, command: &Command) -> ApiResult {
+        store::check(command)?;
+        Ok(calls::check_size(command, self.options.request_bytes_max)?)
+    }
+
+    /// Like [`Api::propose`], for a transaction.
+    async fn propose_txn(&self, txn: TxnRequest) -> ApiResult<TxnOutcome> {
+        match self.propose(Command::Txn(txn)).await?.outcome {
+            Outcome::Txn(txn) => Ok(txn),
+            outcome => panic!("unexpected result of a txn: {outcome:?}"),
+        }
+    }
+}

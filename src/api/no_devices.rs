@@ -1,0 +1,90 @@
+//! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its
+//! paths do not exist.
+
+use serde_json::Value;
+use solder_base::key_limits::KeyProblem;
+use solder_base::types::{Command, Error, TxnRequest};
+use solder_cluster::member::Applied;
+use solder_device_logic::ChangeSet;
+
+use super::codec::HandlerResult;
+use super::codec::prometheus::MetricsWriter;
+use super::key_writes::DeviceWrites;
+use super::{Api, ApiError, ApiResult, Caller, Closed, Exchange, text};
+
+pub(super) enum View {}
+
+pub(super) async fn handle(
+    _: &Api,
+    _: &Caller,
+    _: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    text::not_found(exchange).await
+}
+
+pub(super) async fn handle_web_ui_post(
+    _: &Api,
+    _: &Caller,
+    _: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    Ok(text::not_found(exchange).await?)
+}
+
+pub(super) async fn handle_history(
+    _: &Api,
+    _: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    Ok(text::not_found(exchange).await?)
+}
+
+pub(super) async fn own_history(_: &Api, _: &str, _: u32) -> ApiResult<Value> {
+    Err(ApiError::not_found())
+}
+
+pub(crate) async fn execute_if_cut_off(
+    _: &Api,
+    _: &Caller,
+    _: &DeviceWrites,
+    _: &Exchange<'_>,
+) -> HandlerResult<bool> {
+    Ok(false)
+}
+
+pub(super) async fn propose_commands(
+    api: &Api,
+    _: &Caller,
+    txn: TxnRequest,
+    _: &DeviceWrites,
+) -> ApiResult<Applied> {
+    api.propose(Command::Txn(txn)).await
+}
+
+pub(super) async fn list_json(_: &Api, _: &Caller) -> Result<(Value, Vec<KeyProblem>), Error> {
+    Ok((Value::Null, Vec::new()))
+}
+
+pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}
+
+#[derive(Default)]
+pub(super) struct DeviceFeed {}
+
+impl DeviceFeed {
+    pub(super) async fn start(
+        &self,
+        _: &Api,
+        _: &Caller,
+    ) -> ApiResult<Vec<(&'static str, String)>> {
+        Ok(Vec::new())
+    }
+
+    pub(super) async fn changed(&self) -> ChangeSet {
+        std::future::pending().await
+    }
+
+    pub(super) fn drain(&self, _: &Api, _: ChangeSet) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+}

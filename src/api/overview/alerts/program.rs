@@ -1,0 +1,107 @@
+//! Runs this board's `on-alert` program, and reports the condition `alert-failed` while the program
+//! is missing or fails.
+
+use std::io::ErrorKind;
+
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::ALERT_FAILED;
+use solder_cluster::member::Cluster;
+use solder_programs::alert::Alert;
+use solder_programs::{Program, ProgramFileError, ProgramRunner};
+
+use super::tracker::Transition;
+
+/// The directories that `ProtectHome` and `PrivateTmp` in `solder.service` hide from the server.
+const HIDDEN_DIRS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+
+pub(super) struct AlertProgram {
+    cluster: Cluster,
+    program: Program,
+    runner: ProgramRunner,
+    /// The last check found the program missing or not executable.
+    has_file_error: bool,
+}
+
+impl AlertProgram {
+    pub(super) fn new(cluster: Cluster, program: Program, runner: ProgramRunner) -> AlertProgram {
+        AlertProgram { cluster, program, runner, has_file_error: false }
+    }
+
+    /// Switches to another program. The failures of the old program no longer matter.
+    pub(super) fn replace(&mut self, program: Program) {
+        self.program = program;
+        self.has_file_error = false;
+        self.cluster.clear(ALERT_FAILED);
+    }
+
+    /// Checks the program's file, so that a wrong path is noticed before the first alert.
+    pub(super) async fn check_file(&mut self) {
+        let program = self.program.clone();
+        let result = smol::unblock(move || program.check()).await;
+
+        // A separate systemd unit can run programs that the server cannot see.
+        let runs_in_unit = self.runner.0.is_some();
+        let error = result.err().filter(|error| !(runs_in_unit && may_be_hidden(error)));
+
+        if let Some(error) = &error {
+            let fix = "install the program, or correct `on-alert` in the board's config file";
+            let condition = ALERT_FAILED.with(format!("cannot send alerts: {error}"), fix);
+            if !self.has_file_error {
+                log::warn!("{condition}");
+            }
+            self.cluster.report(condition);
+        } else if self.has_file_error {
+            self.cluster.clear(ALERT_FAILED);
+        }
+        self.has_file_error = error.is_some();
+    }
+
+    /// Runs the program for one alert, and returns whether it succeeded.
+    pub(super) async fn send(&self, condition: Condition, transition: Transition) -> bool {
+        let Condition { code, severity, subject, details, fix, .. } = condition;
+        let alert = Alert {
+            is_resolved: transition == Transition::Resolved,
+            code,
+            severity,
+            subject,
+            details,
+            fix,
+            board: self.cluster.name(),
+        };
+
+        let Err(error) = self.runner.send_alert(&self.program, &alert).await else { return true };
+        let fix = "Solder keeps trying. Test the program with `sudo solder run-device alert/send`";
+        self.cluster.warn(ALERT_FAILED.with(format!("cannot send an alert: {error}"), fix));
+        false
+    }
+
+    /// Stops reporting a failed `send`. A problem with the program's file stays reported.
+    pub(super) fn clear_send_failure(&self) {
+        if !self.has_file_error {
+            self.cluster.clear(ALERT_FAILED);
+        }
+    }
+}
+
+/// Returns whether the server's sandbox or permissions can explain the error.
+fn may_be_hidden(error: &ProgramFileError) -> bool {
+    let ProgramFileError::Unavailable { path, error } = error else { return false };
+    error.kind() == ErrorKind::PermissionDenied
+        || HIDDEN_DIRS.iter().any(|dir| path.starts_with(dir))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_the_sandbox_hides_may_exist() {
+        let is_hidden = |path: &str, kind: ErrorKind| {
+            may_be_hidden(&ProgramFileError::Unavailable { path: path.into(), error: kind.into() })
+        };
+
+        assert!(is_hidden("/home/pi/notify", ErrorKind::NotFound));
+        assert!(is_hidden("/opt/private/notify", ErrorKind::PermissionDenied));
+        assert!(!is_hidden("/usr/local/bin/notify", ErrorKind::NotFound));
+    }
+}

@@ -1,0 +1,52 @@
+//! `/prometheus/services` and `/prometheus/boards`: targets for Prometheus's `http_sd_configs`.
+
+use solder_cluster::auth::Need;
+use solder_http::Exchange;
+use solder_services::Query;
+use solder_services::views::prometheus::{Scraper, board_targets, service_targets};
+
+use super::services::authorize_read;
+use crate::Api;
+use crate::auth::Caller;
+use crate::codec::text::send_json_line;
+use crate::codec::{HandlerResult, query};
+
+/// Lists the instances of the service `name`, or of all services. An unknown service has an empty
+/// list, because Prometheus keeps its previous targets after an error.
+pub(super) async fn list_services(
+    api: &Api,
+    caller: &Caller,
+    name: Option<&str>,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    let parameters = query::parse_strict(exchange.query(), &["tag"])?;
+    let query = Query {
+        service: authorize_read(api, caller, name).await?,
+        tags: parameters.all("tag").map(str::to_owned).collect(),
+        ..Query::default()
+    };
+
+    let listing = api.catalog.list(&query).await?;
+    send_json_line(exchange, service_targets(&listing.entries)).await
+}
+
+/// Lists the boards. Like the member list, this needs no access to keys.
+pub(super) async fn list_boards(
+    api: &Api,
+    caller: &Caller,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    query::parse_strict(exchange.query(), &[])?;
+    api.require(caller, Need::Authenticated).await?;
+
+    let scraper = if exchange.is_tls() {
+        Scraper::Https
+    } else if exchange.peer().is_loopback() && !exchange.is_forwarded() {
+        Scraper::Local(api.member.id())
+    } else {
+        Scraper::Http
+    };
+
+    let (boards, _) = api.catalog.boards().await?;
+    send_json_line(exchange, board_targets(&boards, scraper)).await
+}

@@ -1,0 +1,32 @@
+//! `/singletons`: lists the systemd units that run on one board at a time, with their holders.
+
+use serde_json::{Value, json};
+use solder_base::types::{Error, KeyRange};
+use solder_cluster::auth::Need;
+use solder_cluster::member::Cluster;
+use solder_http::Exchange;
+use solder_services::singletons;
+
+use crate::Api;
+use crate::auth::Caller;
+use crate::codec::text::send_json_line;
+use crate::codec::{ApiResult, HandlerResult, query};
+
+pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    query::parse_strict(exchange.query(), &[])?;
+    authorize(api, caller).await?;
+
+    let states = read(api).await?;
+    send_json_line(exchange, states.to_string()).await
+}
+
+/// Checks that the client may read the keys of all singletons.
+pub(crate) async fn authorize(api: &Api, caller: &Caller) -> ApiResult {
+    api.require(caller, Need::Read(KeyRange::prefix(b"singleton/"))).await
+}
+
+/// Returns the state of all singletons, from this board's local data.
+pub(crate) async fn read(api: &Api) -> Result<Value, Error> {
+    let states = singletons(&Cluster::new(&api.member)).await?;
+    Ok(json!(states))
+}

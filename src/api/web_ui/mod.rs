@@ -1,0 +1,170 @@
+//! The server side of the web UI at `/`, which shows boards, devices, services and keys. The HTML,
+//! CSS and JavaScript are in `src/web_ui/assets`.
+//!
+//! ```text
+//!   files      /, /page/style.css, ..     embedded static files, which need no credential
+//!   login      /page/login                exchanges a one-time code or a password for a cookie
+//!   events     /page/events?show=boards   the state and every change, as server-sent events
+//!   tree       /page/keys, /page/find     lists and searches keys, one screen at a time
+//!   key        /page/key, /page/history   reads, edits and deletes one key
+//!   deleted    /page/gone                 deleted keys whose values may still be in the history
+//!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
+//!   (devices)  /page/device               switches an output, and waits for its board to confirm
+//!              /page/automation           validates an automation before its key is written
+//!   backup     /page/backup               downloads a snapshot
+//!   qr         /page/qr                   encodes a QR code
+//!              /page/v3/..                any RPC, with this browser's permissions
+//! ```
+//!
+//! - This module uses no resources while no browser has the web UI open.
+//! - Boards, devices and services have the same format as in `overview`.
+//! - `events` and `failover` renew the login cookie.
+//! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON,
+//!   and the web UI renders it as text, never as HTML.
+//! - Cross-origin requests are rejected, regardless of `--cors`. Every change also needs the CSRF
+//!   token that the web UI receives from `events`.
+
+mod backup;
+mod deleted;
+mod events;
+mod failover;
+mod files;
+mod key;
+mod login;
+mod qr;
+mod service_feed;
+mod tree;
+
+use solder_base::types::{Bytes, Error, KeyRange, from_hex, hex};
+use solder_cluster::auth::Need;
+use solder_cluster::board::random_secret;
+use solder_http::{Closed, Exchange, ResponseHead};
+
+pub(super) use self::files::is_requested;
+pub(super) use self::login::is_public;
+use crate::auth::{Caller, Needs};
+use crate::codec::query::{self, Query};
+use crate::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
+use crate::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
+use crate::overview::{self, narrow_prefix};
+use crate::{Api, calls, devices};
+
+/// The request header that carries the CSRF token.
+const CSRF_HEADER: &str = "solder-token";
+
+/// State shared by all browsers that use this server's web UI.
+pub(super) struct WebUiState {
+    /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser
+    /// sends their request.
+    csrf_token: String,
+    failover: failover::FailoverCodes,
+}
+
+impl WebUiState {
+    pub(super) fn new() -> WebUiState {
+        WebUiState {
+            csrf_token: hex(random_secret()),
+            failover: failover::FailoverCodes::default(),
+        }
+    }
+}
+
+/// Handles a request. `path` is what follows `/page`, or `/`.
+pub(super) async fn handle(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    if let Some(file) = solder_web_ui::find(path) {
+        return files::send(file, exchange).await;
+    }
+    if let Err(error) = overview::check_origin(exchange) {
+        return text::send_if_error(api, Err(error.into()), exchange).await;
+    }
+
+    let result = match exchange.method() {
+        "GET" => handle_get(api, caller, path, exchange).await,
+        // A browser has no CSRF token before it logs in, and `/keep` comes from another board.
+        "POST" if path == "/login" => login::login(api, exchange).await,
+        "POST" if path == "/keep" => failover::issue_code(api, caller, exchange).await,
+        "POST" if !has_csrf_token(api, exchange) => {
+            Err(forbidden("the CSRF token is missing or out of date. Reload the web UI").into())
+        }
+        "POST" => match calls::find(path) {
+            Some(call) => return api.serve_call(call, caller, exchange).await,
+            None => handle_post(api, caller, path, exchange).await,
+        },
+        _ => return text::method_not_allowed(exchange, "GET, POST").await,
+    };
+    text::send_if_error(api, result, exchange).await
+}
+
+async fn handle_get(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/events" => Box::pin(events::stream(api, caller, exchange)).await,
+        // A learner rejects clients, unless the cluster chooses its voters automatically.
+        "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.rejects_clients() => {
+            Err(Error::IsLearner.into())
+        }
+        "/keys" => tree::list(api, caller, exchange).await,
+        "/find" => tree::search(api, caller, exchange).await,
+        "/key" => key::get(api, caller, exchange).await,
+        "/history" => key::history(api, caller, exchange).await,
+        "/onward" => Box::pin(failover::list(api, caller, exchange)).await,
+        "/gone" => deleted::list(api, caller, exchange).await,
+        "/backup" => Box::pin(backup::download(api, caller, exchange)).await,
+        _ => overview::handle_get(api, caller, path, exchange).await,
+    }
+}
+
+async fn handle_post(
+    api: &Api,
+    caller: &Caller,
+    path: &str,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match path {
+        "/change" => key::change(api, caller, exchange).await,
+        "/delete" => key::delete(api, caller, exchange).await,
+        "/qr" => qr::encode(exchange).await,
+        _ => devices::handle_web_ui_post(api, caller, path, exchange).await,
+    }
+}
+
+fn forbidden(reason: &'static str) -> ApiError {
+    ApiError::new(Code::PermissionDenied, reason)
+}
+
+fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
+    exchange.header(CSRF_HEADER) == Some(api.web_ui.csrf_token.as_bytes())
+}
+
+fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
+    let mut key = Vec::with_capacity(digits.len() / 2);
+    for pair in digits.as_bytes().chunks(2) {
+        let Some([byte]) = str::from_utf8(pair).ok().and_then(from_hex::<1>) else {
+            return Err(bad_request("the key must be in hexadecimal"));
+        };
+        key.push(byte);
+    }
+    Ok(Bytes::from(key))
+}
+
+/// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
+fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
+    decode_hex_key(query.first(name).unwrap_or_default())
+}
+
+/// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access
+/// token that is limited to a longer prefix, it checks and returns the token's prefix instead.
+async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> ApiResult<Bytes> {
+    let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
+    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await?;
+    Ok(prefix)
+}

@@ -1,0 +1,118 @@
+//! `OpenError`, the error for a member that cannot start.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use solder_base::types::{ClusterId, Command};
+use solder_peer::IdentityError;
+use solder_raft_store::replica::boot::LogGap;
+use solder_raft_store::snapshot::SnapshotError;
+use solder_raft_store::store::StoreError;
+use solder_raft_store::wal::WalError;
+
+use super::identity::{FORMAT, IdentityDamage};
+
+/// Why a member does not start: one line with the problem, the file, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(
+        "{path} {problem}: {error}. Check the path, its owner and permissions, and that the disk \
+         is mounted read-write"
+    )]
+    Io { path: PathBuf, problem: &'static str, error: io::Error },
+    #[error("{path} is not a directory. Use another --data-dir")]
+    NotADirectory { path: PathBuf },
+    #[error(
+        "{path} is not empty and is not a Solder data directory (it contains {file:?} but no \
+         member.toml). Use another --data-dir"
+    )]
+    ForeignDirectory { path: PathBuf, file: String },
+    #[error(
+        "the data directory {path} is in use by {}. Stop that process, or use another --data-dir",
+        describe_process(*pid)
+    )]
+    InUse { path: PathBuf, pid: Option<u32> },
+    #[error(
+        "{path} is damaged ({damage}). Restore the file from a backup, or restore this member \
+         from a snapshot or from its peers"
+    )]
+    DamagedIdentity { path: PathBuf, damage: IdentityDamage },
+    #[error(
+        "{path} has format {format}, but this version of Solder supports format {FORMAT}. Install \
+         the version that wrote the file, or a newer version"
+    )]
+    UnsupportedFormat { path: PathBuf, format: u32 },
+    #[error(
+        "the cluster uses feature level {cluster_level}, but this version of Solder supports only \
+         levels up to {supported}. Install the version that the other members run"
+    )]
+    UnsupportedLevel { cluster_level: u32, supported: u32 },
+    #[error(
+        "{path} belongs to cluster {found}, but member.toml belongs to cluster {expected}. This \
+         data directory contains files from another data directory"
+    )]
+    ClusterMismatch { path: PathBuf, found: ClusterId, expected: ClusterId },
+    #[error("{path}: {reason}")]
+    NoStore { path: PathBuf, reason: UnusableStore },
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    #[error(transparent)]
+    LogGap(#[from] LogGap),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Keys(#[from] IdentityError),
+}
+
+/// Why a directory has no store that the operation could use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnusableStore {
+    #[error("a restore was interrupted. Run `solder snapshot restore` again to start over")]
+    InterruptedRestore,
+    #[error("no store found. Check that this is a data directory")]
+    Missing,
+    #[error("the store is still catching up. Let it finish, then defragment")]
+    IncompleteForDefragment,
+    #[error("this board has no data to create a cluster from. Remove --force-new-cluster")]
+    MissingForNewCluster,
+    #[error(
+        "this board has not received its cluster's data yet. Use --force-new-cluster on a board \
+         that has the data"
+    )]
+    EmptyForNewCluster,
+    #[error(
+        "the store is incomplete, because this board was still catching up. Use \
+         --force-new-cluster on another board"
+    )]
+    IncompleteForNewCluster,
+}
+
+impl OpenError {
+    pub(crate) fn io(path: &Path, problem: &'static str, error: io::Error) -> OpenError {
+        OpenError::Io { path: path.to_owned(), problem, error }
+    }
+
+    pub(crate) fn no_store(path: &Path, reason: UnusableStore) -> OpenError {
+        OpenError::NoStore { path: path.to_owned(), reason }
+    }
+}
+
+fn describe_process(pid: Option<u32>) -> String {
+    match pid {
+        Some(pid) => format!("process {pid}"),
+        None => "another process".to_owned(),
+    }
+}
+
+/// Fails if the cluster's feature level, which says what kinds of log entries it may use, is too
+/// new for this version. The member would otherwise fail on the first entry that it does not
+/// support.
+pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
+    let supported = Command::supported_level();
+    if cluster_level <= supported {
+        return Ok(());
+    }
+    Err(OpenError::UnsupportedLevel { cluster_level, supported })
+}

@@ -1,0 +1,270 @@
+//! Swaps the contents of a data directory that cannot be renamed, such as a mount point.
+//!
+//! ```text
+//!   step                                                    after a power cut
+//!   1. the caller builds the data in DIR/replace.partial    the old data is unchanged
+//!   2. the old files move to DIR/replace.old                they move back
+//!   3. the new data is renamed to DIR/replace.new           the swap continues
+//!   4. DIR/replace.old is renamed to DIR/solder.old-DATE    the swap continues
+//!   5. the new files move to DIR                            the swap continues
+//! ```
+//!
+//! `member.toml`, which holds the member's identity, leaves first and arrives last. A version that
+//! does not know these steps therefore rejects a half-swapped directory. `LOCK`, `lost+found`,
+//! backups and files that are not Solder's stay where they are.
+//!
+//! Root runs these steps in a directory that the service's user can write. So the progress is
+//! recorded only in fixed directory names, and no step follows a symbolic link.
+//!
+//! `crash_point` does nothing in a release. Tests use it to abort the process between two steps.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use solder_base::logging::format_utc;
+use solder_base::system::{if_exists, sync_directory, with_suffix};
+use solder_base::types::crash_point;
+use solder_raft_store::store::FileLock;
+
+use super::data_dir::{LOCK, LOST_AND_FOUND, MEMBER, is_known_file};
+use super::open_error::OpenError;
+
+const SCRATCH: &str = "replace.partial";
+const OUTGOING: &str = "replace.old";
+const INCOMING: &str = "replace.new";
+
+/// What an interrupted `solder snapshot restore` leaves behind. It belongs to the old data.
+const UNFINISHED_RESTORE: &str = "restore.partial";
+
+const BACKUP_STEM: &str = "solder";
+const BACKUP_SUFFIX: &str = ".old-";
+
+/// Exclusive access to a data directory, in order to replace its contents.
+pub struct ContentSwap {
+    dir: PathBuf,
+    _locks: Vec<FileLock>,
+}
+
+impl ContentSwap {
+    /// Locks out servers and other swaps, and completes or reverts an interrupted swap.
+    pub fn lock(dir: &Path) -> io::Result<ContentSwap> {
+        // The lock on the directory excludes other swaps, and the lock on `LOCK` excludes a server.
+        let mut locks = vec![try_lock(File::open(dir)?)?];
+
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        match rustix::fs::open(dir.join(LOCK), flags, Mode::empty()) {
+            Ok(file) => locks.push(try_lock(file.into())?),
+            // The file is missing, or is a symbolic link, which must not be followed.
+            Err(Errno::NOENT | Errno::LOOP) => {}
+            Err(error) => return Err(error.into()),
+        }
+
+        let swap = ContentSwap { dir: dir.to_owned(), _locks: locks };
+        swap.settle()?;
+        Ok(swap)
+    }
+
+    /// Step 1: creates an empty directory that only the calling user can enter, and returns its
+    /// path.
+    pub fn create_scratch(&self) -> io::Result<PathBuf> {
+        self.remove_scratch()?;
+        let scratch = self.dir.join(SCRATCH);
+        DirBuilder::new().mode(0o700).create(&scratch)?;
+        Ok(scratch)
+    }
+
+    pub fn remove_scratch(&self) -> io::Result<()> {
+        let scratch = self.dir.join(SCRATCH);
+        if keep_only_directory(&scratch)? {
+            fs::remove_dir_all(&scratch)?;
+        }
+        Ok(())
+    }
+
+    /// Steps 2 and 3: makes the synced files in `source` the directory's data, and returns the
+    /// future path of the backup. After an error, the old data still applies. Call `settle` in both
+    /// cases.
+    pub fn commit(&self, source: &Path) -> io::Result<PathBuf> {
+        if !fs::symlink_metadata(source)?.is_dir() {
+            return Err(Errno::NOTDIR.into());
+        }
+        if_exists(fs::remove_file(source.join(LOCK)))?;
+        let new_names = list_member_last(source)?;
+        crash_point("swap-filled");
+
+        // After a power cut, the service's user must be able to move the files back.
+        let outgoing = self.dir.join(OUTGOING);
+        let owner = fs::metadata(&self.dir)?;
+        DirBuilder::new().mode(0o700).create(&outgoing)?;
+        crash_point("swap-created");
+        lchown(&outgoing, Some(owner.uid()), Some(owner.gid()))?;
+        sync_directory(&outgoing)?;
+        sync_directory(&self.dir)?;
+
+        for name in list_member_last(&self.dir)?.iter().rev() {
+            if is_swapped(&name.to_string_lossy()) || new_names.contains(name) {
+                move_durably(&self.dir.join(name), &outgoing.join(name))?;
+                crash_point(&format!("swap-out-{}", name.display()));
+            }
+        }
+
+        fs::rename(source, self.dir.join(INCOMING))?;
+        crash_point("swap-committed");
+        Ok(backup_path(&self.dir.join(BACKUP_STEM)))
+    }
+
+    /// Completes a committed swap (steps 4 and 5), or reverts a swap that was not committed.
+    /// Returns the path of the backup if this call created it.
+    pub fn settle(&self) -> io::Result<Option<PathBuf>> {
+        let outgoing = self.dir.join(OUTGOING);
+        let incoming = self.dir.join(INCOMING);
+        let has_outgoing = keep_only_directory(&outgoing)?;
+        let is_committed = keep_only_directory(&incoming)?;
+
+        if !is_committed {
+            if has_outgoing {
+                self.move_in(&outgoing)?;
+            }
+            return Ok(None);
+        }
+
+        // The commit must be durable before the old files lose their way back.
+        sync_directory(&self.dir)?;
+        let mut backup = None;
+        if has_outgoing {
+            let path = backup_path(&self.dir.join(BACKUP_STEM));
+            move_durably(&outgoing, &path)?;
+            crash_point("swap-backed-up");
+            backup = Some(path);
+        }
+
+        self.move_in(&incoming)?;
+        Ok(backup)
+    }
+
+    /// Moves all files from `source` to the data directory, and removes `source`.
+    fn move_in(&self, source: &Path) -> io::Result<()> {
+        // An empty `source` may still belong to root, so that this user cannot list it.
+        let was_empty = fs::remove_dir(source).is_ok();
+        if !was_empty {
+            for name in list_member_last(source)? {
+                move_durably(&source.join(&name), &self.dir.join(&name))?;
+                crash_point(&format!("swap-in-{}", name.display()));
+            }
+            fs::remove_dir(source)?;
+        }
+        sync_directory(&self.dir)
+    }
+}
+
+/// Leaves either the old or the new data in a directory whose swap was interrupted. This must run
+/// before anything reads the directory.
+pub fn settle_interrupted(dir: &Path) -> Result<(), OpenError> {
+    let exists = |name| fs::symlink_metadata(dir.join(name)).is_ok();
+    let is_committed = exists(INCOMING);
+    if !is_committed && !exists(OUTGOING) {
+        return Ok(());
+    }
+
+    // Taking the lock settles the swap.
+    ContentSwap::lock(dir).map_err(|error| {
+        OpenError::io(dir, "has an unfinished restore, recovery or join", error)
+    })?;
+
+    let outcome = if is_committed { "new" } else { "old" };
+    log::warn!(
+        "a restore, recovery or join was interrupted. {} has the {outcome} data",
+        dir.display()
+    );
+    Ok(())
+}
+
+/// Returns the incomplete data of an interrupted swap, if there is any. Only root can delete it.
+pub fn abandoned_scratch(dir: &Path) -> Option<PathBuf> {
+    let scratch = dir.join(SCRATCH);
+    scratch.exists().then_some(scratch)
+}
+
+/// Returns whether this entry of a data directory is part of the data that a swap replaces.
+pub fn is_swapped(name: &str) -> bool {
+    let stays = name == LOCK || name == LOST_AND_FOUND || is_left_by_swap(name);
+    !stays && (is_known_file(name) || name == UNFINISHED_RESTORE)
+}
+
+/// Returns whether a swap leaves an entry of this name next to the data.
+pub(super) fn is_left_by_swap(name: &str) -> bool {
+    name == SCRATCH || is_backup(name)
+}
+
+fn is_backup(name: &str) -> bool {
+    name.strip_prefix(BACKUP_STEM).is_some_and(|rest| rest.starts_with(BACKUP_SUFFIX))
+}
+
+/// Returns whether a swap has left a backup in `dir`.
+pub fn has_backup(dir: &Path) -> bool {
+    let Ok(names) = list_member_last(dir) else { return false };
+    names.iter().any(|name| is_backup(&name.to_string_lossy()))
+}
+
+/// Returns an unused path of the form `STEM.old-DATE`.
+pub fn backup_path(stem: &Path) -> PathBuf {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let timestamp = format_utc(now.as_secs());
+    let date = timestamp.split('T').next().unwrap_or_default();
+    unused_path(&with_suffix(stem, &format!("{BACKUP_SUFFIX}{date}")))
+}
+
+/// Returns `path`, with a number appended if it exists already.
+pub fn unused_path(path: &Path) -> PathBuf {
+    let mut candidate = path.to_owned();
+    let mut number = 2;
+    while fs::symlink_metadata(&candidate).is_ok() {
+        candidate = with_suffix(path, &format!("-{number}"));
+        number += 1;
+    }
+    candidate
+}
+
+fn try_lock(file: File) -> io::Result<FileLock> {
+    let in_use =
+        |_| io::Error::new(io::ErrorKind::ResourceBusy, "another Solder process is using it");
+    FileLock::try_lock(file)?.map_err(in_use)
+}
+
+/// Returns whether `path` is a directory. Deletes anything else, such as a link to a directory.
+fn keep_only_directory(path: &Path) -> io::Result<bool> {
+    let Some(metadata) = if_exists(fs::symlink_metadata(path))? else { return Ok(false) };
+    if !metadata.is_dir() {
+        fs::remove_file(path)?;
+    }
+    Ok(metadata.is_dir())
+}
+
+/// Lists a directory in alphabetical order, except that `member.toml` comes last.
+fn list_member_last(dir: &Path) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        names.push(entry?.file_name());
+    }
+    names.sort_by_key(|name| (name == MEMBER, name.clone()));
+    Ok(names)
+}
+
+fn move_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot move {}: {error}", from.display()))
+    })?;
+
+    for path in [to, from] {
+        if let Some(parent) = path.parent() {
+            sync_directory(parent)?;
+        }
+    }
+    Ok(())
+}

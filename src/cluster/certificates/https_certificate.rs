@@ -1,0 +1,228 @@
+//! Obtains this board's HTTPS certificate from the cluster's certificate authority (CA), and keeps
+//! it current. Voters hold the CA's key and sign their own certificates. Other boards ask a voter.
+//!
+//! A periodic check requests a new certificate in two cases:
+//!
+//! - The certificate is not *current*: it is missing, lacks one of the board's names or addresses,
+//!   is not valid yet, expires soon, or is from a replaced CA.
+//! - The certificate needs an *upgrade*: version 0.1 signed it without an authority key identifier,
+//!   which strict clients such as Python require. It stays in use if the request fails.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use async_io::Timer;
+use rustls::ServerConfig;
+use solder_base::system::host_name;
+use solder_base::tls::{Clock, ServerTlsSettings};
+use solder_base::types::{Bytes, hex};
+use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
+use solder_peer::{HttpsCertRequest, HttpsIdentity, PeerUrl, TlsIdentity};
+
+use super::{CertificateError, Certificates, https_names};
+use crate::board::addresses::{addresses, default_route_addresses};
+use crate::membership::MembershipHandle;
+
+/// How often to check the board's names and the certificate's expiry. The check sends no packets.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The minimum interval between attempts to replace a certificate that only strict clients reject.
+/// The signing voter may run version 0.1, which would issue the same kind again.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The keys and the HTTPS certificate on this board's disk.
+struct StoredKeys {
+    https: HttpsIdentity,
+    /// Whether the certificate is current for this board's names and the time.
+    is_current: bool,
+    /// The board's own keys, if they include the CA key.
+    signer: Option<TlsIdentity>,
+}
+
+impl StoredKeys {
+    /// Blocks on the disk.
+    fn load(dir: &Path, names: &[String], now_s: u64) -> Result<StoredKeys, CertificateError> {
+        let https = HttpsIdentity::open(dir)?;
+        let is_current = https.is_current_for(names, now_s);
+        let signer = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
+        Ok(StoredKeys { https, is_current, signer })
+    }
+}
+
+/// The certificate to serve after a check.
+enum Refreshed {
+    Replaced(HttpsIdentity),
+    Kept(HttpsIdentity),
+}
+
+impl Certificates {
+    /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
+    pub async fn maintain_https_certificate<T>(
+        &self,
+        mut install: impl FnMut(Arc<ServerConfig>),
+    ) -> T {
+        let clock = Clock(SystemTime::now);
+        let mut installed_names: Option<Vec<String>> = None;
+        let mut requested_at = None;
+        let mut last_warning = None;
+
+        loop {
+            let names = self.certificate_names();
+            let now_s = clock.now().as_secs();
+            let is_installed = installed_names.as_ref() == Some(&names);
+
+            let config = match self.refresh_certificate(&names, now_s, &mut requested_at).await {
+                Ok(Refreshed::Kept(_)) if is_installed => Ok(None),
+                Ok(Refreshed::Kept(https) | Refreshed::Replaced(https)) => {
+                    self.activate_certificate(&https).map(Some)
+                }
+                Err(error) => Err(error),
+            };
+
+            match config {
+                Ok(config) => {
+                    if let Some(config) = config {
+                        install(config);
+                        installed_names = Some(names);
+                    }
+                    self.health.clear(HTTPS_NO_CERTIFICATE);
+                    last_warning = None;
+                }
+                Err(error) => self.report_missing_certificate(&error, &mut last_warning),
+            }
+
+            Timer::after(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Replaces the certificate on disk if necessary.
+    /// `requested_at` is the time of the last signing request.
+    async fn refresh_certificate(
+        &self,
+        names: &[String],
+        now_s: u64,
+        requested_at: &mut Option<Instant>,
+    ) -> Result<Refreshed, CertificateError> {
+        if !self.has_certificate() {
+            return Err(CertificateError::ClusterWithoutCa);
+        }
+
+        let dir = self.engine.tls_dir();
+        let wanted_names = names.to_vec();
+        let StoredKeys { https, is_current, signer } =
+            smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
+
+        let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
+        let wants_upgrade = may_upgrade && !https.has_authority_key_id();
+        if is_current && !wants_upgrade {
+            return Ok(Refreshed::Kept(https));
+        }
+
+        // A board whose clock is behind must not lose HTTPS while no voter can sign.
+        let is_usable = is_current || https.is_ahead_of_clock(names, now_s);
+
+        *requested_at = Some(Instant::now());
+        let request = https.request(names.to_vec(), now_s);
+        match self.sign_certificate(signer, request).await {
+            Ok(certificate) => Ok(Refreshed::Replaced(save_certificate(https, certificate).await?)),
+            Err(error) if is_usable => {
+                log::debug!("cannot replace the HTTPS certificate yet: {error}");
+                Ok(Refreshed::Kept(https))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Signs locally with `signer`, which is set if this board holds the CA key. Otherwise asks a
+    /// voter.
+    async fn sign_certificate(
+        &self,
+        signer: Option<TlsIdentity>,
+        request: HttpsCertRequest,
+    ) -> Result<Bytes, CertificateError> {
+        if let Some(signer) = signer {
+            return Ok(smol::unblock(move || signer.issue_https_certificate(&request)).await?);
+        }
+
+        let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
+        Ok(response.await?)
+    }
+
+    /// Records the key of `https` as this board's HTTPS key, and builds the server configuration.
+    /// `access::board_token` publishes the key's hash, by which clients recognize the board.
+    fn activate_certificate(
+        &self,
+        https: &HttpsIdentity,
+    ) -> Result<Arc<ServerConfig>, CertificateError> {
+        let (chain, key) =
+            https.chain_and_key().ok_or(CertificateError::MissingHttpsCertificate)?;
+        self.https_key.replace(hex(https.key_hash()));
+        self.https_key_waiters.wake_all();
+
+        let policy = self.engine.options().https.policy;
+        let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };
+        Ok(settings.config(Clock(SystemTime::now))?)
+    }
+
+    /// Reports a health condition, and logs it unless it repeats `last_warning`.
+    fn report_missing_certificate(
+        &self,
+        error: &CertificateError,
+        last_warning: &mut Option<String>,
+    ) {
+        let text = format!("this board has no HTTPS certificate: {error}");
+        if last_warning.as_ref() != Some(&text) {
+            log::warn!("{text}");
+            *last_warning = Some(text.clone());
+        }
+
+        let fix = "check that a voter is online, and that this board's disk is not full";
+        self.health.report(HTTPS_NO_CERTIFICATE.with(text, fix));
+    }
+
+    /// Returns the names and addresses that clients may use to reach this board.
+    fn certificate_names(&self) -> Vec<String> {
+        let preferred = self.preferred_addresses();
+        let mut addresses = addresses();
+        addresses.sort_by_key(|address| !preferred.contains(address));
+
+        let names = https_names::by_usefulness(&host_name(), &self.engine.name(), &addresses);
+
+        // Without the CA key, the request has to travel to a voter, in a message of limited size.
+        if self.has_ca_key() { names } else { https_names::fit_into_frame(names) }
+    }
+
+    /// Returns the addresses that clients most likely use: those that this board advertises, that
+    /// lead to the other members, or that are on a default route.
+    fn preferred_addresses(&self) -> Vec<IpAddr> {
+        let row = self.engine.member_row(self.engine.id()).unwrap_or_default();
+        let mut preferred = Vec::new();
+        for url in row.client_urls.iter().chain(&row.peer_urls) {
+            if let Ok(url) = PeerUrl::parse(url)
+                && let Ok(address) = url.host.parse::<IpAddr>()
+            {
+                preferred.push(address);
+            }
+        }
+
+        if let Some(address) = MembershipHandle::internal(&self.engine).own_address() {
+            preferred.push(address);
+        }
+        preferred.extend(default_route_addresses());
+        preferred
+    }
+}
+
+/// Writes a new certificate to disk on another thread, and returns the updated identity.
+async fn save_certificate(
+    mut https: HttpsIdentity,
+    certificate: Bytes,
+) -> Result<HttpsIdentity, CertificateError> {
+    smol::unblock(move || {
+        https.install_certificate(&certificate)?;
+        Ok(https)
+    })
+    .await
+}

@@ -1,0 +1,213 @@
+//! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS
+//! certificate and CA.
+//!
+//! The cluster's certificate authority (*CA*) signs two certificates for each board: one with which
+//! members authenticate each other, and one for serving clients over HTTPS. After a voter's SD card
+//! was stolen, a separate *HTTPS CA* signs the second kind.
+
+mod authority;
+mod ca_key;
+mod https_ca;
+mod https_ca_rows;
+mod https_certificate;
+mod https_names;
+mod key_renewal;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::FutureExt as _;
+use smol::lock::MutexGuardArc;
+use solder_base::types::{Bytes, hex};
+use solder_peer::{ExchangeError, IdentityError, PeerTlsError, TlsIdentity};
+
+use self::https_ca_rows::HttpsCa;
+pub use self::key_renewal::RenewalError;
+use crate::auth::TokenSecret;
+use crate::engine::{Engine, EngineEvent, NoPeers, Waiters};
+use crate::health::Health;
+
+/// Why a key or a certificate is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    #[error("this board has no TLS keys")]
+    NoKeys,
+    #[error("this board's keys are missing")]
+    MissingKeyFiles,
+    #[error("this board has no CA certificate")]
+    NoCaCertificate,
+    #[error(
+        "its cluster has no CA. If this board does not use a static member list, `solder access \
+         new NAME` creates a CA. Otherwise, set --cert-file and --key-file"
+    )]
+    ClusterWithoutCa,
+    #[error("the certificate or its key is missing")]
+    MissingHttpsCertificate,
+    #[error("this member cannot issue certificates yet")]
+    CannotIssue,
+    /// Signing another board's key has failed.
+    #[error(transparent)]
+    Signing(IdentityError),
+    #[error("timed out")]
+    Timeout,
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Exchange(#[from] ExchangeError),
+    #[error(transparent)]
+    NoPeers(#[from] NoPeers),
+    #[error(transparent)]
+    PeerTls(#[from] PeerTlsError),
+    #[error(transparent)]
+    Https(#[from] rustls::Error),
+}
+
+/// This member's keys and certificates, and the cluster's CA.
+pub struct Certificates {
+    engine: Rc<Engine>,
+    health: Rc<Health>,
+    /// This board's keys and certificates, with which boards authenticate each other. They are
+    /// created when the first board is invited.
+    board_tls: RefCell<Option<TlsIdentity>>,
+    /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no such key.
+    https_key: RefCell<String>,
+    /// Held by the task that creates or renews the keys.
+    key_lock: Arc<smol::lock::Mutex<()>>,
+    /// The thread that wrote renewed keys leaves them here, in case the task that requested them
+    /// was dropped.
+    renewed_tls: Arc<std::sync::Mutex<Option<TlsIdentity>>>,
+    /// The open requests to renew a key, by member id. See `key_renewal`.
+    renewals: RefCell<BTreeMap<String, Bytes>>,
+    /// The progress of replacing the HTTPS CA.
+    https_ca: RefCell<HttpsCa>,
+    /// Woken when `renewals` may have changed.
+    renewal_waiters: Waiters,
+    /// Woken when `https_key` may have changed.
+    https_key_waiters: Waiters,
+}
+
+impl Certificates {
+    pub(crate) fn new(
+        engine: Rc<Engine>,
+        health: Rc<Health>,
+        board_tls: Option<TlsIdentity>,
+    ) -> Certificates {
+        engine.set_can_send_key(board_tls.as_ref().is_some_and(TlsIdentity::has_ca_key));
+
+        Certificates {
+            engine,
+            health,
+            board_tls: RefCell::new(board_tls),
+            https_key: RefCell::default(),
+            key_lock: Arc::default(),
+            renewed_tls: Arc::default(),
+            renewals: RefCell::default(),
+            https_ca: RefCell::default(),
+            renewal_waiters: Waiters::default(),
+            https_key_waiters: Waiters::default(),
+        }
+    }
+
+    /// Runs the background tasks. Never returns.
+    pub(crate) async fn run(&self) {
+        self.fetch_when_needed()
+            .or(self.distribute_to_learners())
+            .or(self.renew_on_request())
+            .or(self.rotate_https_ca())
+            .await;
+    }
+
+    /// Reloads the state of CA replacement and key renewal. Members coordinate both through hidden
+    /// keys that are stored with the access tokens, and that arrive as `AccessRows`.
+    pub(crate) fn handle_event(&self, event: &EngineEvent) {
+        let EngineEvent::AccessRows { rows, cluster_ids } = event else { return };
+
+        let cluster_ids = cluster_ids.map(|id| id.to_string());
+        self.https_ca.replace(HttpsCa::read(rows, &cluster_ids));
+
+        self.renewals.replace(key_renewal::read_requests(rows));
+        self.renewal_waiters.wake_all();
+    }
+
+    /// The SHA-256 of this board's key, or `None` if it has no key.
+    pub(crate) fn key_hash(&self) -> Option<Bytes> {
+        self.board_tls.borrow().as_ref().map(TlsIdentity::key_hash)
+    }
+
+    /// Returns whether this board's key is certified, so that its peers know it by that key.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate)
+    }
+
+    /// Whether this board has the certificate of its cluster's CA. It may still lack the CA key.
+    pub(crate) fn has_ca(&self) -> bool {
+        self.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some())
+    }
+
+    /// Returns whether this board has the CA key, which it needs to admit other boards.
+    pub(crate) fn has_ca_key(&self) -> bool {
+        self.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_ca_key)
+    }
+
+    /// The hex-encoded fingerprint of the CA that members trust.
+    pub(crate) fn ca_fingerprint(&self) -> Result<String, CertificateError> {
+        let fingerprint = self.board_tls.borrow().as_ref().and_then(TlsIdentity::ca_fingerprint);
+        fingerprint.map(hex).ok_or(CertificateError::NoCaCertificate)
+    }
+
+    /// The hex-encoded fingerprint of the CA that clients trust.
+    pub(crate) fn https_ca_fingerprint(&self) -> Result<String, CertificateError> {
+        let fingerprint =
+            self.board_tls.borrow().as_ref().and_then(TlsIdentity::https_ca_fingerprint);
+        fingerprint.map(hex).ok_or(CertificateError::NoCaCertificate)
+    }
+
+    /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no such key.
+    pub(crate) fn https_key(&self) -> String {
+        self.https_key.borrow().clone()
+    }
+
+    /// Waits until `condition` holds. It is checked again whenever `https_key` may have changed.
+    pub(crate) async fn wait_on_https_key(&self, condition: impl FnMut() -> bool) {
+        self.https_key_waiters.wait_until(condition).await;
+    }
+
+    /// Derives a secret from this board's key. Returns `None` if the board has no key.
+    pub(crate) fn derive_secret(&self, purpose: &[u8]) -> Option<TokenSecret> {
+        let board_tls = self.board_tls.borrow();
+        let tls = board_tls.as_ref()?;
+        Some(TokenSecret::new(tls.derive_secret(purpose)))
+    }
+
+    /// Keeps other tasks from creating or changing the keys until the guard is dropped.
+    pub(crate) async fn lock_keys(&self) -> MutexGuardArc<()> {
+        self.key_lock.lock_arc().await
+    }
+
+    /// Changes this board's keys on the disk.
+    async fn with_board_tls<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut TlsIdentity) -> Result<T, IdentityError> + Send + 'static,
+    ) -> Result<T, CertificateError> {
+        let _key_guard = self.lock_keys().await;
+
+        let dir = self.engine.tls_dir();
+        let changed = smol::unblock(move || {
+            let mut tls = TlsIdentity::open(&dir)?.ok_or(CertificateError::MissingKeyFiles)?;
+            let output = change(&mut tls)?;
+            Ok::<_, CertificateError>((tls, output))
+        });
+
+        let (tls, output) = changed.await?;
+        self.set_board_tls(tls);
+        Ok(output)
+    }
+
+    fn set_board_tls(&self, tls: TlsIdentity) {
+        // The leader delays a learner's automatic promotion for the CA key only if it can send it.
+        self.engine.set_can_send_key(tls.has_ca_key());
+        self.board_tls.replace(Some(tls));
+    }
+}

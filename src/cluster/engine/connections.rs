@@ -1,0 +1,61 @@
+//! Reports the state of the connections to the other members.
+
+use std::time::Duration;
+
+use solder_base::types::{NodeId, scaled_timeout};
+use solder_peer::{PeerMetrics, PeerReachability, Peers};
+
+use super::Engine;
+
+/// A connection is stable once it has been up for this long. This is etcd's health interval.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+#[error("this member has no peers, or is stopping")]
+pub struct NoPeers;
+
+impl Engine {
+    /// Calls `action` with the peer connections.
+    pub(crate) fn with_peers<T>(&self, action: impl FnOnce(&Peers) -> T) -> Result<T, NoPeers> {
+        match &*self.peers.borrow() {
+            Some(peers) => Ok(action(peers)),
+            None => Err(NoPeers),
+        }
+    }
+
+    /// Returns whether this member has a stable connection to every other voter.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.voters().into_iter().all(|id| id == self.id() || self.is_stably_connected(id))
+    }
+
+    /// Returns whether the connection to `id` has been up for `STABLE_AFTER`. A newer connection
+    /// may drop again.
+    pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
+        let is_stable = |active_for: Duration| active_for >= scaled_timeout(STABLE_AFTER);
+        let peers = self.peer_metrics();
+        peers.iter().any(|peer| peer.id == id && peer.active_for.is_some_and(is_stable))
+    }
+
+    /// Like `is_stably_connected`, but also counts a connection that was only just established.
+    pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
+        self.reachable_peers().contains(&id)
+    }
+
+    /// The members that have an active connection with this member.
+    pub(crate) fn reachable_peers(&self) -> Vec<NodeId> {
+        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
+    }
+
+    pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {
+        self.with_peers(Peers::metrics).unwrap_or_default()
+    }
+
+    pub(crate) fn peer_links(&self) -> Vec<PeerReachability> {
+        self.with_peers(Peers::reachability).unwrap_or_default()
+    }
+
+    /// Describes an unreachable peer: the address tried, the error and the duration.
+    pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
+        self.core().describe_unreachable(link)
+    }
+}

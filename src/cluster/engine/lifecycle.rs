@@ -1,0 +1,173 @@
+//! Starts the engine (the member's event loop) and its threads, and shuts them down gracefully.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use solder_base::signal::within;
+use solder_peer::Peers;
+use solder_raft_store::store::Store;
+
+use super::core::begin_first_election;
+use super::member_table::MemberTable;
+use super::opened::OpenedMember;
+use super::replica_options::TRANSFER_CHUNK_BYTES;
+use super::{Budgets, Core, Engine, EngineRequest, Wakeups, Workers};
+use crate::threads::liveness::ProgressClocks;
+use crate::threads::oneshot::Slot;
+use crate::threads::reports::ReportInbox;
+use crate::threads::saved_access::SavedAccess;
+use crate::threads::store_thread::{self, StoreJob};
+use crate::threads::{Threads, token_feed};
+
+/// The timeout for the final flush at shutdown. By default, systemd kills the process after 90 s.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lifecycle {
+    Running,
+    /// The member accepts no new requests.
+    Stopping,
+    Stopped,
+}
+
+impl Engine {
+    /// Starts the threads. The member makes progress once `run` is polled.
+    pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<Engine> {
+        let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
+        let mut effects = replica.start();
+        // A sole voter campaigns immediately. For any other member this does nothing.
+        effects.extend(begin_first_election(&mut replica, &options));
+
+        let mut member_table = opened.member_table;
+        let saved_access = SavedAccess::load(&store, &dir.tls_dir());
+        if let Some(saved) = &saved_access {
+            member_table.users = MemberTable::new(&saved.user_rows).users;
+        }
+
+        let mut core = Core::new(replica, &store, member_table, opened.leases, &identity, &options);
+        load_stored_state(&mut core, &store, saved_access);
+
+        let store_options = store_thread::Options {
+            origin: identity.member,
+            replay_until: core.storage.progress.replay_until,
+            chunk_bytes: TRANSFER_CHUNK_BYTES,
+            flush_interval: options.storage.flush_interval,
+            pending_bytes_max: options.storage.store.pending_bytes_max,
+            tls_dir: dir.tls_dir(),
+        };
+        let inbox = Arc::new(ReportInbox::default());
+        let liveness = ProgressClocks::new();
+        let hot_keys = store.hot_keys().clone();
+        let threads = Threads::start(store_options, store, backend, wal, &inbox, &liveness);
+
+        for effect in effects {
+            core.execute(effect);
+        }
+
+        Rc::new(Engine {
+            budgets: Budgets::new(&options),
+            options,
+            saved_identity: RefCell::new(identity.clone()),
+            identity,
+            core: RefCell::new(core),
+            queue: RefCell::default(),
+            polled_trace: RefCell::default(),
+            wakeups: Wakeups::new(),
+            stage: Cell::new(Lifecycle::Running),
+            workers: Workers { threads, inbox, hot_keys, liveness },
+            peers: RefCell::new(peers),
+            rpcs: RefCell::default(),
+            checksum_revision: Slot::new(),
+            dir,
+        })
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stage.get() != Lifecycle::Running
+    }
+
+    /// Shuts down gracefully: rejects new requests, finishes those in progress, and flushes pending
+    /// changes to the database. Each step has a timeout.
+    pub(crate) async fn stop(&self) {
+        if self.is_stopping() {
+            self.wait_until(|| self.stage.get() == Lifecycle::Stopped).await;
+            return;
+        }
+
+        self.resign_leadership().await;
+        self.stage.set(Lifecycle::Stopping);
+        self.wait_with_timeout(self.request_timeout(), || self.core().is_idle()).await;
+        self.final_flush().await;
+
+        let peers = self.peers.borrow_mut().take();
+        if let Some(peers) = peers {
+            peers.stop().await;
+        }
+
+        self.stage.set(Lifecycle::Stopped);
+        self.wakeups.on_input.wake_all();
+        // Any request wakes the event loop, which then sees `Stopped` and completes.
+        self.submit(EngineRequest::Store(StoreJob::Ping));
+    }
+
+    async fn final_flush(&self) {
+        // The flush may time out, so first let the WAL record the latest commit index.
+        let mut wal_jobs = self.with_core(Core::final_wal_jobs);
+        self.workers.threads.wal.send_all(&mut wal_jobs);
+
+        // Wait only for entries applied so far, so that later writes by other members cannot delay
+        // shutdown.
+        let applied = self.applied_index();
+        self.flush();
+
+        let is_flushed = || self.core().storage.progress.flushed >= applied;
+        let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
+        if !has_finished {
+            log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
+        }
+    }
+
+    /// Transfers leadership before shutdown, so that the other members need not wait for an
+    /// election timeout.
+    async fn resign_leadership(&self) {
+        if !self.is_leader() || self.membership().voters.len() <= 1 {
+            return;
+        }
+
+        let handed_over = async {
+            // Raft abandons a transfer if the successor goes offline. Then choose another.
+            while self.begin_leader_transfer(None).await.is_ok() {
+                self.wait_until(|| self.raft().accepts_proposals()).await;
+            }
+        };
+
+        let timed_out = within(2 * self.election_timeout(), handed_over).await.is_none();
+        if timed_out {
+            log::warn!("no other member took over leadership in time");
+        }
+    }
+}
+
+/// Puts the stored access tokens, member table and alarms into effect, as if they had just been
+/// applied.
+fn load_stored_state(core: &mut Core, store: &Store, saved_access: Option<SavedAccess>) {
+    let tokens = match saved_access {
+        Some(saved) => Ok(saved.tokens),
+        None => token_feed::read(store),
+    };
+    match tokens {
+        Ok(rows) => core.update_access_rows(rows),
+        // The store thread will hit the same error on its first entry and terminate the process.
+        Err(error) => log::error!("cannot read the access tokens: {error}"),
+    }
+
+    core.member_table_changed().expect("the feature level was checked when the store was opened");
+
+    // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a
+    // new one.
+    core.apply_corrupt_alarm(&[]);
+    // If this member's stored NOSPACE alarm was for a full disk, clear it once there is free space.
+    core.adopt_alarm();
+}

@@ -1,0 +1,30 @@
+//! `OpenedMember`: the state that has been loaded from the data directory and is passed to the
+//! engine at startup.
+
+use std::sync::Arc;
+
+use solder_peer::TlsIdentity;
+use solder_raft_store::replica::Replica;
+use solder_raft_store::store::{Backend, Store};
+
+use super::leases::Leases;
+use super::member_table::MemberTable;
+use crate::board::data_dir::DataDir;
+use crate::board::identity::Identity;
+use crate::board::options::Options;
+use crate::threads::wal_thread::WalRunner;
+
+/// A member that is ready to run.
+pub struct OpenedMember {
+    pub(crate) options: Options,
+    pub(crate) identity: Identity,
+    pub(crate) replica: Replica,
+    pub(crate) store: Store,
+    pub(crate) member_table: MemberTable,
+    pub(crate) leases: Leases,
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) wal: WalRunner,
+    pub(crate) board_tls: Option<TlsIdentity>,
+    /// Dropped last, because it holds the lock.
+    pub(crate) dir: DataDir,
+}

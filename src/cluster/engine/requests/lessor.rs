@@ -1,0 +1,160 @@
+//! Renews leases and looks up their remaining time. Only the leader knows the deadlines, so other
+//! members forward these requests to it. The `*_as_leader` methods handle them there.
+//!
+//! The *lessor* tracks the deadlines in memory. A new leader *promotes* its lessor once it has
+//! applied all entries from earlier terms, and only then renews or expires leases.
+//!
+//! A renewal normally writes nothing. The exception is a lease with a *checkpoint*: its remaining
+//! time, saved in the store so that the next leader can continue the countdown. The renewal must
+//! reset the checkpoint, or that leader would expire the lease too early.
+//!
+//! These methods accept any lease, including those that are hidden from clients.
+
+use std::time::Duration;
+
+use solder_base::types::{Command, Error, LeaseId};
+use solder_raft_store::lease::Renewal;
+use solder_raft_store::replica::{PeerRequest, PeerResponse};
+
+use crate::engine::{Engine, EngineRequest};
+
+impl Engine {
+    /// The TTL that a lease gets if `ttl_s` is requested.
+    pub(crate) fn granted_ttl_s(&self, ttl_s: i64) -> i64 {
+        self.core().leases.lessor.granted_ttl_s(ttl_s)
+    }
+
+    /// All leases that this member knows.
+    pub(crate) fn lease_ids(&self) -> Vec<LeaseId> {
+        self.core().leases.lessor.ids()
+    }
+
+    /// The remaining time and the granted TTL of a lease, according to this member's lessor.
+    pub(crate) fn local_time_to_live(&self, id: LeaseId) -> Option<(Duration, i64)> {
+        let leases = &self.core().leases;
+        leases.lessor.time_to_live(id, leases.now())
+    }
+
+    /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no
+    /// lease is granted.
+    pub(crate) async fn grant_internal_lease(&self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
+        if ttl_s == 0 {
+            return Ok((LeaseId::NONE, 0));
+        }
+
+        let lease = LeaseId(fastrand::i64(1..));
+        let ttl_s = self.granted_ttl_s(ttl_s);
+
+        // Propose this internally. Client commands wait while a cluster is being founded, and a
+        // missing board may need the invitation that this lease is for.
+        self.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
+        Ok((lease, ttl_s))
+    }
+
+    /// Renews a lease. Returns the granted TTL, or `None` if the lease does not exist.
+    pub(crate) async fn renew_lease(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        match self.call_lessor(PeerRequest::KeepAlive(id)).await? {
+            PeerResponse::KeptAlive(ttl_s) => Ok(ttl_s),
+            response => Err(unexpected_response(&response)),
+        }
+    }
+
+    /// Asks the leader for the remaining and the granted TTL of a lease, in seconds.
+    pub(crate) async fn lease_time_left(&self, id: LeaseId) -> Result<Option<(i64, i64)>, Error> {
+        match self.call_lessor(PeerRequest::TimeLeft(id)).await? {
+            PeerResponse::TimeLeft(remaining) => Ok(remaining),
+            response => Err(unexpected_response(&response)),
+        }
+    }
+
+    /// The remaining TTL of a lease, or 0 if the lease does not exist.
+    pub(crate) async fn lease_remaining_s(&self, id: LeaseId) -> Result<i64, Error> {
+        match self.lease_time_left(id).await? {
+            Some((remaining_s, _granted_ttl_s)) => Ok(remaining_s),
+            None => Ok(0),
+        }
+    }
+
+    async fn call_lessor(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
+        if self.is_corrupt() {
+            return Err(Error::Corrupt);
+        }
+        self.call_leader(request).await
+    }
+
+    /// On the leader: the remaining and the granted TTL of a lease, in seconds.
+    pub(super) async fn time_left_as_leader(
+        &self,
+        id: LeaseId,
+    ) -> Result<Option<(i64, i64)>, Error> {
+        // As in etcd, the leader responds without contacting the other members.
+        if !self.is_leader() || !self.is_lessor_promoted() {
+            self.confirm_leadership().await?;
+        }
+
+        // A follower can apply a grant, and tell its client, before the leader has applied it.
+        let commit = self.raft().commit();
+        let is_known =
+            || self.raft().applied_index() >= commit || self.local_time_to_live(id).is_some();
+        self.with_request_timeout(self.wait_until(is_known)).await?;
+
+        let Some((remaining, granted_ttl_s)) = self.local_time_to_live(id) else { return Ok(None) };
+        Ok(Some((remaining.as_secs() as i64, granted_ttl_s)))
+    }
+
+    /// On the leader: renews a lease, and returns its TTL or `None` if it does not exist. If the
+    /// store holds a checkpoint with a shorter remaining time, the renewal counts only once that
+    /// checkpoint is reset. If the lease has expired but is not revoked yet, this waits for the
+    /// result and tries again.
+    pub(super) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
+        loop {
+            self.confirm_leadership().await?;
+            let renewal = self.with_core(|core| {
+                let now = core.leases.now();
+                core.leases.lessor.keep_alive(id, now)
+            });
+
+            match renewal {
+                Renewal::Renewed(ttl_s) => return Ok(Some(ttl_s)),
+                Renewal::NotFound => return Ok(None),
+                Renewal::NeedsCheckpoint(ttl_s, command) => {
+                    self.request(|slot| EngineRequest::Lease(command, slot)).await?;
+                    return Ok(Some(ttl_s));
+                }
+                Renewal::Expiring => {
+                    let decided = self.wait_until(|| !self.is_lease_expiring(id));
+                    self.with_request_timeout(decided).await?;
+                }
+                // The next `confirm_leadership` fails, or waits for the promotion.
+                Renewal::NotLeader => {}
+            }
+        }
+    }
+
+    /// Confirms that this member is the leader, then waits until its lessor is promoted.
+    pub(super) async fn confirm_leadership(&self) -> Result<(), Error> {
+        if !self.is_leader() {
+            return Err(Error::NotLeader);
+        }
+        self.read_barrier().await?;
+
+        let decided = self.wait_until(|| !self.is_leader() || self.is_lessor_promoted());
+        self.with_request_timeout(decided).await?;
+
+        if self.is_lessor_promoted() { Ok(()) } else { Err(Error::NotLeader) }
+    }
+
+    fn is_lease_expiring(&self, id: LeaseId) -> bool {
+        let leases = &self.core().leases;
+        leases.lessor.is_expiring(id, leases.now())
+    }
+
+    fn is_lessor_promoted(&self) -> bool {
+        self.core().leases.lessor.leader_term().is_some()
+    }
+}
+
+fn unexpected_response(response: &PeerResponse) -> Error {
+    log::error!("unexpected response from a member that runs another version: {response:?}");
+    Error::NotLeader
+}

@@ -1,0 +1,278 @@
+//! Read-only access to the member's current state.
+//!
+//! A returned `Ref` borrows the engine's state. Drop it before an `await`, and before calling a
+//! method in `controls`.
+
+use std::cell::Ref;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use solder_base::types::{
+    AlarmKind, ClusterId, ClusterRow, Command, Index, MemberRow, Membership, NodeId, Revision,
+};
+use solder_client::rpc::Condition;
+use solder_raft_store::raft::Node;
+
+use super::member_table::MemberTable;
+use super::{Engine, MemberMetrics};
+use crate::board::identity::Identity;
+use crate::board::options::Options;
+use crate::threads::liveness::Liveness;
+
+/// This member's identity and settings.
+impl Engine {
+    pub(crate) fn id(&self) -> NodeId {
+        self.identity.member
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.saved_identity(|identity| identity.name.clone())
+    }
+
+    /// The identity at startup. See `saved_identity` for fields that can change later.
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// Calls `read` with the current contents of `member.toml`.
+    pub(crate) fn saved_identity<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
+        read(&self.saved_identity.borrow())
+    }
+
+    /// The ids of this cluster and of the cluster that it was restored from. Tokens of both are
+    /// valid here.
+    pub(crate) fn own_cluster_ids(&self) -> [ClusterId; 2] {
+        self.core().own_cluster_ids()
+    }
+
+    /// The options at startup.
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// The options, updated with the current name, client URLs and timeouts.
+    pub(crate) fn current_options(&self) -> Ref<'_, Options> {
+        Ref::map(self.core(), |core| &core.options)
+    }
+
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.core().options.timing.heartbeat
+    }
+
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.core().options.timing.election
+    }
+
+    /// How long a request waits for its response.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.core().options.timing.request_timeout
+    }
+
+    pub(crate) fn tls_dir(&self) -> PathBuf {
+        self.dir.tls_dir()
+    }
+
+    pub(crate) fn db_dir(&self) -> PathBuf {
+        self.dir.db()
+    }
+}
+
+/// The cluster's members and their roles.
+impl Engine {
+    pub(crate) fn raft(&self) -> Ref<'_, Node> {
+        Ref::map(self.core(), |core| core.replica.node())
+    }
+
+    /// The membership according to the Raft log, including changes that are not committed yet.
+    pub(crate) fn membership(&self) -> Ref<'_, Membership> {
+        Ref::map(self.raft(), Node::membership)
+    }
+
+    /// The replicated record (*row*) of each member, and the cluster's settings.
+    pub(crate) fn member_table(&self) -> Ref<'_, MemberTable> {
+        Ref::map(self.core(), |core| &core.member_table)
+    }
+
+    /// A copy of a member's record in the member table.
+    pub(crate) fn member_row(&self, id: NodeId) -> Option<MemberRow> {
+        self.member_table().row(id).cloned()
+    }
+
+    pub(crate) fn cluster_settings(&self) -> ClusterRow {
+        self.member_table().cluster.clone()
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.core().leader()
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.leader().is_some()
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.core().is_leader()
+    }
+
+    /// Returns whether this member has led so briefly that the others may not have responded yet.
+    pub(crate) fn is_new_leader(&self) -> bool {
+        self.core().is_new_leader()
+    }
+
+    pub(crate) fn voters(&self) -> Vec<NodeId> {
+        self.core().voters()
+    }
+
+    pub(crate) fn is_voter(&self, id: NodeId) -> bool {
+        self.core().is_voter(id)
+    }
+
+    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
+        self.core().is_learner(id)
+    }
+
+    /// Returns whether this is the cluster's only member.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.core().is_alone()
+    }
+
+    /// Unlike `!is_alone`, this is false on a new board that does not know the membership yet.
+    pub(crate) fn has_others(&self) -> bool {
+        self.core().has_others()
+    }
+
+    /// Returns whether all members are known to run a version that can apply `command`.
+    pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
+        self.core().is_supported_by_all(command)
+    }
+
+    /// The number of missing founding boards and their total number, while the cluster is forming.
+    pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
+        self.core().missing_boards()
+    }
+
+    /// Returns whether this member knows that all founding boards have joined.
+    pub(crate) fn is_formed(&self) -> bool {
+        self.core().has_cluster_state() && self.missing_boards().is_none()
+    }
+
+    /// Returns whether this board has founded a cluster and has not stored its settings yet.
+    pub(crate) fn has_pending_settings(&self) -> bool {
+        self.core().pending_autopilot().is_some()
+    }
+
+    /// The command that would bring this member's row up to date, if it is out of date.
+    pub(crate) fn next_member_update(&self) -> Option<Command> {
+        self.core().next_member_update()
+    }
+
+    /// On the leader: a learner whose promotion waits until it has the CA key.
+    pub(crate) fn learner_awaiting_key(&self) -> Option<NodeId> {
+        self.core().awaiting_key().first().copied()
+    }
+
+    /// The corrected Unix times of role changes that were recorded while a board's clock was wrong,
+    /// keyed by the timestamp in the member's row.
+    pub(crate) fn role_time_corrections(&self) -> Ref<'_, BTreeMap<u64, u64>> {
+        Ref::map(self.core(), |core| &core.role_time_corrections)
+    }
+}
+
+/// This member's storage.
+impl Engine {
+    pub(crate) fn revision(&self) -> Revision {
+        self.core().metrics.revision
+    }
+
+    pub(crate) fn compacted_revision(&self) -> Revision {
+        self.core().metrics.compacted
+    }
+
+    pub(crate) fn applied_index(&self) -> Index {
+        self.core().storage.progress.applied
+    }
+
+    /// While the WAL is being replayed, the applied index and the index that reads wait for.
+    pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
+        self.core().replay_progress()
+    }
+
+    /// The number of records so far, while this member is receiving a copy of the store.
+    pub(crate) fn received_records(&self) -> Option<u64> {
+        self.core().received_records()
+    }
+
+    pub(crate) fn has_disk_space(&self) -> bool {
+        self.core().storage.quota.has_disk_space()
+    }
+
+    /// Returns whether clients with a restricted access token may still write. They may fill only
+    /// part of the quota.
+    pub(crate) fn allows_restricted_writes(&self) -> bool {
+        self.core().storage.quota.allows_restricted_writes()
+    }
+
+    /// Returns whether this member's data differs from the majority's.
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.core().alarms.is_corrupt
+    }
+
+    pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+        self.core().active_alarms()
+    }
+
+    /// The most severe alarm that this member has applied.
+    pub(crate) fn worst_alarm(&self) -> Option<AlarmKind> {
+        self.core().worst_alarm()
+    }
+
+    pub(crate) fn metrics(&self) -> MemberMetrics {
+        self.core().metrics()
+    }
+
+    /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
+    pub(crate) fn liveness(&self) -> Liveness {
+        self.workers.liveness.snapshot()
+    }
+}
+
+/// Descriptions of the engine's own work, for operators. A `Condition` is a problem or notice in
+/// the member's status.
+impl Engine {
+    /// A member's name for display. Includes the id if the name is missing or not unique.
+    pub(crate) fn display_name(&self, id: NodeId) -> String {
+        self.core().display_name(id)
+    }
+
+    /// Describes a member as `member ID (NAME)`.
+    pub(crate) fn describe_member(&self, id: NodeId) -> String {
+        self.core().describe_member(id)
+    }
+
+    /// Advice on how a board without data can rejoin.
+    pub(crate) fn rejoin_advice(&self) -> &'static str {
+        self.core().rejoin_advice()
+    }
+
+    pub(crate) fn alarm_condition(&self, alarm: (NodeId, AlarmKind)) -> Condition {
+        self.core().alarm_condition(alarm)
+    }
+
+    pub(crate) fn formation_condition(&self) -> Option<Condition> {
+        self.core().formation_condition()
+    }
+
+    pub(crate) fn link_conditions(&self) -> Vec<Condition> {
+        self.core().link_conditions()
+    }
+
+    pub(crate) fn transfer_conditions(&self) -> Vec<Condition> {
+        self.core().transfer_conditions()
+    }
+
+    /// Reports that the cluster's timeouts are shorter than recommended for this kind of board.
+    pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {
+        self.core().profile_timeouts_condition()
+    }
+}

@@ -1,0 +1,328 @@
+//! Reports whether this member's data is up to date, and the conditions (problems) of this member
+//! and the whole cluster. Also provides metrics.
+//!
+//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve
+//! clients only on loopback. They are collected on request. An idle cluster sends nothing.
+//!
+//! `Health` only observes. It feeds the engine's events to one detector per file, and nothing in
+//! the engine depends on what they find.
+
+mod currency;
+mod disk;
+mod liveness_times;
+mod quorum_loss;
+mod reachability;
+mod rollback;
+mod split;
+mod timeout_advice;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::logging::with_member_names;
+use solder_base::signal::{join_all, within};
+use solder_base::types::NodeId;
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{self, Code};
+use solder_peer::PeerMetrics;
+use solder_raft_store::replica::{PeerRequest, PeerResponse};
+
+use self::currency::Currency;
+use self::disk::DiskMonitor;
+pub use self::disk::DiskUsage;
+pub use self::liveness_times::LivenessTimes;
+use self::quorum_loss::LeaderOutage;
+use self::rollback::RollbackLog;
+use self::split::SplitDetector;
+use self::timeout_advice::TimeoutAdvisor;
+use crate::engine::{Engine, EngineEvent, MemberMetrics};
+use crate::threads::liveness::Liveness;
+
+/// The leader must respond within a second, so it does not wait longer than this for each member.
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Keeps the leader's response far below the size of a frame.
+const CONDITIONS_MAX: usize = 500;
+
+/// etcd's `minNoLeaderPeriods`.
+const LEADERLESS_ELECTIONS: u32 = 3;
+
+/// How often a waiting lease renewal looks for a leader during one election timeout.
+const RENEWAL_CHECKS: u32 = 10;
+
+/// Metrics, and the conditions (problems) of this member and its cluster.
+pub struct Health {
+    engine: Rc<Engine>,
+    /// Conditions that other components have reported, by code.
+    reported: RefCell<BTreeMap<String, Condition>>,
+    disk: RefCell<DiskMonitor>,
+    outage: RefCell<LeaderOutage>,
+    /// Warns about storage that has lost acknowledged writes.
+    rollback: RefCell<RollbackLog>,
+    /// Detects that a recovery or a restore has split the boards into two clusters.
+    split: RefCell<SplitDetector>,
+    currency: RefCell<Currency>,
+    timeouts: RefCell<TimeoutAdvisor>,
+}
+
+impl Health {
+    pub(crate) fn new(engine: Rc<Engine>) -> Health {
+        let now = Instant::now();
+        Health {
+            engine,
+            reported: RefCell::default(),
+            disk: RefCell::default(),
+            outage: RefCell::default(),
+            rollback: RefCell::new(RollbackLog::new(now)),
+            split: RefCell::default(),
+            currency: RefCell::default(),
+            timeouts: RefCell::new(TimeoutAdvisor::new(now)),
+        }
+    }
+
+    pub(crate) fn handle_event(&self, event: &EngineEvent) {
+        match event {
+            EngineEvent::Tick(now) => self.tick(*now),
+            EngineEvent::Synced(took) => {
+                self.disk.borrow_mut().record_sync(*took);
+                self.timeouts.borrow_mut().record_sync(*took);
+            }
+            EngineEvent::Notice(notice) => {
+                self.rollback.borrow_mut().log_notice(&self.engine, notice)
+            }
+            EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
+            EngineEvent::PeerDeparted(id, departure) => {
+                self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
+            }
+            EngineEvent::FormerPeer { address, has_leader } => {
+                self.split.borrow_mut().record_former_peer(*address, *has_leader)
+            }
+            EngineEvent::MembersChanged | EngineEvent::AccessRows { .. } => {}
+        }
+    }
+
+    fn tick(&self, now: Instant) {
+        self.rollback.borrow_mut().remind(&self.engine, now);
+        self.disk.borrow_mut().log_paused_members(&self.engine);
+        self.measure_stall(now);
+        self.split.borrow_mut().forget_silent_boards(now);
+        self.timeouts.borrow_mut().sample(&self.engine, now);
+        self.warn_without_leader(now);
+    }
+
+    pub fn liveness_times(&self) -> LivenessTimes {
+        LivenessTimes::new(self.engine.election_timeout())
+    }
+
+    /// Adds a condition of this board, or replaces the one with the same code.
+    pub fn report(&self, condition: Condition) {
+        self.reported.borrow_mut().insert(condition.code.clone(), condition);
+    }
+
+    /// Reports a condition, and logs it.
+    pub fn warn(&self, condition: Condition) {
+        log::warn!("{condition}");
+        self.report(condition);
+    }
+
+    /// Withdraws the condition with this code, if it was reported.
+    pub fn clear(&self, code: Code) {
+        self.reported.borrow_mut().retain(|_, condition| !condition.is(code));
+    }
+
+    /// The conditions that this member knows of locally.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let mut all = Vec::new();
+        if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters()) {
+            all.push(condition);
+        }
+        all.extend(self.detected_conditions());
+
+        all.into_iter().map(name_members).collect()
+    }
+
+    /// All local conditions other than a missing leader or missing voters.
+    fn detected_conditions(&self) -> Vec<Condition> {
+        let engine = &self.engine;
+        let mut all = Vec::new();
+
+        for alarm in engine.active_alarms() {
+            all.push(engine.alarm_condition(alarm));
+        }
+        all.extend(self.disk.borrow().paused_conditions(engine));
+        all.extend(self.own_conditions());
+        all.extend(self.split.borrow().conditions(engine));
+
+        if let Some(condition) = engine.formation_condition() {
+            all.push(condition);
+        }
+        all.extend(engine.link_conditions());
+        all.extend(engine.transfer_conditions());
+
+        let leads_others = engine.is_leader() && engine.has_others();
+        if leads_others && let Some(condition) = self.timeouts.borrow().condition(engine) {
+            all.push(condition);
+        }
+        all
+    }
+
+    /// The conditions that concern only this board.
+    fn own_conditions(&self) -> Vec<Condition> {
+        let engine = &self.engine;
+        let detected = [
+            disk::full_condition(engine),
+            self.stall_condition(),
+            self.disk.borrow().slow_disk_condition(),
+            self.replay_status().map(|details| conditions::STARTING.with(details, "")),
+            rollback::condition(engine),
+            engine.profile_timeouts_condition(),
+        ];
+
+        let own_id = engine.id();
+        let reported = self.reported.borrow();
+        let all = detected.into_iter().flatten().chain(reported.values().cloned());
+        all.map(|condition| condition.about_board(own_id, engine.display_name(own_id))).collect()
+    }
+
+    /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
+    /// board is out of date.
+    pub fn explain_blocked(&self) -> Option<Condition> {
+        self.explain_no_leader()
+            .or_else(|| self.engine.formation_condition())
+            .or_else(|| self.explain_stale())
+    }
+
+    /// Why this board misses changes even if it has a leader.
+    pub fn explain_stale(&self) -> Option<Condition> {
+        let own_id = self.engine.id().to_string();
+        self.detected_conditions()
+            .into_iter()
+            .find(|condition| condition.makes_stale() && condition.member == own_id)
+    }
+
+    /// This member's conditions, followed by those of all members that the leader reaches, possibly
+    /// with duplicates.
+    pub async fn cluster_conditions(&self) -> Vec<Condition> {
+        let others = match self.engine.leader() {
+            Some(leader) if leader != self.engine.id() => {
+                let include_followers = true;
+                self.conditions_of(leader, include_followers).await
+            }
+            _ => self.collect_from_followers().await,
+        };
+
+        let mut all = self.conditions();
+        all.extend(others);
+        all
+    }
+
+    /// The response to another member's request for conditions.
+    pub(crate) async fn reply_with_conditions(&self, include_followers: bool) -> PeerResponse {
+        let mut all = self.conditions();
+        if include_followers {
+            all.extend(self.collect_from_followers().await);
+        }
+
+        all.truncate(CONDITIONS_MAX);
+        PeerResponse::Conditions(serde_json::to_string(&all).expect("conditions are text"))
+    }
+
+    /// Returns nothing unless this member leads.
+    async fn collect_from_followers(&self) -> Vec<Condition> {
+        let mut online: Vec<NodeId> = self.engine.membership().members().collect();
+        online.retain(|id| self.engine.raft().is_responsive(*id));
+
+        let include_followers = false;
+        let requests = online
+            .into_iter()
+            .map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
+
+        // A member that has timed out contributes nothing.
+        let responses = join_all(requests).await;
+        responses.into_iter().flat_map(Option::unwrap_or_default).collect()
+    }
+
+    /// Asks another member for its conditions. Returns nothing if the request fails.
+    async fn conditions_of(&self, id: NodeId, include_followers: bool) -> Vec<Condition> {
+        let request = PeerRequest::Conditions { of_all: include_followers };
+        match self.engine.call_peer(id, request).await {
+            Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Describes the progress of the log replay, or returns `None` once it is complete.
+    pub fn replay_status(&self) -> Option<String> {
+        let (applied, until) = self.engine.replay_progress()?;
+        Some(format!(
+            "starting: replayed {applied} of {until} WAL entries. Reads wait until the replay is \
+             complete"
+        ))
+    }
+
+    /// Returns whether less than 90% of the storage quota is used. Beyond that, access tokens with
+    /// restricted rights cannot add data.
+    pub fn allows_restricted_writes(&self) -> bool {
+        self.engine.allows_restricted_writes()
+    }
+
+    pub fn metrics(&self) -> MemberMetrics {
+        self.engine.metrics()
+    }
+
+    /// How long ago each thread completed a turn, for a watchdog.
+    pub fn liveness(&self) -> Liveness {
+        self.engine.liveness()
+    }
+
+    /// Returns whether this member's data differs from the majority's. It then rejects all
+    /// requests.
+    pub fn is_corrupt(&self) -> bool {
+        self.engine.is_corrupt()
+    }
+
+    /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
+    pub fn has_leader(&self) -> bool {
+        self.engine.has_leader()
+    }
+
+    /// Waits until this member has not been current for three election timeouts, as etcd does for
+    /// streams that require a leader. It polls, because thousands of streams may wait.
+    pub async fn wait_leader_lost(&self) {
+        self.wait_stale(LEADERLESS_ELECTIONS, 1).await;
+    }
+
+    /// Waits until this member has not been current for one election timeout. As in etcd, a lease
+    /// renewal gives up then, because its client needs the rest of the TTL to try another member.
+    pub async fn wait_election_overdue(&self) {
+        self.wait_stale(1, RENEWAL_CHECKS).await;
+    }
+
+    /// Waits until every check during this many election timeouts has found this member stale.
+    async fn wait_stale(&self, elections: u32, checks_per_election: u32) {
+        let mut stale_periods = 0;
+        while stale_periods < elections * checks_per_election {
+            Timer::after(self.engine.election_timeout() / checks_per_election).await;
+            if self.is_current() {
+                stale_periods = 0;
+            } else {
+                stale_periods += 1;
+            }
+        }
+    }
+
+    /// Counters of the connections to the other members, in the order of their ids.
+    pub fn peer_metrics(&self) -> Vec<PeerMetrics> {
+        self.engine.peer_metrics()
+    }
+}
+
+/// Adds names to the member IDs in the texts of a condition.
+fn name_members(mut condition: Condition) -> Condition {
+    condition.details = with_member_names(condition.details);
+    condition.fix = with_member_names(condition.fix);
+    condition
+}

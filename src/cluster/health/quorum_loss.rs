@@ -1,0 +1,415 @@
+//! Explains a missing leader or lost quorum to operators: which voters are unreachable, since when,
+//! at which addresses and why, how many are needed, and what still works.
+//!
+//! The explanation uses only local state and returns immediately, because it is needed when no
+//! other board responds.
+//!
+//! A `Condition` is a problem with its fix, as shown by `solder status`. Storage is *rolled back*
+//! if it has lost writes that it had acknowledged.
+
+use std::time::{Duration, Instant};
+
+use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER};
+use solder_client::rpc::{Condition, conditions};
+
+use super::{Health, rollback};
+use crate::engine::REPLACE_AFTER_S;
+
+/// The time without a leader before the reason is logged.
+const WARN_AFTER: Duration = Duration::from_secs(20);
+
+/// The advice mentions `solder recover` only after this time, because recovering too early splits
+/// the cluster in two.
+const RECOVER_ADVICE_AFTER: Duration = Duration::from_secs(REPLACE_AFTER_S as u64);
+
+/// An election is overdue after this many election timeouts, which allows for several split votes.
+const OVERDUE_ELECTIONS: u32 = 10;
+
+/// Tracks the current period without a leader, if there is one.
+#[derive(Default)]
+pub(super) struct LeaderOutage {
+    since: Option<Instant>,
+    is_logged: bool,
+}
+
+impl LeaderOutage {
+    /// Called at each tick. Returns true if there has been no leader for long enough to log the
+    /// reason. It returns true only once per outage, because logging wears out SD cards.
+    fn is_warning_due(&mut self, is_leaderless: bool, now: Instant) -> bool {
+        if !is_leaderless {
+            *self = LeaderOutage::default();
+            return false;
+        }
+
+        let since = *self.since.get_or_insert(now);
+        if self.is_logged || now - since < WARN_AFTER {
+            return false;
+        }
+
+        self.is_logged = true;
+        true
+    }
+
+    /// Tells whether this member has had no leader for much longer than an election takes.
+    fn is_overdue(&self, election_timeout: Duration) -> bool {
+        self.since.is_some_and(|since| since.elapsed() >= OVERDUE_ELECTIONS * election_timeout)
+    }
+}
+
+/// Which voters this board can and cannot reach.
+struct VoterConnectivity {
+    /// This board is a voter.
+    is_voter: bool,
+    /// The names of the reachable voters. Includes this board if it is a voter.
+    reachable: Vec<String>,
+    missing: Vec<MissingVoter>,
+    rolled_back: Option<RolledBackVoters>,
+    /// An election would have ended long ago.
+    is_overdue: bool,
+}
+
+/// The voters that cannot vote because their storage was rolled back.
+struct RolledBackVoters {
+    count: usize,
+    /// Includes advice for the operator.
+    explanation: String,
+}
+
+#[derive(Default)]
+struct MissingVoter {
+    name: String,
+    unreachable_for: Duration,
+    /// The address tried, the error, and the duration. Empty if unknown.
+    details: String,
+}
+
+impl Health {
+    /// Explains in one line why this board has no leader, and what to do. Returns `None` if it has
+    /// a leader.
+    pub(crate) fn explain_no_leader(&self) -> Option<Condition> {
+        if self.has_leader() {
+            return None;
+        }
+
+        // A learner keeps no connections to voters, so it tries to connect when a client asks.
+        self.engine.test_voters();
+        self.no_leader_condition()
+    }
+
+    /// Logs why there is no leader, if that is due. Called at each tick.
+    pub(super) fn warn_without_leader(&self, now: Instant) {
+        let is_leaderless = !self.has_leader() && !self.engine.voters().is_empty();
+        let is_due = self.outage.borrow_mut().is_warning_due(is_leaderless, now);
+
+        // Rolled-back storage has its own reminder.
+        if is_due
+            && rollback::explain(&self.engine).is_none()
+            && let Some(condition) = self.no_leader_condition()
+        {
+            log::warn!("{condition}");
+        }
+    }
+
+    fn no_leader_condition(&self) -> Option<Condition> {
+        // If an operator has made a new cluster from another member's data (`solder recover`), that
+        // is the more useful explanation.
+        if let Some(departure) = self.split.borrow().departure_condition(&self.engine) {
+            return Some(departure);
+        }
+
+        if self.engine.voters().is_empty() {
+            return None;
+        }
+        Some(self.voter_connectivity().condition())
+    }
+
+    /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it
+    /// reaches all of them, or if it is a learner, which needs no connections to them.
+    pub fn missing_voters(&self) -> Option<Condition> {
+        let VoterConnectivity { is_voter, missing, .. } = self.voter_connectivity();
+        if !is_voter || missing.is_empty() {
+            return None;
+        }
+
+        let details = format!("{MISSING_VOTERS}: {}", format_missing(&missing));
+        let fix = "start the missing boards. If a board is lost for good, run `solder member \
+                   remove NAME`";
+        Some(conditions::BOARD_OFFLINE.with(details, fix))
+    }
+
+    fn voter_connectivity(&self) -> VoterConnectivity {
+        let engine = &self.engine;
+        let mut links = engine.peer_links();
+
+        // A learner needs no connection to most voters until it loses its leader.
+        if let Some(since) = self.outage.borrow().since {
+            for link in links.iter_mut().filter(|link| link.tried_for.is_none()) {
+                link.tried_for = link.disconnected_for.map(|time| time.min(since.elapsed()));
+            }
+        }
+
+        let mut reachable = Vec::new();
+        let mut missing = Vec::new();
+        for id in engine.voters() {
+            let name = engine.display_name(id);
+            if id == engine.id() {
+                reachable.push(name);
+                continue;
+            }
+            let Some(link) = links.iter().find(|link| link.id == id) else {
+                missing.push(MissingVoter { name, ..MissingVoter::default() });
+                continue;
+            };
+
+            if let Some(unreachable_for) = link.unreachable_for() {
+                let details = engine.describe_unreachable(link);
+                missing.push(MissingVoter { name, unreachable_for, details });
+            } else {
+                reachable.push(name);
+            }
+        }
+        reachable.sort();
+        missing.sort_by(|a, b| a.name.cmp(&b.name));
+
+        let rolled_back = rollback::explain(engine).map(|explanation| RolledBackVoters {
+            count: rollback::rolled_back_voters(engine).len(),
+            explanation,
+        });
+        VoterConnectivity {
+            is_voter: engine.is_voter(engine.id()),
+            reachable,
+            missing,
+            rolled_back,
+            is_overdue: self.outage.borrow().is_overdue(engine.election_timeout()),
+        }
+    }
+}
+
+impl VoterConnectivity {
+    fn voter_count(&self) -> usize {
+        self.reachable.len() + self.missing.len()
+    }
+
+    fn quorum_size(&self) -> usize {
+        self.voter_count() / 2 + 1
+    }
+
+    /// Explains why there is no leader.
+    fn condition(&self) -> Condition {
+        if self.reachable.len() >= self.quorum_size() {
+            self.condition_with_quorum()
+        } else {
+            self.condition_without_quorum()
+        }
+    }
+
+    /// Explains why there is no leader although enough voters are reachable.
+    fn condition_with_quorum(&self) -> Condition {
+        let count = self.reachable.len();
+        let voters = self.voter_count();
+        let names = self.reachable.join(", ");
+        let summary = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names})");
+
+        if let Some(rolled_back) = &self.rolled_back
+            && count.saturating_sub(rolled_back.count) < self.quorum_size()
+        {
+            let details = format!("{summary}, but {}", rolled_back.explanation);
+            return conditions::NO_LEADER.with(details, "");
+        }
+
+        if !self.is_overdue {
+            let details =
+                format!("{summary}, which is a quorum. A leader should be elected within seconds");
+            return conditions::NO_LEADER.with(details, "");
+        }
+
+        if self.missing.is_empty() {
+            let details = format!("{summary}, but they have not elected a leader");
+            let fix = "check the disks and logs of these boards, and the network between them";
+            return conditions::NO_LEADER.with(details, fix);
+        }
+
+        // The election is overdue, so the leader is probably among the unreachable voters.
+        let details = format!(
+            "{summary}, but they follow a leader that this board cannot reach. Unreachable: {}",
+            format_missing(&self.missing)
+        );
+        let fix = "start the unreachable boards, or repair the network to them. If that does not \
+                   help, check the reachable boards";
+        conditions::LEADER_UNREACHABLE.with(details, fix)
+    }
+
+    /// Lists the missing voters. Suggests recovery only once all of them have been unreachable for
+    /// `RECOVER_ADVICE_AFTER`.
+    fn condition_without_quorum(&self) -> Condition {
+        let count = self.reachable.len();
+        let names =
+            if count == 0 { String::new() } else { format!(" ({})", self.reachable.join(", ")) };
+        let learner = if self.is_voter { "" } else { "this board is a learner. " };
+        let details = format!(
+            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: \
+             {missing}. Writes and linearizable reads need a quorum of {needed}",
+            voters = self.voter_count(),
+            missing = format_missing(&self.missing),
+            needed = self.quorum_size(),
+        );
+
+        let mut fix = String::from(
+            "start the missing boards, or repair the network. Until then, `solder get \
+             --consistency=s KEY` reads this board's local data",
+        );
+        if self.missing.iter().all(|voter| voter.unreachable_for >= RECOVER_ADVICE_AFTER) {
+            fix += ". If the boards are lost for good, run `sudo solder recover`. Without the \
+                    service, start this board once with --force-new-cluster";
+        }
+        conditions::NO_QUORUM.with(details, fix)
+    }
+}
+
+/// Returns a list such as `hall (10.0.0.2:2380, connection refused, for 40 s), attic`.
+fn format_missing(missing: &[MissingVoter]) -> String {
+    let mut descriptions = Vec::new();
+    for voter in missing {
+        if voter.details.is_empty() {
+            descriptions.push(voter.name.clone());
+        } else {
+            descriptions.push(format!("{} ({})", voter.name, voter.details));
+        }
+    }
+    descriptions.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_base::types::NodeId;
+    use solder_peer::{PeerReachability, PeerUrl};
+
+    use super::*;
+    use crate::engine::describe_unreachable;
+
+    fn missing(name: &str, attempts: &[(&str, Option<&str>)], seconds: u64) -> MissingVoter {
+        let attempt = |(url, why): &(&str, Option<&str>)| {
+            (PeerUrl::parse(url).expect("a URL"), why.map(ToOwned::to_owned))
+        };
+        let unreachable_for = Duration::from_secs(seconds);
+        let link = PeerReachability {
+            id: NodeId(2),
+            disconnected_for: Some(unreachable_for),
+            tried_for: None,
+            attempts: attempts.iter().map(attempt).collect(),
+        };
+        MissingVoter { name: name.into(), unreachable_for, details: describe_unreachable(&link) }
+    }
+
+    fn as_voter(reachable: &[&str], missing: Vec<MissingVoter>) -> VoterConnectivity {
+        let reachable = reachable.iter().map(|name| (*name).to_owned()).collect();
+        VoterConnectivity {
+            is_voter: true,
+            reachable,
+            missing,
+            rolled_back: None,
+            is_overdue: false,
+        }
+    }
+
+    #[test]
+    fn each_outage_is_logged_once() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut outage = LeaderOutage::default();
+
+        let first = [0, 19, 20, 21, 3600].map(|seconds| outage.is_warning_due(true, at(seconds)));
+        assert_eq!(first, [false, false, true, false, false]);
+        assert!(!outage.is_warning_due(false, at(3601)));
+
+        let second = [3602, 3622].map(|seconds| outage.is_warning_due(true, at(seconds)));
+        assert_eq!(second, [false, true]);
+    }
+
+    #[test]
+    fn an_outage_begins_when_the_connection_is_needed() {
+        let link = PeerReachability {
+            id: NodeId(2),
+            disconnected_for: Some(Duration::from_secs(97)),
+            tried_for: Some(Duration::from_secs(7)),
+            attempts: Vec::new(),
+        };
+
+        assert_eq!(describe_unreachable(&link), "for 7 s");
+    }
+
+    #[test]
+    fn lists_missing_voters_with_their_errors() {
+        let hall = missing("hall", &[("http://10.0.0.2:2380", Some("connection refused"))], 40);
+        let attempts = [("https://[fe80::1]:2380", None), ("https://attic:1", Some("timed out"))];
+        let voters = as_voter(&["kitchen"], vec![hall, missing("attic", &attempts, 200)]);
+
+        assert_eq!(
+            voters.condition().to_string(),
+            "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, \
+             connection refused, for 40 s), attic ([fe80::1]:2380, attic:1, timed out, for 3 \
+             min). Writes and linearizable reads need a quorum of 2. Fix: start the missing \
+             boards, or repair the network. Until then, `solder get --consistency=s KEY` reads \
+             this board's local data"
+        );
+    }
+
+    #[test]
+    fn recovery_is_advised_only_after_a_delay() {
+        let text = |seconds| {
+            let voters = vec![missing("hall", &[], 601), missing("hall", &[], seconds)];
+            as_voter(&["kitchen"], voters).condition().to_string()
+        };
+
+        assert!(!text(599).contains("--force-new-cluster"));
+        assert!(text(600).contains("start this board once with --force-new-cluster"));
+    }
+
+    #[test]
+    fn a_learner_may_have_the_only_data() {
+        let voters =
+            VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
+
+        let text = voters.condition().to_string();
+        assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
+    }
+
+    #[test]
+    fn an_isolated_learner_reports_its_role() {
+        let voters =
+            VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
+
+        let text = voters.condition().to_string();
+        let expected = "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: \
+                        hall (for 3 s)";
+        assert!(text.starts_with(expected), "{text}");
+    }
+
+    #[test]
+    fn a_reachable_quorum_is_expected_to_elect_a_leader() {
+        let voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 3)]);
+
+        let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is a quorum. \
+            A leader should be elected within seconds";
+        assert_eq!(voters.condition().to_string(), expected);
+    }
+
+    #[test]
+    fn an_election_is_not_promised_forever() {
+        let mut voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 60)]);
+        voters.is_overdue = true;
+
+        assert!(voters.condition().is(conditions::LEADER_UNREACHABLE));
+        assert!(!voters.condition().details.contains("within seconds"));
+    }
+
+    #[test]
+    fn rolled_back_voters_cannot_elect() {
+        let mut voters = as_voter(&["kitchen", "hall"], Vec::new());
+        voters.rolled_back = Some(RolledBackVoters { count: 1, explanation: "hall is old".into() });
+        voters.is_overdue = true;
+
+        let text = voters.condition().to_string();
+        assert_eq!(text, "no leader: 2 of 2 voters are reachable (kitchen, hall), but hall is old");
+    }
+}

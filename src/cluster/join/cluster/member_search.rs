@@ -1,0 +1,240 @@
+//! Finds the other members after their addresses have changed, for example by DHCP.
+//!
+//! While the board has no contact with a leader, it *searches*: it queries the hosts of the join
+//! URL, the members' old URLs and names, and the hosts found by mDNS. Addresses and names are tried
+//! in parallel, because DNS may be down too.
+//!
+//! - If a member proves its key, the board uses that address from now on.
+//! - A board that has just joined and knows no other member also connects to the members in the
+//!   response, which may not find this board.
+//! - If a member reports that this board was removed, the board exits.
+//! - If there is still no leader, the board logs a rate-limited warning.
+
+use std::net::{IpAddr, SocketAddr};
+use std::slice;
+use std::time::{Duration, Instant, SystemTime};
+
+use futures_lite::future::{or, zip};
+use solder_base::logging::RateLimit;
+use solder_base::signal::{join_all, within};
+use solder_peer::{MemberListClient, PeerUrl, Tls};
+
+use super::Joining;
+use crate::board::addresses::{is_advertisable, mdns_source_addresses, urls_for_name};
+use crate::board::options::PeerNetwork;
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A search asks every host and name, and takes long on a network that does not answer.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most names that are looked up in a search. Voters come first, and one of them leads.
+const NAMES_MAX: usize = 32;
+
+/// The time without a leader before the first log line. Elections are over long before.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+/// The most addresses in one log line.
+const LOGGED_URLS_MAX: usize = 4;
+
+/// A period without contact with a leader.
+pub(super) struct LeaderOutage {
+    since: Instant,
+    searched_at: Option<Instant>,
+    /// Limits the rate of warnings. The flag is `knows_no_members`, which selects the warning's
+    /// text.
+    warnings: RateLimit<bool>,
+}
+
+impl LeaderOutage {
+    pub(super) fn new() -> LeaderOutage {
+        let since = Instant::now();
+        let warnings = RateLimit::backing_off().not_before(since + WARN_AFTER);
+        LeaderOutage { since, searched_at: None, warnings }
+    }
+}
+
+impl Joining {
+    pub(super) async fn search_and_warn(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
+        let is_search_due = outage.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL);
+        if is_search_due {
+            outage.searched_at = Some(Instant::now());
+            self.search(network).await;
+        }
+
+        if !self.engine.has_leader() {
+            self.warn_about_outage(network, outage);
+        }
+    }
+
+    /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it
+    /// finds.
+    async fn search(&self, network: &PeerNetwork) {
+        let tls = Tls::Board(self.engine.tls_dir());
+        let client = match MemberListClient::new(Some(tls), SystemTime::now) {
+            Ok(client) => client,
+            Err(error) => {
+                log::warn!("cannot search for members: {error}");
+                return;
+            }
+        };
+
+        let (names, addresses): (Vec<_>, _) =
+            self.candidates(network).into_iter().partition(|url| is_host_name(&url.host));
+        let by_address = self.query_urls(&client, addresses);
+        let by_mdns = async {
+            let urls = browse_mdns().await;
+            self.query_urls(&client, urls).await;
+        };
+        let by_name =
+            join_all(names.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
+
+        // Run the searches in parallel. Each can take long if the members or a DNS server are no
+        // longer at their addresses.
+        let all_searches = async {
+            zip(zip(by_address, by_mdns), by_name).await;
+        };
+        let leader_found = self.engine.wait_until(|| self.engine.has_leader());
+        within(SEARCH_TIMEOUT, or(all_searches, leader_found)).await;
+    }
+
+    /// Returns the hosts of the join URL, the members' old URLs (this board may be the one that
+    /// moved), and the members' names. A member's name is its host name unless the operator chose
+    /// another. Voters come before learners, because one of them is the leader.
+    fn candidates(&self, network: &PeerNetwork) -> Vec<PeerUrl> {
+        let mut members: Vec<_> = self.membership().others().collect();
+        members.sort_by_key(|member| member.is_learner);
+
+        let mut candidates = network.hints.clone();
+        for member in members {
+            let urls: Vec<_> =
+                member.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect();
+            let port = urls.first().map_or(network.port(), |url| url.port);
+            candidates.extend(urls);
+            candidates.extend(urls_for_name(&member.name, port));
+        }
+        candidates
+    }
+
+    /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS,
+    /// because the system resolver may depend on an unreachable DNS server.
+    async fn query_host(&self, client: &MemberListClient, url: PeerUrl) {
+        let by_system = async {
+            let urls = resolve_by_system(client, &url).await;
+            self.query_urls(client, urls).await;
+        };
+        let by_mdns = async {
+            let urls = resolve_by_mdns(&url).await;
+            self.query_urls(client, urls).await;
+        };
+
+        zip(by_system, by_mdns).await;
+    }
+
+    /// Fetches the member list from each URL in turn, until there is a leader again. The first rule
+    /// that applies wins:
+    ///
+    /// 1. A response from this board itself is ignored.
+    /// 2. If a voter now belongs to another cluster, this board connects to the voters to find out
+    ///    why.
+    /// 3. If the list says that this board was removed, the board exits.
+    /// 4. A board that knows no members yet adopts the list.
+    /// 5. Otherwise the URL is remembered as an address of the member that responded.
+    async fn query_urls(&self, client: &MemberListClient, urls: Vec<PeerUrl>) {
+        let me = self.engine.id();
+        for url in urls {
+            if self.engine.has_leader() {
+                return;
+            }
+
+            match client.fetch(slice::from_ref(&url), QUERY_TIMEOUT).await {
+                Ok(list) if list.member == me => {}
+                // An operator may have made a new cluster from that voter's data. A peer connection
+                // detects and reports that, but a learner does not connect to voters by itself.
+                Ok(list) if list.cluster != self.engine.identity().cluster => {
+                    if self.engine.is_voter(list.member) {
+                        self.engine.test_voters();
+                    }
+                }
+                Ok(list) if list.removed.contains(&me) => {
+                    self.engine.exit_as_removed(list.member);
+                    return;
+                }
+                Ok(list) if self.knows_no_members() => self.engine.set_initial_members(list, url),
+                Ok(list) => self.engine.add_url_hint(list.member, url),
+                Err(error) => log::debug!("searching for members: {error}"),
+            }
+        }
+    }
+
+    fn warn_about_outage(&self, network: &PeerNetwork, outage: &mut LeaderOutage) {
+        let knows_no_members = self.knows_no_members();
+        let permit = outage.warnings.try_acquire_for(knows_no_members, Instant::now());
+        if permit.is_none() {
+            return;
+        }
+
+        let problem = if knows_no_members {
+            "this board was admitted to the cluster, but no member has connected to it"
+        } else {
+            "this board has had no contact with a leader"
+        };
+        let candidates = self.candidates(network);
+        let urls: Vec<_> =
+            candidates.iter().take(LOGGED_URLS_MAX).map(PeerUrl::to_string).collect();
+        log::warn!(
+            "{problem} for {} s, trying {}. Check that those members are running and reachable. If \
+             this board has been removed, clear its whole data directory and start it with a URL \
+             from `solder invite` on a member",
+            outage.since.elapsed().as_secs(),
+            urls.join(", ")
+        );
+    }
+
+    /// Whether this board has joined but does not know any other member yet.
+    fn knows_no_members(&self) -> bool {
+        self.engine.membership().is_unknown()
+    }
+}
+
+async fn resolve_by_system(client: &MemberListClient, url: &PeerUrl) -> Vec<PeerUrl> {
+    match client.resolve(url).await {
+        Ok(addresses) => addresses.into_iter().map(PeerUrl::from_address).collect(),
+        Err(error) => {
+            log::debug!("searching for members: {error}");
+            Vec::new()
+        }
+    }
+}
+
+async fn resolve_by_mdns(url: &PeerUrl) -> Vec<PeerUrl> {
+    if !url.host.ends_with(".local") {
+        return Vec::new();
+    }
+
+    let addresses = solder_mdns::resolve(&url.host, &mdns_source_addresses()).await;
+    addresses
+        .into_iter()
+        .filter(is_advertisable)
+        .map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)))
+        .collect()
+}
+
+/// The hosts in this network that claim by mDNS to be members.
+async fn browse_mdns() -> Vec<PeerUrl> {
+    let sources = mdns_source_addresses();
+    if sources.is_empty() {
+        return Vec::new();
+    }
+
+    let found = solder_mdns::browse(&sources).await.unwrap_or_else(|error| {
+        log::debug!("cannot search the local network by mDNS: {error}");
+        Vec::new()
+    });
+    found.into_iter().map(PeerUrl::from_address).collect()
+}
+
+pub(super) fn is_host_name(host: &str) -> bool {
+    host.parse::<IpAddr>().is_err()
+}

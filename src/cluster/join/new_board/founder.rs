@@ -1,0 +1,104 @@
+//! Persists the discovery token and secret on the board that founds a cluster, so that other boards
+//! can join after it restarts. The file is next to the board's keys. It is written before the
+//! cluster exists, and deleted once the token is in the store.
+
+use std::fs;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use solder_base::secret::Secret;
+use solder_base::system::if_exists;
+use solder_base::types::from_hex;
+use solder_peer::TlsIdentity;
+
+use super::error::JoinFileError;
+use crate::board::file;
+use crate::board::hardware::Hardware;
+use crate::board::options::Formation;
+
+const FILE: &str = "formation.toml";
+
+/// The parameters of a cluster that is being founded, and the secret that joining boards must prove
+/// they know.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FounderState {
+    pub formation: Formation,
+    pub secret: Secret<[u8; 16]>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FormationFile {
+    token: String,
+    secret: String,
+    size: u32,
+}
+
+impl FounderState {
+    /// Returns `None` if this board is not founding a cluster.
+    pub fn read(
+        dir: &Path,
+        identity: &TlsIdentity,
+        hardware: &Hardware,
+        port: u16,
+    ) -> Result<Option<FounderState>, JoinFileError> {
+        let Some(text) = file::read(dir, FILE)? else { return Ok(None) };
+
+        let damaged = || JoinFileError::DamagedFormation { path: dir.join(FILE) };
+        let FormationFile { token, secret, size } = toml::from_str(&text).map_err(|_| damaged())?;
+        let secret = from_hex(&secret).map(Secret::new).ok_or_else(damaged)?;
+
+        let formation = Formation {
+            token,
+            size,
+            key: identity.key_hash(),
+            hardware_id: hardware.fingerprint(port),
+        };
+        Ok(Some(FounderState { formation, secret }))
+    }
+
+    pub(super) fn save(&self, dir: &Path) -> Result<(), JoinFileError> {
+        let Formation { token, size, .. } = &self.formation;
+        let content =
+            FormationFile { token: token.clone(), secret: self.secret.expose_hex(), size: *size };
+        Ok(file::write(dir, FILE, &content)?)
+    }
+
+    /// Deletes the file once the token is in the store. If that fails, the next start tries again.
+    pub fn remove(dir: &Path) {
+        if let Err(error) = if_exists(fs::remove_file(dir.join(FILE))) {
+            log::warn!("cannot remove {}: {error}", dir.join(FILE).display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_persists_until_it_is_removed() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let folder = dir.path().join("tls");
+        let identity = TlsIdentity::open_or_create(&folder).expect("free space");
+        let hardware = Hardware::detect();
+        let read = || FounderState::read(&folder, &identity, &hardware, 2380);
+        assert!(read().expect("a missing file is no error").is_none());
+
+        let formation = Formation {
+            token: "t".into(),
+            size: 3,
+            key: identity.key_hash(),
+            hardware_id: hardware.fingerprint(2380),
+        };
+        let state = FounderState { formation, secret: Secret::new([7; 16]) };
+        state.save(&folder).expect("free space");
+        assert!(read().expect("a valid file").is_some_and(|saved| saved == state));
+
+        fs::write(folder.join(FILE), "token = 1").expect("free space");
+        assert!(matches!(read(), Err(JoinFileError::DamagedFormation { .. })));
+
+        FounderState::remove(&folder);
+        FounderState::remove(&folder);
+        assert!(read().expect("a missing file is no error").is_none());
+    }
+}

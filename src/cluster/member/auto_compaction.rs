@@ -1,0 +1,150 @@
+//! The background task for automatic compaction. `compactor` decides what to compact.
+//!
+//! The leader's setting applies, including an explicit 0, which disables compaction. If the leader
+//! has no setting, or runs a version that cannot report it, each follower that has a setting
+//! compacts instead.
+//!
+//! The ages of revisions survive restarts in `db/compaction.toml`. The file is in `db/` so that
+//! every version of Solder removes it together with the store.
+//!
+//! ```toml
+//! store = "cdf818194e3a8c32-5d1c0b7e"    # the cluster ID and this member's incarnation
+//! [[samples]]
+//! revision = 1200
+//! age_ms = 3600000
+//! ```
+
+use std::future::pending;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use async_io::Timer;
+use serde::{Deserialize, Serialize};
+use solder_base::types::{Command, Error, Revision};
+use solder_raft_store::replica::{PeerRequest, PeerResponse};
+
+use super::compactor::{Compactor, Sample};
+use crate::board::file::{self, FileError};
+use crate::engine::Engine;
+
+const FILE_NAME: &str = "compaction.toml";
+
+#[derive(Deserialize, Serialize)]
+struct SavedSamples {
+    /// Identifies the store to which the revisions belong: the cluster ID and the *incarnation*,
+    /// the random ID of the data directory.
+    store: String,
+    samples: Vec<Sample>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SampleFileError {
+    #[error(transparent)]
+    Unreadable(#[from] FileError),
+    #[error("{} is damaged", .0.display())]
+    Damaged(PathBuf),
+}
+
+/// Reads and writes the file. Losing it only delays compaction, so errors are only logged.
+#[derive(Clone)]
+struct SampleFile {
+    dir: PathBuf,
+    store: String,
+}
+
+impl SampleFile {
+    fn new(engine: &Engine) -> SampleFile {
+        let identity = engine.identity();
+        let store = format!("{}-{:x}", identity.cluster, identity.incarnation);
+        SampleFile { dir: engine.db_dir(), store }
+    }
+
+    async fn read(&self) -> Vec<Sample> {
+        match self.try_read().await {
+            Ok(samples) => samples,
+            Err(error) => {
+                log::warn!("{error}. Automatic compaction starts a new retention period");
+                Vec::new()
+            }
+        }
+    }
+
+    /// Returns no samples if the file is missing or belongs to another store.
+    async fn try_read(&self) -> Result<Vec<Sample>, SampleFileError> {
+        let dir = self.dir.clone();
+        let text = smol::unblock(move || file::read(&dir, FILE_NAME)).await?;
+        let Some(text) = text else { return Ok(Vec::new()) };
+
+        let saved: SavedSamples = toml::from_str(&text)
+            .map_err(|_| SampleFileError::Damaged(self.dir.join(FILE_NAME)))?;
+        if saved.store != self.store {
+            return Ok(Vec::new());
+        }
+        Ok(saved.samples)
+    }
+
+    async fn write(&self, samples: Vec<Sample>) {
+        let SampleFile { dir, store } = self.clone();
+        let saved = SavedSamples { store, samples };
+        if let Err(error) = smol::unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
+            log::warn!("{error}. A restart will delay automatic compaction");
+        }
+    }
+}
+
+/// Compacts the store according to this member's setting. Never returns.
+pub(super) async fn run(engine: &Engine) {
+    let setting = engine.options().storage.auto_compaction;
+    let Some(mut compactor) = setting.and_then(Compactor::new) else {
+        return pending().await;
+    };
+
+    engine.wait_replayed().await;
+    let file = SampleFile::new(engine);
+    compactor.restore(file.read().await);
+
+    let started = Instant::now();
+    loop {
+        let uptime = started.elapsed();
+        let due = compactor.tick(uptime, engine.revision(), engine.compacted_revision());
+
+        if let Some(samples) = compactor.take_unsaved() {
+            file.write(samples).await;
+        }
+        if let Some(revision) = due {
+            let is_compacted = try_compact(engine, revision).await;
+            if is_compacted {
+                compactor.finish();
+            }
+        }
+
+        Timer::at(started + uptime + compactor.tick_interval()).await;
+    }
+}
+
+/// Returns whether the store is now compacted at `revision`.
+async fn try_compact(engine: &Engine, revision: Revision) -> bool {
+    if !is_responsible(engine).await {
+        return false;
+    }
+
+    log::debug!("automatic compaction at revision {revision}");
+    match engine.propose(&Command::Compact { revision }).await {
+        Ok(_) | Err(Error::Compacted(_)) => true,
+        Err(error) => {
+            log::debug!("automatic compaction failed, and will be retried: {error}");
+            false
+        }
+    }
+}
+
+/// Returns whether this member's setting applies: it is the leader, or the leader has no setting.
+async fn is_responsible(engine: &Engine) -> bool {
+    let Some(leader) = engine.leader() else { return false };
+    if leader == engine.id() {
+        return true;
+    }
+
+    let response = engine.call_peer(leader, PeerRequest::HasRetention).await;
+    response == Some(PeerResponse::HasRetention(false))
+}

@@ -1,0 +1,118 @@
+//! Reads and changes the list of members and the cluster settings.
+//!
+//! A *row* is a member's record in the member table. *Autopilot* is the leader's automatic choice
+//! of voters, and is off if `voters_max` is 0.
+
+mod changes;
+mod replication;
+mod roles;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use solder_base::types::{Command, Error, NodeId};
+use solder_peer::PeerUrl;
+
+pub use self::roles::MemberRole;
+pub use self::settings::ClusterSettingsChange;
+use crate::board::addresses::{primary_address, source_address_for};
+use crate::engine::Engine;
+use crate::engine::member_table::MemberInfo;
+
+/// The list of members, changes to it, and the cluster settings.
+#[derive(Clone, Copy)]
+pub struct MembershipHandle<'a> {
+    engine: &'a Engine,
+    /// The version of the users and roles against which the client was authorized, or `None` for
+    /// Solder's own requests. With authentication enabled, the store rejects a command if that
+    /// version is out of date.
+    auth_revision: Option<u64>,
+}
+
+impl<'a> MembershipHandle<'a> {
+    pub(crate) fn new(engine: &'a Engine, auth_revision: Option<u64>) -> MembershipHandle<'a> {
+        MembershipHandle { engine, auth_revision }
+    }
+
+    /// A handle for Solder's own requests.
+    pub(crate) fn internal(engine: &'a Engine) -> MembershipHandle<'a> {
+        MembershipHandle::new(engine, None)
+    }
+
+    /// All members, in the order of their ids.
+    pub async fn list(self, linearizable: bool) -> Result<Vec<MemberInfo>, Error> {
+        if linearizable {
+            self.engine.read_barrier().await?;
+        }
+        Ok(self.local_members())
+    }
+
+    /// The members according to the local table. Until this member has published its row, its own
+    /// name and URLs come from its options.
+    pub(crate) fn local_members(self) -> Vec<MemberInfo> {
+        let mut members = self.engine.member_table().infos(&self.engine.membership());
+
+        if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id())
+            && own.name.is_empty()
+        {
+            let options = self.engine.options();
+            own.name.clone_from(&options.name);
+            own.client_urls.clone_from(&self.engine.current_options().client_urls);
+            if own.peer_urls.is_empty() {
+                own.peer_urls.clone_from(&options.peer_urls);
+            }
+        }
+        members
+    }
+
+    /// The other members according to the local table.
+    pub(crate) fn others(self) -> impl Iterator<Item = MemberInfo> + use<> {
+        let own_id = self.engine.id();
+        self.local_members().into_iter().filter(move |member| member.id != own_id)
+    }
+
+    /// This board's address as another member sees it.
+    pub(crate) fn own_address(self) -> Option<IpAddr> {
+        for url in self.others().flat_map(|member| member.peer_urls) {
+            let Ok(url) = PeerUrl::parse(&url) else { continue };
+            let Ok(peer_address) = url.host.parse::<IpAddr>() else { continue };
+
+            // The route to a member's old address may leave the local network. The source address
+            // is the same for all such routes, so it is still useful.
+            if let Some(address) = source_address_for(peer_address)
+                && !address.is_loopback()
+            {
+                return Some(address);
+            }
+        }
+
+        primary_address()
+    }
+
+    /// Returns whether this id belongs to a removed member.
+    pub fn was_removed(self, id: NodeId) -> bool {
+        self.engine.membership().removed.contains(&id)
+    }
+
+    /// Returns whether this is the only member.
+    pub fn is_alone(self) -> bool {
+        self.engine.is_alone()
+    }
+
+    /// The name of each member, by id. A name is empty if the member has not published it yet.
+    pub fn names_by_id(self) -> BTreeMap<NodeId, String> {
+        let table = self.engine.member_table();
+        self.engine.membership().members().map(|id| (id, table.name(id).to_owned())).collect()
+    }
+
+    async fn propose(self, command: Command) -> Result<(), Error> {
+        self.engine.propose_at(&command, self.auth_revision).await?;
+        Ok(())
+    }
+}
+
+/// Returns whether `url` is a valid peer URL.
+pub fn is_peer_url(url: &str) -> bool {
+    PeerUrl::parse(url).is_ok()
+}

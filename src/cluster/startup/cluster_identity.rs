@@ -1,0 +1,179 @@
+//! Identifies the cluster that a store or a backup belongs to.
+//!
+//! A restore must know whether the data on the board comes from the same cluster as the backup. The
+//! cluster ID cannot tell. As in etcd, it is derived from the settings, so every default
+//! installation has the same ID.
+//!
+//! So Solder uses *incarnations*. An incarnation is a random number that a board draws when it
+//! creates its data directory, and then publishes in the store's `members` table. A cluster's
+//! *identity* is the set of the incarnations of its members and its founder. Two stores whose
+//! identities overlap belong to one cluster.
+//!
+//! For example, a board with incarnation 7 founds a cluster and a board with 12 joins. A backup now
+//! has the identity {7, 12}. Later, both boards are replaced by a board with 30. The identity is
+//! then {7, 30}, which still overlaps with the backup's.
+//!
+//! The founder is stored in an extra row of the `members` table:
+//!
+//! ```text
+//! | 0    | 1 ..                                                   |
+//! | 0xff | postcard(founder, ancestors, backup, undecided_tokens) |
+//! ```
+//!
+//! The row is written when the store is created, and reaches other boards with their first copy of
+//! the store. No log entry reads or changes it, so it affects no revision or hash. No member's row
+//! starts with `0xff`, so older versions pass the row on and ignore it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{
+    AuthState, Bytes, ClusterId, ClusterRow, Index, MemberRow, NodeId, USERS_ROW,
+};
+use solder_raft_store::snapshot::SnapshotExtract;
+
+use crate::board::ids::derive_id;
+use crate::engine::opened::OpenedMember;
+
+/// Rows of the `members` table that describe the cluster. No member has these IDs.
+pub(super) const SETTINGS_ROW: NodeId = NodeId(0);
+const IDENTITY_ROW: NodeId = NodeId(u64::MAX - 1);
+
+/// The first byte of the identity row.
+const TAG: u8 = 0xff;
+
+/// The stored part of a cluster's identity.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct IdentityRow {
+    /// The incarnation of the board that founded or restored the cluster alone. `None` if several
+    /// boards did so together, because they must start with equal stores.
+    pub(super) founder: Option<u64>,
+    /// A restore creates a cluster with a new identity. These are the incarnations of the clusters
+    /// before it. Each maps to the log index up to which that cluster's changes to users and tokens
+    /// were inherited. `lineage` computes and compares them.
+    pub(super) ancestors: BTreeMap<u64, Index>,
+    /// The fingerprint of the backup that this cluster was restored from.
+    pub(super) backup: Option<u64>,
+    /// The names of the backup's access tokens that the restore left out as a precaution, without
+    /// an operator's decision. A second restore of the same backup may bring them back.
+    pub(super) undecided_tokens: Vec<String>,
+}
+
+impl IdentityRow {
+    pub(super) fn founded_by(incarnation: u64) -> IdentityRow {
+        IdentityRow { founder: Some(incarnation), ..IdentityRow::default() }
+    }
+
+    pub(super) fn encode(&self) -> (NodeId, Bytes) {
+        let bytes = postcard::to_io(self, vec![TAG]).expect("writing to a Vec cannot fail");
+        (IDENTITY_ROW, bytes.into())
+    }
+
+    /// Ignores any fields that a newer version has appended.
+    fn decode(bytes: &[u8]) -> Option<IdentityRow> {
+        postcard::from_bytes(bytes.strip_prefix(&[TAG])?).ok()
+    }
+}
+
+/// What a store or a snapshot says about its cluster.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterSummary {
+    pub id: ClusterId,
+    pub boards: Vec<MemberRow>,
+    /// The users and roles.
+    pub auth: AuthState,
+    /// If a restore has kept the certificate authority (CA) of the backup's cluster, the ID of that
+    /// cluster. Otherwise 0.
+    pub restored_from: ClusterId,
+    /// The index of the last log entry that the data includes.
+    pub(super) applied: Index,
+    /// `None` if several boards founded the cluster, or if an older version founded or restored it.
+    pub(super) identity_row: Option<IdentityRow>,
+}
+
+impl ClusterSummary {
+    /// Summarizes the rows of a `members` table. Unreadable members are left out.
+    pub fn new(id: ClusterId, applied: Index, rows: &[(NodeId, Bytes)]) -> ClusterSummary {
+        let mut summary = ClusterSummary { id, applied, ..ClusterSummary::default() };
+        for (row_id, row) in rows {
+            match *row_id {
+                SETTINGS_ROW => {
+                    // Unreadable settings count as the defaults, as on a running member.
+                    let settings = ClusterRow::decode(row).unwrap_or_default();
+                    summary.restored_from = ClusterId(settings.follows);
+                }
+                IDENTITY_ROW => summary.identity_row = IdentityRow::decode(row),
+                USERS_ROW => {
+                    // A server that cannot read its users rejects all clients.
+                    let locked = AuthState { is_enabled: true, ..AuthState::default() };
+                    summary.auth = AuthState::decode(row).unwrap_or(locked);
+                }
+                _ => {
+                    if let Ok(board) = MemberRow::decode(row) {
+                        summary.boards.push(board);
+                    }
+                }
+            }
+        }
+        summary
+    }
+
+    pub fn from_snapshot(snapshot: &SnapshotExtract) -> ClusterSummary {
+        ClusterSummary::new(snapshot.head.cluster, snapshot.head.applied.index, &snapshot.members)
+    }
+
+    /// The incarnations of the members and the founder.
+    pub fn identity(&self) -> BTreeSet<u64> {
+        let mut incarnations: BTreeSet<_> =
+            self.boards.iter().map(|board| board.incarnation).collect();
+        if let Some(founder) = self.identity_row.as_ref().and_then(|row| row.founder) {
+            incarnations.insert(founder);
+        }
+
+        // A member that has not published its incarnation has 0, which must not count as overlap.
+        incarnations.remove(&0);
+        incarnations
+    }
+
+    /// Whether the cluster has its own CA. Its members' rows then have their TLS keys. A board that
+    /// was just restored with a CA has not published its key yet.
+    pub fn has_ca(&self) -> bool {
+        self.restored_from != ClusterId(0) || self.boards.iter().any(|board| !board.key.is_empty())
+    }
+
+    /// Returns `IdentityRow::undecided_tokens` if this cluster was restored from `backup`. Returns
+    /// nothing for any other backup, where the same names could belong to revoked tokens.
+    pub fn undecided_tokens(&self, backup: &ClusterSummary) -> &[String] {
+        match &self.identity_row {
+            Some(row) if row.backup == Some(backup.fingerprint()) => &row.undecided_tokens,
+            _ => &[],
+        }
+    }
+
+    /// A hash of the cluster and its log position, by which a backup is recognized later.
+    pub(super) fn fingerprint(&self) -> u64 {
+        let inputs = self.identity().into_iter().chain([self.id.0, self.applied.0]);
+        let bytes: Vec<u8> = inputs.flat_map(u64::to_be_bytes).collect();
+        derive_id([&bytes[..]])
+    }
+}
+
+impl OpenedMember {
+    /// The incarnations of all ancestors, if this board restored the cluster alone. Empty on any
+    /// other board.
+    ///
+    /// Boards of the old cluster may still be running and connecting to this board. It recognizes
+    /// them by these incarnations, and reports that the cluster is split.
+    pub fn former_incarnations(&self) -> BTreeSet<u64> {
+        // Opening the member has just read these rows, and has reported any error.
+        let rows = self.store.members().unwrap_or_default();
+        let row = rows.iter().find(|(id, _)| *id == IDENTITY_ROW);
+
+        match row.and_then(|(_, row)| IdentityRow::decode(row)) {
+            Some(row) if row.founder == Some(self.identity.incarnation) => {
+                row.ancestors.into_keys().collect()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+}

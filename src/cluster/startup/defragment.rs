@@ -1,0 +1,32 @@
+//! Defragments a data directory while its server is stopped.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use solder_raft_store::store::{self, Defragmented, Lmdb, LmdbOptions, Store};
+
+use crate::board::data_dir::lock_data_dir;
+use crate::board::open_error::{OpenError, UnusableStore};
+
+/// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are
+/// applied at the next start.
+///
+/// Fails without changing anything if a server has the directory open, if the store is missing,
+/// catching up or damaged, or if the disk has too little free space for a copy of the data.
+pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
+    if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
+        return Err(OpenError::no_store(path, UnusableStore::Missing));
+    }
+
+    let dir = lock_data_dir(path)?;
+    // The next server allocates its reserve again.
+    let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
+    let backend = Arc::new(Lmdb::open(&dir.db(), &options)?);
+    let mut store = Store::open(backend.clone(), store::Options::default())?;
+
+    let Some(job) = store.start_defragment() else {
+        return Err(OpenError::no_store(path, UnusableStore::IncompleteForDefragment));
+    };
+    let result = job.run(&*backend);
+    Ok(store.finish_defragment(result)?)
+}

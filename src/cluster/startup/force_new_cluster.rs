@@ -1,0 +1,343 @@
+//! `--force-new-cluster` and `solder recover`: turns this board's data into a new single-member
+//! cluster after quorum is permanently lost.
+//!
+//! ```text
+//!   member.toml: becomes = NEW     the point of no return: every later start continues
+//!   all entries of the log are applied, committed or not, and flushed to the database
+//!   database: cluster NEW, this member its only voter, all others removed
+//!   access tokens move to NEW; invitations and pending device commands are deleted
+//!   the log is removed, and a new one begins after the database's last entry
+//!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
+//!   member.toml: cluster_id = NEW
+//! ```
+//!
+//! Each step is idempotent. Afterwards, members of the old cluster are rejected like those of any
+//! other cluster.
+
+use std::fs;
+use std::sync::Arc;
+
+use solder_base::system::{if_exists, sync_directory};
+use solder_base::types::{
+    ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
+    Payload, ProposalId,
+};
+use solder_peer::TlsIdentity;
+use solder_raft_store::snapshot::{self, SnapshotError};
+use solder_raft_store::store::{ApplyStatus, Backend, Lmdb, Store};
+
+use super::founding::initial_identity;
+use super::inherited::carry_over_tokens;
+use super::open::{open_disk, open_wal};
+use crate::board::DeviceKeys;
+use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
+use crate::board::identity::Identity;
+use crate::board::open_error::{OpenError, UnusableStore};
+use crate::board::options::Options;
+use crate::engine::member_table::MemberTable;
+
+/// Clients may have seen revisions that only the lost boards had. Skipping this many revisions
+/// ensures that those are not reused. etcd's manual suggests the same number.
+pub const RECOVERY_BUMP: i64 = 1_000_000_000;
+
+/// Which command has requested the conversion.
+#[derive(Clone, Copy)]
+enum Mode<'a> {
+    /// Keeps the revision, and all access tokens that operators have created.
+    ForceNewCluster,
+    /// Raises the revision by `RECOVERY_BUMP`, and keeps only the named access tokens.
+    Recover { kept_tokens: &'a [String] },
+}
+
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as
+/// in etcd, this also bumps and compacts the revision. Only the named access tokens stay valid. The
+/// directory must be a copy, because an interrupted call is not resumed.
+pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
+    let dir = lock_data_dir(&options.data_dir)?;
+    let identity = dir.ensure_identity(|| initial_identity(options))?;
+
+    let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
+    convert(options, &dir, identity, Mode::Recover { kept_tokens: tokens })?;
+    Ok(())
+}
+
+/// Starts the conversion if the option is set and the cluster has other members, or finishes an
+/// interrupted conversion.
+pub(super) fn maybe_convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Identity, OpenError> {
+    if identity.converting_to.is_some() {
+        return convert(options, dir, identity, Mode::ForceNewCluster);
+    }
+
+    // A setting that was left in the config file or the environment acts only once. Otherwise each
+    // restart would evict the other boards.
+    let is_persistent = options.recovery.is_force_persistent;
+    let already_applied = is_persistent && identity.is_forced;
+    if options.recovery.force_new_cluster && !already_applied {
+        let converting = begin_conversion(options, dir, identity.clone())?;
+        if let Some(converting) = converting {
+            return convert(options, dir, converting, Mode::ForceNewCluster);
+        }
+    }
+
+    Ok(update_is_forced(dir, identity, is_persistent))
+}
+
+/// Records in `member.toml` that a persistent setting has had its effect, or that it was removed.
+fn update_is_forced(dir: &DataDir, identity: Identity, is_persistent: bool) -> Identity {
+    if identity.is_forced == is_persistent {
+        return identity;
+    }
+    let updated = Identity { is_forced: is_persistent, ..identity.clone() };
+    // The board must start even if its disk is full.
+    dir.save_identity(updated).unwrap_or(identity)
+}
+
+/// Performs the steps in the module comment. `identity.converting_to`, which is `becomes` in
+/// `member.toml`, holds the new cluster's ID.
+fn convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+    mode: Mode<'_>,
+) -> Result<Identity, OpenError> {
+    let cluster = identity.converting_to.expect("the conversion has started");
+    let (backend, mut store) = open_store(options, dir)?;
+
+    let (revision_bump, kept_tokens) = match mode {
+        Mode::ForceNewCluster => (0, None),
+        Mode::Recover { kept_tokens } => (RECOVERY_BUMP, Some(kept_tokens)),
+    };
+
+    // Skipped if an interrupted run has already converted the database.
+    if store.cluster() != cluster {
+        let entries = read_wal(options, dir, &identity, &store)?;
+        apply(&mut store, &*backend, entries)?;
+        store.force_new_cluster(cluster, identity.member, revision_bump)?;
+    }
+
+    let commands = cleanup_commands(options, &store, identity.cluster, kept_tokens)?;
+    let entries = entries_after(store.applied(), &commands);
+    apply(&mut store, &*backend, entries)?;
+
+    create_wal(options, dir, identity.member, &store)?;
+    let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
+    log_conversion(cluster, &store, uses_board_keys);
+
+    let is_forced = options.recovery.is_force_persistent;
+    dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
+}
+
+/// The commands that move access tokens to the new cluster, and delete invitations and pending
+/// device commands.
+fn cleanup_commands(
+    options: &Options,
+    store: &Store,
+    old_cluster: ClusterId,
+    kept_tokens: Option<&[String]>,
+) -> Result<Vec<Command>, SnapshotError> {
+    let mut commands = carry_over_tokens(store, old_cluster, kept_tokens)?;
+    let keeps_tokens = commands.iter().any(|command| matches!(command, Command::Put(_)));
+    if keeps_tokens {
+        log::warn!(
+            "--force-new-cluster: access tokens stay valid. A recently revoked token may be back: \
+             check `solder access list`"
+        );
+    }
+
+    if let Some(devices) = options.recovery.device_keys {
+        commands.extend(drop_device_commands(store, devices)?);
+    }
+    Ok(commands)
+}
+
+/// Wraps commands in entries that follow `last`. Raft is not running, so they are applied directly.
+fn entries_after(last: EntryId, commands: &[Command]) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for (command, index) in commands.iter().zip(last.index.0 + 1..) {
+        entries.push(Entry {
+            id: EntryId { term: last.term, index: Index(index) },
+            payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
+        });
+    }
+    entries
+}
+
+fn log_conversion(cluster: ClusterId, store: &Store, uses_board_keys: bool) {
+    let join_method = if uses_board_keys {
+        "a new URL from `solder invite`. Older URLs are no longer valid"
+    } else {
+        "`solder member add`"
+    };
+    log::warn!(
+        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index \
+         {}, revision {}. Join the old cluster's boards again with empty data directories, using \
+         {join_method}",
+        store.applied().index,
+        store.revision(),
+    );
+}
+
+/// Returns deletes for the device commands that no board has acknowledged, so that nothing switches
+/// on long after the request. "Off" commands are kept.
+fn drop_device_commands(
+    store: &Store,
+    devices: &dyn DeviceKeys,
+) -> Result<Vec<Command>, SnapshotError> {
+    let rows = snapshot::read_prefix(store, devices.prefix())?;
+
+    let mut deletes = Vec::new();
+    for row in &rows {
+        // A board acknowledges a command by writing a second key, at the same or a later revision.
+        let Some(acknowledgement) = devices.acknowledgement_of(&row.key) else { continue };
+        let is_acknowledged = rows
+            .binary_search_by(|other| other.key.cmp(&acknowledgement))
+            .is_ok_and(|index| rows[index].rev.main >= row.rev.main);
+
+        if !is_acknowledged && !devices.switches_off(&row.value) {
+            let range = KeyRange::single(row.key.clone());
+            deletes.push(Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+        }
+    }
+    Ok(deletes)
+}
+
+/// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only
+/// member.
+fn begin_conversion(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Option<Identity>, OpenError> {
+    let (_, store) = open_store(options, dir)?;
+    let entries = read_wal(options, dir, &identity, &store)?;
+
+    if is_alone(store.membership(), &entries, identity.member) {
+        log::info!(
+            "--force-new-cluster has nothing to do: this board is the only member of its cluster"
+        );
+        ensure_ca(dir, &store, identity.member)?;
+        return Ok(None);
+    }
+
+    let last = entries.last().map_or(store.applied(), |entry| entry.id);
+    log::warn!(
+        "--force-new-cluster: this board's data ends at term {}, index {}. {} entries are not yet \
+         in the database, which is at revision {}. Applying these entries and removing the other \
+         members",
+        last.term,
+        last.index,
+        entries.len(),
+        store.revision()
+    );
+
+    let converting = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
+    Ok(Some(dir.save_identity(converting)?))
+}
+
+/// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must
+/// be able to join even if all voters with the key are lost. Returns whether the cluster uses keys.
+fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
+    let member_table = MemberTable::new(&store.members()?);
+    let has_key = member_table.row(me).is_some_and(|row| !row.key.is_empty());
+    if !has_key {
+        return Ok(false);
+    }
+    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir())? else {
+        return Ok(false);
+    };
+
+    if !tls.has_ca_key() {
+        log::warn!(
+            "--force-new-cluster: creating a new CA, because this board does not have the old \
+             cluster's CA key. Browsers and curl must trust the new CA"
+        );
+    }
+    tls.refound_cluster()?;
+    Ok(true)
+}
+
+/// Returns whether `me` is the only member, and none of the unapplied `entries` changes the
+/// membership.
+fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
+    let has_pending_change =
+        entries.iter().any(|entry| matches!(entry.payload, Payload::Membership { .. }));
+    members.members().eq([me]) && !has_pending_change
+}
+
+fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
+    let backend = Arc::new(Lmdb::open(&dir.db(), &options.storage.lmdb)?);
+    let store = Store::open(backend.clone(), options.storage.store)?;
+
+    if !store.is_initialised() || store.membership().is_unknown() {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::EmptyForNewCluster));
+    }
+    // The mark is set while the store holds only part of a copy from another member.
+    if store.receive_mark().is_some() {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::IncompleteForNewCluster));
+    }
+    Ok((backend, store))
+}
+
+/// The WAL entries that the store does not have yet.
+fn read_wal(
+    options: &Options,
+    dir: &DataDir,
+    identity: &Identity,
+    store: &Store,
+) -> Result<Vec<Entry>, OpenError> {
+    let disk = open_disk(&dir.wal())?;
+    let (_, boot) = open_wal(options, identity, store, disk, &mut fastrand::Rng::new())?;
+    Ok(boot.restored.entries)
+}
+
+/// Applies the entries and flushes them to the database. A large entry pauses until a flush has
+/// freed memory.
+fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
+    for entry in entries {
+        while let ApplyStatus::Paused = store.apply(&entry)? {
+            flush(store, backend)?;
+        }
+        if store.pending_full() {
+            flush(store, backend)?;
+        }
+    }
+
+    while store.has_pending() {
+        flush(store, backend)?;
+    }
+    Ok(())
+}
+
+fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
+    // No entry has to wait for a WAL sync here.
+    let durable = Index(u64::MAX);
+    if let Some(job) = store.start_flush(durable) {
+        let flushed = job.run(backend);
+        store.finish_flush(flushed)?;
+    }
+    Ok(())
+}
+
+/// Replaces the WAL with an empty WAL that begins after the store's last entry.
+fn create_wal(
+    options: &Options,
+    dir: &DataDir,
+    member: NodeId,
+    store: &Store,
+) -> Result<(), OpenError> {
+    let path = dir.wal();
+    if_exists(fs::remove_dir_all(&path))
+        .map_err(|error| OpenError::io(&path, "cannot be removed", error))?;
+    sync_directory(dir.path())
+        .map_err(|error| OpenError::io(dir.path(), "cannot be synced", error))?;
+
+    let wal_options = options.wal(store.cluster(), member);
+    let disk = open_disk(&path)?;
+    let rng = fastrand::Rng::new();
+    snapshot::create_wal(disk, wal_options, store.membership(), store.applied(), rng)?;
+    Ok(())
+}

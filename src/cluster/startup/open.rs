@@ -1,0 +1,246 @@
+//! Opens a data directory and loads the member's state. This blocks, and starts no threads.
+//!
+//! ```text
+//!   lock -> identity -> database -> WAL -> reconcile
+//! ```
+//!
+//! The *identity* is the content of `member.toml`, such as the member's name and IDs. The database
+//! and the WAL are written separately, so either may be ahead. *Reconciling* them gives the initial
+//! state of the *replica*, the Raft state machine.
+//!
+//! If power fails at any step, the next start resumes from the files on disk.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use solder_base::logging;
+use solder_base::types::{ClusterId, MemberRow, NodeId, ProcessStart};
+use solder_peer::TlsIdentity;
+use solder_raft_store::lease;
+use solder_raft_store::replica::{Replica, boot};
+use solder_raft_store::store::{Backend, Lmdb, Store};
+use solder_raft_store::wal::{self, Disk, Record, Recovered, Wal, WalDirectory};
+
+use super::board_name;
+use super::bootstrap::normalize_urls;
+use super::force_new_cluster::maybe_convert;
+use super::founding::{configured_names, init_store, initial_identity};
+use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
+use crate::board::identity::Identity;
+use crate::board::open_error::{OpenError, UnusableStore, check_level};
+use crate::board::options::{DEFAULT_PEER_URL, Options};
+use crate::engine::leases::Leases;
+use crate::engine::member_table::MemberTable;
+use crate::engine::opened::OpenedMember;
+use crate::engine::replica_options::replica_options;
+use crate::threads::wal_thread::wal_runner;
+
+/// Locks the data directory and loads the member's state. Blocks.
+pub fn open(options: Options) -> Result<OpenedMember, OpenError> {
+    lock_data_dir(&options.data_dir)?.open(options)
+}
+
+impl DataDir {
+    /// Runs `--force-new-cluster` if it is set, or finishes an interrupted run. `open` does this
+    /// too, but the conversion to a one-member cluster can replace this board's keys, and the
+    /// caller may need the new keys before `open`. Blocks. The directory must contain a member.
+    pub fn force_new_cluster(&self, options: &Options) -> Result<(), OpenError> {
+        let identity = self.ensure_identity(|| initial_identity(options))?;
+        maybe_convert(options, self, identity)?;
+        Ok(())
+    }
+
+    /// Loads the member's state. Blocks.
+    pub fn open(self, options: Options) -> Result<OpenedMember, OpenError> {
+        let identity = load_identity(&options, &self)?;
+        let backend = Arc::new(Lmdb::open(&self.db(), &options.storage.lmdb)?);
+        let disk = open_disk(&self.wal())?;
+        assemble(options, self, identity, backend, disk)
+    }
+}
+
+pub(super) fn open_disk(path: &Path) -> Result<WalDirectory, OpenError> {
+    WalDirectory::open(path).map_err(|error| OpenError::io(path, "cannot be opened", error))
+}
+
+/// Reads or creates `member.toml`, and runs or resumes `--force-new-cluster` if necessary.
+fn load_identity(options: &Options, dir: &DataDir) -> Result<Identity, OpenError> {
+    if options.recovery.force_new_cluster && !has_data(dir.path()) {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::MissingForNewCluster));
+    }
+
+    let identity = dir.ensure_identity(|| initial_identity(options))?;
+    maybe_convert(options, dir, identity)
+}
+
+/// Like `open`, but with the given database backend and WAL disk.
+#[cfg(feature = "testing")]
+pub fn open_on<D: Disk + Send + 'static>(
+    options: Options,
+    backend: Arc<dyn Backend>,
+    disk: D,
+) -> Result<OpenedMember, OpenError> {
+    let dir = lock_data_dir(&options.data_dir)?;
+    let identity = dir.ensure_identity(|| initial_identity(&options))?;
+    assemble(options, dir, identity, backend, disk)
+}
+
+/// Opens the store and the WAL, checks that they belong to `identity`, and builds the replica. It
+/// also records this process start in `member.toml`, so that peers can later tell if the disk was
+/// replaced by an older copy.
+fn assemble<D: Disk + Send + 'static>(
+    mut options: Options,
+    dir: DataDir,
+    identity: Identity,
+    backend: Arc<dyn Backend>,
+    disk: D,
+) -> Result<OpenedMember, OpenError> {
+    let mut rng = fastrand::Rng::new();
+    let member = identity.member;
+    let store = open_store(&options, &dir, &identity, backend.clone())?;
+    let mut member_table = load_member_table(&options, &store)?;
+
+    let identity = board_name::resolve_name(&options, &dir, identity, &member_table);
+    options.name.clone_from(&identity.name);
+    if let Some(row) = member_table.row(member) {
+        warn_if_peer_urls_are_ignored(&options, member, row);
+    }
+
+    let (wal, mut boot) = open_wal(&options, &identity, &store, disk, &mut rng)?;
+    let identity = dir.record_start(identity);
+    boot.restored.starts.clone_from(&identity.starts);
+    for entry in &boot.restored.entries {
+        member_table.on_appended(entry);
+    }
+
+    let replica = Replica::new(replica_options(&options, member), boot, rng.fork());
+    let wal = wal_runner(wal, store.membership().clone());
+    let ttl_min_s = lease::ttl_min_s(options.timing.election);
+    let leases = Leases::new(lease::Options { ttl_min_s, ..options.limits.lease }, &store)?;
+
+    Ok(OpenedMember {
+        options,
+        identity,
+        replica,
+        store,
+        member_table,
+        leases,
+        backend,
+        wal,
+        board_tls: None,
+        dir,
+    })
+}
+
+/// Opens the store, initializes it at the first start, and checks that it belongs to the cluster.
+fn open_store(
+    options: &Options,
+    dir: &DataDir,
+    identity: &Identity,
+    backend: Arc<dyn Backend>,
+) -> Result<Store, OpenError> {
+    let mut store = Store::open(backend, options.storage.store)?;
+    if !store.is_initialised() {
+        init_store(options, identity, &mut store)?;
+    }
+
+    if store.cluster() != identity.cluster {
+        return Err(OpenError::ClusterMismatch {
+            path: dir.db(),
+            found: store.cluster(),
+            expected: identity.cluster,
+        });
+    }
+    Ok(store)
+}
+
+/// Reads the members and gives their names to the logger. Fails if the cluster's feature level is
+/// too new.
+fn load_member_table(options: &Options, store: &Store) -> Result<MemberTable, OpenError> {
+    let mut member_table = MemberTable::new(&store.members()?);
+    member_table.set_configured_names(configured_names(options));
+    logging::set_member_names(member_table.names());
+
+    check_level(member_table.cluster.level)?;
+    Ok(member_table)
+}
+
+/// The peer URLs were stored when the directory was made. As in etcd, later settings are ignored,
+/// with a warning.
+fn warn_if_peer_urls_are_ignored(options: &Options, id: NodeId, row: &MemberRow) {
+    let is_default = options.peer_urls == [DEFAULT_PEER_URL];
+    let is_unchanged = normalize_urls(&row.peer_urls) == normalize_urls(&options.peer_urls);
+    if is_default || is_unchanged || row.peer_urls.is_empty() {
+        return;
+    }
+
+    let configured = options.peer_urls.join(",");
+    let stored = row.peer_urls.join(",");
+    log::warn!(
+        "--initial-advertise-peer-urls={configured} is ignored, because the cluster has {stored} \
+         for this member. To change the peer URLs, run `solder member update {id} \
+         --peer-urls={configured}`"
+    );
+}
+
+/// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica
+/// starts from. If the log lacks the store's last entry, this writes a new log start first.
+pub(super) fn open_wal<D: Disk>(
+    options: &Options,
+    identity: &Identity,
+    store: &Store,
+    disk: D,
+    rng: &mut fastrand::Rng,
+) -> Result<(Wal<D>, boot::BootState), OpenError> {
+    let wal_options = options.wal(identity.cluster, identity.member);
+    let checkpoint = wal::StoreCheckpoint {
+        applied: store.applied().index,
+        // The mark is set while a copy of the leader's store is only partly received.
+        catching_up: store.receive_mark().is_some(),
+        members: store.membership(),
+    };
+    let (mut wal, recovered) = Wal::open(disk, wal_options, checkpoint, rng.fork())?;
+
+    if let Some(torn) = &recovered.warning {
+        log::warn!("{torn}. The batch was being written when the power failed");
+    }
+    for header in &recovered.repaired {
+        log::warn!("{header}");
+    }
+
+    let Recovered { hard_state, start, entries, committed, .. } = recovered;
+    let log = boot::RecoveredLog { hard_state, start, entries, committed };
+    let boot = boot::reconcile(store, log)?;
+    if let Some(start) = boot.log_start {
+        wal.write(&[Record::LogStart(start)], store.membership())?;
+        wal.sync()?;
+    }
+    Ok((wal, boot))
+}
+
+/// The numbers that identify a member to its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberIds {
+    pub cluster: ClusterId,
+    pub member: NodeId,
+    /// The random ID of the member's data directory.
+    pub incarnation: u64,
+}
+
+impl OpenedMember {
+    /// Sets the keys of a board that has joined by URL or that admits other boards.
+    #[must_use]
+    pub fn with_board_tls(self, board_tls: Option<TlsIdentity>) -> OpenedMember {
+        OpenedMember { board_tls, ..self }
+    }
+
+    pub fn ids(&self) -> MemberIds {
+        let Identity { cluster, member, incarnation, .. } = self.identity;
+        MemberIds { cluster, member, incarnation }
+    }
+
+    /// The mark that identifies this start of the process to peers.
+    pub fn start_mark(&self) -> ProcessStart {
+        self.identity.starts.last()
+    }
+}

@@ -1,0 +1,102 @@
+//! Writes applied changes to the database, so that a slow SD card does not block the store thread.
+//! This thread also runs defragmentation. It runs one task at a time.
+//!
+//! `flush_scheduler` decides when to flush, and retries on a full disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use solder_base::system;
+use solder_base::types::pause_point;
+use solder_raft_store::store::{Backend, DefragmentJob, FlushJob};
+
+use super::mailbox::Mailbox;
+use super::store_thread::StoreJob;
+
+/// The longest pause in `yield_disk`, and the longest pause between flushes.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How often a pausing thread checks whether its work has become urgent.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Work for the flush thread.
+pub(crate) enum FlushTask {
+    Pending {
+        job: Box<FlushJob>,
+        /// Set while requests are waiting for the flush.
+        is_urgent: Arc<AtomicBool>,
+    },
+    Defragment(DefragmentJob),
+}
+
+/// The body of the thread. It ends when its mailbox is closed.
+pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &Mailbox<StoreJob>) {
+    system::lower_priority();
+
+    let mut tasks = Vec::new();
+    while mailbox.receive(&mut tasks, None) {
+        for task in tasks.drain(..) {
+            let done = match task {
+                FlushTask::Pending { job, is_urgent } => run_flush(*job, backend, &is_urgent),
+                FlushTask::Defragment(job) => StoreJob::DefragmentDone(job.run(backend)),
+            };
+            store.send(done);
+        }
+    }
+}
+
+/// Writes pending changes to the database, and returns the result for the store thread.
+fn run_flush(job: FlushJob, backend: &dyn Backend, is_urgent: &AtomicBool) -> StoreJob {
+    let started = Instant::now();
+    let mut work_started = started;
+    let mut pause = || {
+        yield_disk(work_started, || is_urgent.load(Ordering::Relaxed));
+        work_started = Instant::now();
+    };
+
+    let result = job.run_with_pauses(backend, &mut pause);
+    if job.ends_within_command() {
+        // Tests can hold the process here, with only a part of a large command flushed.
+        pause_point("within a command");
+    }
+
+    // The job shares its layer of changes with the store, which must be the last to drop it.
+    drop(job);
+    StoreJob::FlushDone { result, took: started.elapsed() }
+}
+
+/// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns
+/// true. This leaves the disk free for the WAL half of the time.
+pub(super) fn yield_disk(work_started: Instant, is_urgent: impl Fn() -> bool) {
+    let until = Instant::now() + work_started.elapsed().min(PAUSE_MAX);
+    while !is_urgent() {
+        let remaining = until.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
+            break;
+        }
+        thread::sleep(remaining.min(POLL_INTERVAL));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_when_requests_wait() {
+        let work_started =
+            Instant::now().checked_sub(PAUSE_MAX).expect("the uptime exceeds one pause");
+        let checks = Cell::new(0);
+
+        yield_disk(work_started, || {
+            checks.set(checks.get() + 1);
+            checks.get() == 3
+        });
+
+        assert_eq!(checks.get(), 3);
+    }
+}

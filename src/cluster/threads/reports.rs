@@ -1,0 +1,152 @@
+//! Reports from the worker threads to the main thread, through a single inbox.
+//!
+//! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
+//!
+//! *Pending* changes are applied in memory, but not yet *flushed* to the database.
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use solder_base::types::{
+    AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision,
+};
+use solder_raft_store::lease::LeaseChange;
+use solder_raft_store::raft::WriteTicket;
+use solder_raft_store::replica::TransferDone;
+use solder_raft_store::store::{Lease, StoreError, Usage};
+use solder_raft_store::wal::WalError;
+
+use super::oneshot::Deliver;
+use super::pins::HistoryPin;
+use super::token_feed::TokenRow;
+use super::watch_feed::{EventBatch, ScanResult};
+
+pub(crate) enum ThreadReport {
+    /// The WAL has synced all writes up to this ticket, Raft's sequence number for a write. `took`
+    /// is `None` if that needed no sync.
+    Persisted {
+        ticket: WriteTicket,
+        took: Option<Duration>,
+    },
+    /// Whether the WAL has enough free disk space.
+    WalSpace(bool),
+    /// Whether the store can apply more entries. False while pending changes are at their limit.
+    StoreSpace(bool),
+    /// Whether the database has enough free disk space for the maximum amount of pending changes.
+    DatabaseSpace(bool),
+    Applied(Box<AppliedReport>),
+    /// The store has finished a step of sending or receiving a copy of its contents.
+    Transfer(TransferDone),
+    /// There is not enough space for the store that the leader is sending. Holds the error. The
+    /// transfer is retried.
+    TransferDiskFull(String),
+    /// A slice of history, for watchers that are behind.
+    Scanned(ScanResult),
+    /// Query results that are ready for delivery to tasks on the main thread.
+    QueryResults(Vec<Arc<dyn Deliver>>),
+    /// The database has all entries up to `index`. `took` is the duration of the transaction, if
+    /// there was one.
+    Flushed {
+        index: Index,
+        usage: Usage,
+        /// The size of the changes that are still pending.
+        pending_bytes: u64,
+        took: Option<Duration>,
+    },
+    Failed(ThreadError),
+}
+
+/// A failure of a worker thread. It stops the member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ThreadError {
+    #[error(transparent)]
+    Store(StoreError),
+    #[error(transparent)]
+    Wal(WalError),
+    #[error("the {thread} thread has panicked: this is a bug")]
+    Panicked { thread: &'static str },
+}
+
+/// An applied compaction.
+pub(crate) struct Compaction {
+    pub(crate) entry: EntryId,
+    /// The checksum of everything that was applied up to `entry`.
+    pub(crate) hash: u32,
+    /// The compacted revision.
+    pub(crate) revision: Revision,
+}
+
+/// The effects of a batch of applied entries, and the state of the store after it.
+pub(crate) struct AppliedReport {
+    /// The index of the last applied entry.
+    pub(crate) index: Index,
+    /// The outcomes of this member's own proposals.
+    pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
+    /// Keeps the history that the outcomes refer to readable, if there is any.
+    pub(crate) pin: Option<HistoryPin>,
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) pending_bytes: u64,
+    /// When the first of these entries was handed to the store.
+    pub(crate) queued_at: Instant,
+    /// How long applying took, and for how many entries.
+    pub(crate) took: Duration,
+    pub(crate) entries: u64,
+    /// Changes of leases by these entries.
+    pub(crate) leases: Vec<LeaseChange>,
+    /// All leases, if the whole store was replaced.
+    pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
+    pub(crate) compactions: Vec<Compaction>,
+    /// The changes that watchers are interested in.
+    pub(crate) watch_events: EventBatch,
+    /// All alarms, if they may have changed.
+    pub(crate) alarms: Option<Vec<(NodeId, AlarmKind)>>,
+    /// All rows of members, if they may have changed.
+    pub(crate) members: Option<Vec<(NodeId, Bytes)>>,
+    /// All access tokens, if they may have changed.
+    pub(crate) tokens: Option<Vec<TokenRow>>,
+}
+
+#[derive(Default)]
+pub(crate) struct ReportInbox {
+    state: Mutex<InboxState>,
+}
+
+#[derive(Default)]
+struct InboxState {
+    reports: Vec<ThreadReport>,
+    waker: Option<Waker>,
+}
+
+impl ReportInbox {
+    pub(crate) fn send(&self, report: ThreadReport) {
+        let mut state = self.lock();
+        let was_empty = state.reports.is_empty();
+        state.reports.push(report);
+
+        if was_empty && let Some(waker) = state.waker.clone() {
+            drop(state);
+            waker.wake();
+        }
+    }
+
+    /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when
+    /// there are more.
+    pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
+        debug_assert!(into.is_empty(), "earlier reports were not handled");
+
+        let mut state = self.lock();
+        mem::swap(&mut state.reports, into);
+
+        let is_registered = state.waker.as_ref().is_some_and(|current| current.will_wake(waker));
+        if !is_registered {
+            state.waker = Some(waker.clone());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,246 @@
+//! Follows a command for one output from its start to its outcome.
+//!
+//! A command is an *attempt* until the hardware confirms it. Only then does the output *adopt* it,
+//! so that it is saved and retried. An attempt that fails is discarded, so it cannot take effect
+//! later. The exceptions are `auto` and a command for the safe level, which are adopted
+//! immediately.
+//!
+//! A *waiter* is a client that waits for the outcome. `bugs` enables deliberate faults for tests.
+
+use std::time::Duration;
+
+use solder_base::types::{Bug, Revision};
+
+use super::cause::Cause;
+use super::output::Output;
+use super::readings::AutomationInputs;
+use super::safety::FailsafeState;
+use super::timer::Deadlines;
+use crate::remote::EXECUTION_TIMEOUT;
+use crate::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
+
+/// A pulse command is answered when the pulse has ended, so that the next one can follow. Longer
+/// pulses are answered at their start.
+const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
+
+/// The maximum number of identical commands that wait for one attempt.
+const WAITERS_MAX: usize = 16;
+
+/// The recipient of the result of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Waiter {
+    Local(u64),
+    /// A pigpio client of this board. It waits for the hardware, but not until the level is saved.
+    Pin(u64),
+    /// The command of this revision of `set`.
+    Remote(Revision),
+}
+
+/// A command that the hardware has not confirmed yet.
+#[derive(Clone, Debug)]
+pub(super) struct Attempt {
+    pub(super) action: Action,
+    pub(super) cause: Cause,
+    started_at: Duration,
+    waiters: Vec<Waiter>,
+}
+
+/// The clients of attempts that have ended.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replies {
+    /// The clients that wait for the end of a pulse.
+    pub(super) pulse_waiters: Vec<Waiter>,
+    /// Results that the controller has not delivered yet.
+    pub(super) results: Vec<(Waiter, Outcome)>,
+}
+
+impl Replies {
+    fn answer(&mut self, waiters: impl IntoIterator<Item = Waiter>, outcome: Outcome) {
+        for waiter in waiters {
+            self.results.push((waiter, outcome.clone()));
+        }
+    }
+
+    pub(super) fn answer_pulse_waiters(&mut self, outcome: Outcome) {
+        let waiters = std::mem::take(&mut self.pulse_waiters);
+        self.answer(waiters, outcome);
+    }
+}
+
+impl Output {
+    pub(super) fn has_attempt(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// The level and cause of the attempt. `auto` asks for no level.
+    pub(super) fn attempted(&self) -> Option<(Level, &Cause)> {
+        let attempt = self.attempt.as_ref().filter(|attempt| attempt.action != Action::Auto)?;
+        Some((attempt.action.level(), &attempt.cause))
+    }
+
+    pub(super) fn is_attempting_on(&self) -> bool {
+        self.attempted().is_some_and(|(level, _)| level.is_on())
+    }
+
+    /// Checks that neither a rest nor a limit forbids a level above off.
+    pub(super) fn check_may_be_on(
+        &mut self,
+        now: Duration,
+        inputs: &AutomationInputs,
+    ) -> Result<(), Failure> {
+        if let Some(rest) = self.rules.rest.filter(|_| self.safety.is_resting) {
+            let remaining = self.rest_ends_at().map_or(rest, |at| at.saturating_sub(now));
+            return Err(Failure::Resting { remaining });
+        }
+
+        self.evaluate_limit(inputs, &mut Deadlines::new(now));
+        if self.is_limit_tripped() && !self.bugs.has(Bug::OverrideBeatsLimit) {
+            return Err(self.limit.failure(inputs));
+        }
+        Ok(())
+    }
+
+    /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the
+    /// driver is running, or the command has already been adopted.
+    pub(super) fn abort_attempt(&mut self, reason: Failure) {
+        let Some(attempt) = self.attempt.take() else { return };
+
+        self.driver.must_repeat &= self.is_adopted_at_once(attempt.action);
+
+        let may_act = self.driver.running.is_some() || self.is_adopted_at_once(attempt.action);
+        let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
+        self.replies.answer(attempt.waiters, outcome);
+
+        if self.bugs.has(Bug::FailedCommandStays) {
+            let action = Action::Level(attempt.action.level());
+            self.adopt_command(self.safety.commanded_at, action, attempt.cause);
+        }
+    }
+
+    fn is_adopted_at_once(&self, action: Action) -> bool {
+        action == Action::Auto || action.is_safe(self.rules.safe_level())
+    }
+
+    /// Checks a command against the rules, and returns what it means for this output.
+    pub(super) fn interpret(&self, action: Action) -> Result<Action, InvalidCommand> {
+        match (action, self.rules.pulse) {
+            (Action::Pulse, None) => Err(InvalidCommand::NotMomentary),
+            (Action::Pulse | Action::Level(Level::ON), Some(_)) => Ok(Action::Pulse),
+            (action, Some(_)) if action.level().is_on() => Err(InvalidCommand::IsMomentary),
+            (action, _) => Ok(action),
+        }
+    }
+
+    /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A
+    /// command that equals the running attempt shares its result, and any other command replaces
+    /// that attempt.
+    pub(super) fn start_command(
+        &mut self,
+        now: Duration,
+        action: Action,
+        cause: Cause,
+        waiter: Option<Waiter>,
+    ) {
+        if action == Action::Pulse && self.is_pulsing() {
+            if let Some(waiter) = waiter {
+                self.replies.results.push((waiter, Outcome::Failed(Failure::Pulsing)));
+            }
+            return;
+        }
+
+        if let Some(attempt) = &mut self.attempt
+            && attempt.action == action
+            && attempt.waiters.len() < WAITERS_MAX
+        {
+            if let Some(waiter) = waiter {
+                attempt.waiters.push(waiter);
+            }
+            return;
+        }
+
+        if self.is_adopted_at_once(action) {
+            self.abort_attempt(Failure::Overridden { by: cause.name() });
+            self.adopt_command(now, action, cause.clone());
+        }
+        self.abort_attempt(Failure::Replaced);
+        self.attempt =
+            Some(Attempt { action, cause, started_at: now, waiters: waiter.into_iter().collect() });
+
+        self.safety.requested_at = Some(now);
+        if action != Action::Auto {
+            self.safety.commanded_at = now;
+            self.automations.override_unread_wires();
+        }
+
+        // Someone may have switched the device by hand, so the driver runs even at the same level.
+        // A momentary output cannot be left on by hand, and an extra run could trigger it.
+        self.is_idle = false;
+        self.driver.must_repeat = self.driver.running.is_none() && !self.is_momentary();
+        self.driver.retry_now();
+    }
+
+    fn is_pulsing(&self) -> bool {
+        self.wanted().is_on() || self.driver.may_be_on()
+    }
+
+    /// Answers the waiters of a pulse that has ended, and of an attempt that the hardware has
+    /// confirmed. An attempt that takes too long continues, but its waiters receive an unknown
+    /// outcome.
+    pub(super) fn poll_attempt(&mut self, timer: &mut Deadlines) {
+        if self.driver.is_settled_at(Level::OFF) {
+            self.replies.answer_pulse_waiters(Outcome::Done);
+        }
+
+        let level = self.wanted();
+        let is_outranked = self.attempted().is_some_and(|(attempted, _)| attempted != level);
+        if !is_outranked && !self.driver.must_repeat && self.driver.is_settled_at(level) {
+            self.confirm_attempt(timer.now);
+        }
+
+        if let Some(attempt) = &mut self.attempt
+            && timer.is_due(attempt.started_at + EXECUTION_TIMEOUT)
+        {
+            let waiters = attempt.waiters.drain(..);
+            self.replies.answer(waiters, Outcome::Unknown(Failure::StillWaiting));
+        }
+    }
+
+    /// Adopts the attempt. The time of a timed level starts now.
+    fn confirm_attempt(&mut self, now: Duration) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let action = match (attempt.action, self.rules.pulse) {
+            (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
+            (action, _) => action,
+        };
+
+        if action != Action::Auto {
+            self.adopt_command(now, action, attempt.cause);
+            self.safety.failsafe = FailsafeState::Inactive;
+        }
+
+        let is_long_pulse = self.rules.pulse.is_some_and(|length| length > AWAITED_PULSE_MAX);
+        if attempt.action == Action::Pulse && !is_long_pulse {
+            self.replies.pulse_waiters = attempt.waiters;
+        } else {
+            self.replies.answer(attempt.waiters, Outcome::Done);
+        }
+    }
+
+    /// The driver could not set `level`.
+    pub(super) fn drive_failed(&mut self, level: Level, error: &EffectError) {
+        let retrying =
+            Failure::Retrying { error: error.clone(), safe_level: self.rules.safe_level() };
+        self.replies.answer_pulse_waiters(Outcome::Unknown(retrying.clone()));
+
+        let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
+        let is_attempted_level = action != Action::Auto && action.level() == level;
+        if is_attempted_level && self.is_adopted_at_once(action) {
+            self.abort_attempt(retrying);
+        } else if is_attempted_level
+            || matches!(action, Action::Pulse | Action::Auto)
+            || self.safety.is_overdue
+        {
+            self.abort_attempt(Failure::Driver(error.clone()));
+        }
+    }
+}

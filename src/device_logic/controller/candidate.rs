@@ -1,0 +1,162 @@
+//! Chooses the state from which an output is restored, in three steps:
+//!
+//! 1. `stored_state` reads it from the output's keys.
+//! 2. `newest_state` compares that with the local state files.
+//! 3. `with_pending_command` applies a command that has arrived since.
+//!
+//! These keys of an output matter here:
+//!
+//! - `set` holds the latest command. The command is *new* until the board acknowledges it by
+//!   writing `reason`.
+//! - `reason` names what switched the output last, such as a client or a *wire* (a rule that links
+//!   it to an input).
+//! - `saved` holds a `SavedState`, as the local state files do. It has the level (`millionths`),
+//!   whether a deadline was running (`timed`), the last revision of `set` that has a result
+//!   (`seen`), and a `version`.
+//! - `info` holds the board's last report.
+//!
+//! A state's *version* is a counter that grows with each change. The files and keys of early 0.2.0
+//! (the first of the two 0.2.0 releases) and older have no version, which reads as 0.
+
+use std::collections::BTreeMap;
+
+use super::Controller;
+use super::cause::StoredCause;
+use super::keys::DeviceKeys;
+use super::saved::SavedState;
+use crate::{Action, KeyPart, Level, Report};
+
+/// A state that an output could be restored from.
+pub(super) struct Candidate {
+    pub(super) state: SavedState,
+    /// The state was not saved, but derived from other keys. It does not record which commands
+    /// have been executed.
+    is_inferred: bool,
+}
+
+impl Candidate {
+    /// An inferred state has no stored version. It counts as newer if the board has nothing beyond
+    /// the version in the keys, and if it was not inferred from a command that has yet to run.
+    pub(super) fn is_newer_than(&self, current: &SavedState, keys: &DeviceKeys) -> bool {
+        if self.is_inferred {
+            self.state.version == current.version && !keys.has_new_command()
+        } else {
+            self.state.version > current.version
+        }
+    }
+}
+
+impl Controller {
+    /// The state of an output according to its keys. Without a usable `saved`, it is inferred.
+    pub(super) fn stored_state(&self, name: &str) -> Candidate {
+        let keys = self.keys.device(name);
+
+        // If the board's last device list shows early 0.2.0 or older, which neither claims commands
+        // nor updates `saved`, then `saved` may be stale.
+        let is_saved_current = self.keys.board_list().is_none_or(|list| list.claims_commands());
+        if is_saved_current && let Some(saved) = &keys.saved {
+            let state = SavedState { claimed: None, ..saved.clone() };
+            return Candidate { state, is_inferred: false };
+        }
+
+        let initial = self.output(name).map_or(Level::OFF, |output| output.rules.initial);
+        let level = infer_level(keys).unwrap_or(initial);
+
+        // If a wire switched the output last, this level is also what that wire wanted last.
+        let mut wires = BTreeMap::new();
+        if let Some(StoredCause::Wire(id)) = &keys.cause
+            && !keys.has_new_command()
+        {
+            wires.insert(id.clone(), level.is_on());
+        }
+
+        let state = SavedState {
+            millionths: level.as_millionths(),
+            version: keys.saved_version(),
+            wires,
+            ..SavedState::default()
+        };
+        Candidate { state, is_inferred: true }
+    }
+
+    /// Returns the state with the higher version: the file's or the keys'. The keys win a tie.
+    pub(super) fn newest_state(
+        &self,
+        name: &str,
+        stored: Candidate,
+        file: Option<SavedState>,
+    ) -> Candidate {
+        let Some(mut file) = file else { return stored };
+
+        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
+        // keys, unless `set` holds a new command that the file has not seen.
+        if file.version == 0 && !has_unseen_command(self.keys.device(name), &file) {
+            file.version = self.persistence.next_epoch(stored.state.version);
+        }
+
+        if file.version > stored.state.version {
+            Candidate { state: file, is_inferred: false }
+        } else {
+            stored
+        }
+    }
+
+    /// Lets a pending command for a plain level replace the restored level, if the output's rules
+    /// let it resume a level after a restart. Other commands wait for the cluster, because most
+    /// must be *claimed* first: the board rewrites `set`, so that the command cannot run twice.
+    pub(super) fn with_pending_command(&self, name: &str, candidate: Candidate) -> SavedState {
+        let Candidate { mut state, is_inferred } = candidate;
+
+        // A command on a lease does not count, because its client may have given up long ago.
+        let keys = self.keys.device(name);
+        if !has_unseen_command(keys, &state) || keys.is_leased() {
+            return state;
+        }
+
+        let set_revision = keys.revision(KeyPart::Set).0;
+        let valid_action =
+            keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
+        if let Some(Action::Level(level)) = valid_action
+            && !self.is_guarded(name)
+            && self.resumes_level(name)
+        {
+            state.millionths = level.as_millionths();
+            state.timed = false;
+            if let Some(rules) = &mut state.rules {
+                rules.overridden = true;
+            }
+            state.seen = set_revision;
+        } else if is_inferred {
+            // Nothing records whether early 0.2.0 or older has executed the command, so mark it as
+            // done.
+            state.seen = set_revision;
+        }
+        state
+    }
+}
+
+/// Tells whether `set` holds a new command that `state` does not reflect.
+fn has_unseen_command(keys: &DeviceKeys, state: &SavedState) -> bool {
+    keys.has_new_command() && keys.revision(KeyPart::Set).0 > state.seen
+}
+
+/// Infers an output's level from the command in `set`, where all but a plain level count as
+/// "off". If that command is on a lease or invalid, the last report decides.
+fn infer_level(keys: &DeviceKeys) -> Option<Level> {
+    if !keys.rows.contains_key(&KeyPart::Set) {
+        return None;
+    }
+
+    if !keys.is_leased()
+        && let Some(action) = keys.action()
+    {
+        return match action {
+            Action::Level(level) => Some(level),
+            Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => Some(Level::OFF),
+        };
+    }
+
+    let info = keys.rows.get(&KeyPart::Info)?;
+    let report = Report::parse(&info.value)?;
+    Level::parse(&report.state)
+}

@@ -1,0 +1,113 @@
+//! What has switched an output, and how reports and the key `reason` name it.
+
+use solder_base::types::Revision;
+
+use super::status::Delay;
+use crate::{DeviceName, KeyPart};
+
+/// The cause of an output's level before its first command.
+pub const STARTUP_CAUSE: &str = "the start of its board";
+
+/// The cause of a command whose client is not known.
+pub const ANONYMOUS_CLIENT: &str = "a client";
+
+const WIRE_PREFIX: &str = "wire from ";
+
+/// The reason why an output should have its level.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The name of whatever switched the output before the restart, if that is known.
+    Start(Option<String>),
+    /// The client's name, and the revision of `set` unless the command was given on this board.
+    Command(String, Option<Revision>),
+    Wire(DeviceName),
+    /// The threshold or schedule in this key.
+    Automation(KeyPart),
+    /// The automation that had switched the output on was paused or removed.
+    AutomationEnded,
+    Deadline,
+    Limit,
+    LongestOn,
+    Rest,
+    /// The rules want "on" since an unknown time, and the output must not act on that.
+    NoCatchUp,
+    Interlock(String),
+    Failsafe,
+    Shutdown,
+    Reload,
+}
+
+impl Cause {
+    /// The field `by` of reports, and the value of the key `reason`.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Cause::Start(None) => STARTUP_CAUSE.to_owned(),
+            Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
+            Cause::Wire(input) => format!("{WIRE_PREFIX}{input}"),
+            Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
+            Cause::Automation(_) => "schedule".to_owned(),
+            Cause::AutomationEnded => "the end of an automation".to_owned(),
+            Cause::Deadline => "timer".to_owned(),
+            Cause::Limit => "a limit".to_owned(),
+            Cause::Rest => "its `rest` setting".to_owned(),
+            Cause::NoCatchUp => "its safety settings".to_owned(),
+            Cause::LongestOn => "rule longest-on".to_owned(),
+            Cause::Interlock(other) => format!("interlock with {other}"),
+            Cause::Failsafe => "rule failsafe".to_owned(),
+            Cause::Shutdown => "shutdown".to_owned(),
+            Cause::Reload => "a reload of the config".to_owned(),
+        }
+    }
+
+    /// The field `cause` of reports.
+    pub(super) fn description(&self) -> String {
+        match self {
+            Cause::Start(_) => String::new(),
+            Cause::Command(_, Some(revision)) => format!("command of revision {revision}"),
+            Cause::Command(_, None) => "command on the board itself".to_owned(),
+            Cause::LongestOn => "it was on for the longest time that its board allows".to_owned(),
+            Cause::Rest => "it is resting".to_owned(),
+            Cause::NoCatchUp => "its safety settings do not let it resume automatically".to_owned(),
+            Cause::Failsafe => Delay::Failsafe.to_string(),
+            other => other.name(),
+        }
+    }
+}
+
+/// A cause that was read back from the key `reason`, as far as decisions depend on it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum StoredCause {
+    Startup,
+    /// The wire with this `KeyPart::automation_id`.
+    Wire(String),
+    Other,
+}
+
+impl StoredCause {
+    /// Classifies a result of [`Cause::name`].
+    pub(super) fn parse(name: &str) -> StoredCause {
+        match name.strip_prefix(WIRE_PREFIX) {
+            Some(input) => StoredCause::Wire(input.to_owned()),
+            None if name == STARTUP_CAUSE => StoredCause::Startup,
+            None => StoredCause::Other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn causes_keep_their_released_encoding() {
+        let wire = Cause::Wire(DeviceName::new("hall", "button"));
+        for (cause, name, stored) in [
+            (Cause::Start(None), "the start of its board", StoredCause::Startup),
+            (wire, "wire from hall/button", StoredCause::Wire("hall/button".to_owned())),
+            (Cause::Deadline, "timer", StoredCause::Other),
+        ] {
+            assert_eq!(cause.name(), name);
+            assert_eq!(StoredCause::parse(name), stored);
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Tracks the hardware state of one output, and when to retry after a failure. A *driver* sets the
+//! output's level, through a GPIO line or by running a program. It runs one operation at a time.
+
+use std::time::Duration;
+
+use solder_base::types::Backoff;
+
+use super::left_on::LeftOn;
+use super::timer::Deadlines;
+use crate::Level;
+
+/// Opening a line takes a millisecond, and an expander that is plugged back in should work again
+/// soon.
+pub(super) const LINE_RETRY: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+/// The level that failed last, and when to try it again.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    level: Level,
+    at: Duration,
+}
+
+/// What is known about the hardware from before the driver's first success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Startup {
+    Unknown,
+    /// The previous process may have left the output on.
+    MayBeOn,
+    /// A reload has created the driver, and has set `off_since`.
+    Reloaded,
+    /// An operation has succeeded.
+    Finished,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct DriverState {
+    pub(super) is_program: bool,
+    /// The last level that was set successfully.
+    pub(super) confirmed: Option<Level>,
+    /// No operation has failed since `confirmed` was set. A program that fails may have switched
+    /// the hardware anyway.
+    pub(super) is_certain: bool,
+    /// The level that is being set.
+    pub(super) running: Option<Level>,
+    /// A command needs an operation, even if the hardware seems to have its level.
+    pub(super) must_repeat: bool,
+    /// Since when the output may have been on without interruption.
+    pub(super) on_since: Option<Duration>,
+    pub(super) off_since: Duration,
+    /// A reload has created the driver, and it has neither switched on nor failed since.
+    pub(super) is_newcomer: bool,
+    /// An operation has failed after it may have reached the hardware.
+    pub(super) has_failed_midway: bool,
+    pub(super) left_on: LeftOn,
+    startup: Startup,
+    retry: Option<Retry>,
+    backoff: Backoff,
+}
+
+impl DriverState {
+    pub(super) fn new(is_program: bool) -> DriverState {
+        DriverState {
+            is_program,
+            confirmed: None,
+            is_certain: false,
+            running: None,
+            must_repeat: false,
+            on_since: None,
+            off_since: Duration::ZERO,
+            is_newcomer: false,
+            has_failed_midway: false,
+            left_on: LeftOn::default(),
+            startup: Startup::Unknown,
+            retry: None,
+            backoff: if is_program { PROGRAM_RETRY } else { LINE_RETRY },
+        }
+    }
+
+    /// Prepares a new driver during a reload. Its output counts as off since the given time.
+    pub(super) fn join_running_board(&mut self, off_since: Duration) {
+        self.off_since = off_since;
+        self.startup = Startup::Reloaded;
+        self.is_newcomer = true;
+    }
+
+    /// Records that the previous process may have left the output on.
+    pub(super) fn assume_left_on(&mut self) {
+        if self.startup == Startup::Unknown {
+            self.startup = Startup::MayBeOn;
+        }
+    }
+
+    /// Tells whether Solder may have given the hardware another level than this. A line that could
+    /// never be opened has switched nothing, nor has a program that could never be started. A
+    /// program that starts and then fails may have.
+    pub(super) fn may_differ_from(&self, level: Level) -> bool {
+        let has_had_level = self.startup == Startup::Finished || self.confirmed.is_some();
+        if level.is_on() {
+            return has_had_level && !self.is_settled_at(level);
+        }
+
+        let may_be_on = self.on_since.is_some() || self.startup == Startup::MayBeOn;
+        let may_have_run = self.has_failed_midway || self.startup == Startup::MayBeOn;
+        may_be_on && (has_had_level || (self.is_program && may_have_run))
+    }
+
+    /// Tells whether the hardware certainly has this level, and no operation is about to change it.
+    pub(super) fn is_settled_at(&self, level: Level) -> bool {
+        self.confirmed == Some(level) && self.is_certain && self.running.is_none()
+    }
+
+    /// Tells whether the hardware is certainly off. An operation may be repeating that level.
+    pub(super) fn is_off(&self) -> bool {
+        self.confirmed == Some(Level::OFF) && self.is_certain && !self.may_be_on()
+    }
+
+    /// Tells whether the hardware may be on. A running operation counts as done.
+    pub(super) fn may_be_on(&self) -> bool {
+        match self.running {
+            Some(level) => level.is_on(),
+            None => self.on_since.is_some(),
+        }
+    }
+
+    /// Returns when the hardware last went on or off. A running change counts as just done.
+    pub(super) fn switched_at(&self, now: Duration) -> Duration {
+        let is_changing =
+            self.running.is_some_and(|level| level.is_on() != self.on_since.is_some());
+        if is_changing { now } else { self.on_since.unwrap_or(self.off_since) }
+    }
+
+    pub(super) fn has_failed(&self, level: Level) -> bool {
+        self.running.is_none() && self.retry.is_some_and(|retry| retry.level == level)
+    }
+
+    /// Tells whether the driver is free. Only the level that failed last has to wait for its retry
+    /// time.
+    pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
+        if self.running.is_some() {
+            return false;
+        }
+
+        match self.retry {
+            Some(retry) if retry.level == level => timer.is_due(retry.at),
+            _ => true,
+        }
+    }
+
+    pub(super) fn start(&mut self, level: Level) {
+        self.running = Some(level);
+        self.must_repeat = false;
+        self.is_newcomer &= !level.is_on();
+    }
+
+    pub(super) fn retry_now(&mut self) {
+        self.retry = None;
+    }
+
+    /// Like `retry_now`, and further retries start with the shortest pause.
+    pub(super) fn restart_retries(&mut self) {
+        self.retry_now();
+        self.backoff.reset();
+    }
+
+    /// Ends the running operation, and returns its level. A failed "on" may have switched the
+    /// hardware, so it counts as on. After a failure, a line has no confirmed level, while a
+    /// program keeps its last.
+    pub(super) fn finish(&mut self, now: Duration, is_ok: bool) -> Option<Level> {
+        let level = self.running.take()?;
+        if level.is_on() {
+            self.on_since.get_or_insert(now);
+        } else if is_ok && !self.is_off() {
+            let was_off_before_reload = self.startup == Startup::Reloaded && self.is_newcomer;
+            if !was_off_before_reload {
+                self.off_since = now;
+            }
+            self.on_since = None;
+        }
+
+        self.is_certain = is_ok;
+        self.is_newcomer &= is_ok;
+        if is_ok {
+            self.startup = Startup::Finished;
+            self.confirmed = Some(level);
+            self.retry = None;
+            self.backoff.reset();
+        } else {
+            if !self.is_program {
+                self.confirmed = None;
+            }
+            self.schedule_retry(now, level);
+        }
+        Some(level)
+    }
+
+    /// Records that the line has disappeared, so the level must be set again.
+    pub(super) fn line_lost(&mut self, now: Duration) {
+        self.is_certain = false;
+        self.is_newcomer = false;
+        if let Some(level) = self.confirmed.take() {
+            self.schedule_retry(now, level);
+        }
+    }
+
+    fn schedule_retry(&mut self, now: Duration, level: Level) {
+        let pause = self.backoff.next_pause();
+        self.retry = Some(Retry { level, at: now + pause });
+    }
+}

@@ -1,0 +1,272 @@
+//! Describes an output's priority table and its rules for its report, which `solder gpio why` and
+//! the web UI display. The text has no countdowns or sensor values, because each change of a report
+//! is a write to the cluster. `bugs` enables deliberate faults for tests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use solder_base::input::write_duration;
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::decision::{Sources, decide};
+use super::output::Output;
+use super::readings::WallClock;
+use super::status::{Delay, Note};
+use crate::{Action, AutomationStatus, Blocked, Control, KeyPart, Level, Opinion, Priority};
+
+impl Output {
+    /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
+    /// limit that would survive a power cut.
+    pub(super) fn control(
+        &self,
+        clock: &WallClock,
+        durable_limit: Option<&str>,
+    ) -> Option<Control> {
+        let sources = self.sources();
+        let safety = self.safety_row(&sources, clock);
+        let is_pulse = self.is_momentary() && self.manual.is_timed_on();
+        let has_override = self.manual.current.is_some() && !is_pulse;
+        if safety.is_none()
+            && !has_override
+            && !self.limit.exists()
+            && !self.automations.has_rules()
+        {
+            return None;
+        }
+
+        let base = sources.last_command;
+        let is_base_used = sources.rules.is_none() && sources.manual.is_none();
+        let rows = [
+            safety,
+            sources.tripped_limit.map(|cause| self.limit_row(cause)),
+            self.override_row(clock),
+            self.rules_row(),
+            is_base_used
+                .then(|| opinion(Priority::Command, base.level, describe_base(&base.cause))),
+        ];
+
+        let decision = decide(&sources);
+        let limit = self.limit.text.as_deref().filter(|&text| durable_limit == Some(text));
+        Some(Control {
+            level: decision.level.to_string(),
+            decided_by: decision.priority,
+            rows: rows.into_iter().flatten().collect(),
+            limit: limit.unwrap_or_default().to_owned(),
+            limits: self.limit.gates.statuses(),
+            blocked: self.blocked(&sources),
+            needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
+            longest_on_ms: self.longest_on_before_deadline().map(|time| time.as_millis() as u64),
+        })
+    }
+
+    /// Returns `longest-on` if it expires before the override does.
+    fn longest_on_before_deadline(&self) -> Option<Duration> {
+        let longest = self.rules.longest_on.filter(|_| self.manual.is_timed_on())?;
+        let allowed = longest.saturating_sub(self.safety.interrupted_on_time);
+        (self.driver.on_since? + allowed < self.override_deadline()?).then_some(longest)
+    }
+
+    /// Why the output will stay off until a person acts.
+    fn blocked(&self, sources: &Sources) -> Option<Blocked> {
+        if self.is_momentary() || self.safety.is_stopping || self.bugs.has(Bug::BlockedSilently) {
+            return None;
+        }
+        if self.limit.is_unreadable() && self.automations.wants_on() {
+            return Some(Blocked::UnreadableLimit);
+        }
+
+        let cause = sources.block?;
+        if decide(&Sources { block: None, ..*sources }).priority != Priority::Rules {
+            return None;
+        }
+        match cause {
+            Cause::Interlock(_) if self.safety.is_interlock_taken => None,
+            Cause::Interlock(_) => Some(Blocked::Interlock),
+            Cause::LongestOn => Some(Blocked::LongestOn),
+            _ => Some(Blocked::CatchUp),
+        }
+    }
+
+    fn safety_row(&self, sources: &Sources, clock: &WallClock) -> Option<Opinion> {
+        if let Some(cause) = sources.cutoff {
+            let mut row = opinion(Priority::Safety, Level::OFF, cause.description());
+            if let Some(time) = self.rest_ends_at().and_then(|at| clock.format(at)) {
+                row.until_time = time;
+            } else if let Some(rest) = self.rules.rest {
+                row.until = format!("it has been off for {}", write_duration(rest));
+            }
+            return Some(row);
+        }
+
+        if let Some(level) = sources.retired {
+            return Some(opinion(Priority::Safety, level, Cause::Reload.description()));
+        }
+
+        if let Some(level) = sources.failsafe {
+            let reason = if self.safety.is_stopping {
+                Cause::Shutdown.description()
+            } else if self.is_starting() {
+                Delay::StartupFailsafe.to_string()
+            } else {
+                Delay::Failsafe.to_string()
+            };
+            return Some(opinion(Priority::Safety, level, reason));
+        }
+
+        let cause = sources.block.filter(|_| sources.manual.is_none())?;
+        let reason = match cause {
+            Cause::LongestOn | Cause::Interlock(_) => cause.description(),
+            _ => Cause::NoCatchUp.description(),
+        };
+        let until = match cause {
+            Cause::Interlock(_) if self.rules.catches_up() => "the interlock is free",
+            Cause::NoCatchUp | Cause::Deadline if self.automations.takeover_at.is_some() => {
+                "a command, the rules' next change, or a threshold takes over within an hour"
+            }
+            _ => "a command or the rules' next change",
+        };
+        Some(Opinion { until: until.to_owned(), ..opinion(Priority::Safety, Level::OFF, reason) })
+    }
+
+    fn limit_row(&self, cause: &Cause) -> Opinion {
+        let reason = match self.limit.gates.obstacle() {
+            Some((gate, _)) => format!("a limit needs {gate}"),
+            None if self.limit.is_unreadable() => "its limit cannot be read".to_owned(),
+            None => cause.description(),
+        };
+        opinion(Priority::Limit, Level::OFF, reason)
+    }
+
+    fn override_row(&self, clock: &WallClock) -> Option<Opinion> {
+        let row = |level, cause: &Cause| {
+            opinion(Priority::Override, level, format!("set by {}", cause.name()))
+        };
+        if let Some((level, cause)) = self.attempted() {
+            return Some(row(level, cause));
+        }
+
+        let current = self.manual.current.as_ref()?;
+        let deadline = self.override_deadline();
+        let until_time = deadline.and_then(|at| clock.format(at));
+
+        Some(Opinion {
+            until: self.override_ends(current.action, until_time.is_some()).join(" or "),
+            until_time: until_time.unwrap_or_default(),
+            ..row(current.action.level(), &current.cause)
+        })
+    }
+
+    /// The events that end an override. `has_end_time`: its deadline is shown as a time of day.
+    fn override_ends(&self, action: Action, has_end_time: bool) -> Vec<String> {
+        let deadline = self.override_deadline();
+        let mut ends = Vec::new();
+        match action {
+            Action::Timed(level, time) => {
+                if level.is_on() && self.automations.has_rules() && !self.is_momentary() {
+                    ends.push("the rules change to off".to_owned());
+                }
+                if !has_end_time {
+                    ends.push(format!("its timer of {} ends", write_duration(time)));
+                }
+            }
+            Action::Level(_) => {
+                ends.push("the rules change".to_owned());
+                if deadline.is_some() && !has_end_time {
+                    ends.push("an hour has passed".to_owned());
+                }
+            }
+            _ => ends.push("the next command".to_owned()),
+        }
+
+        if action.level().is_on()
+            && let Some(longest) = self.rules.longest_on
+        {
+            let may_expire_first = match (self.driver.on_since, deadline) {
+                (Some(on_since), Some(deadline)) => on_since + longest < deadline,
+                _ => true,
+            };
+            if may_expire_first {
+                ends.push(format!("it has been on for {} (longest-on)", write_duration(longest)));
+            }
+        }
+        ends
+    }
+
+    fn rules_row(&self) -> Option<Opinion> {
+        let rules = &self.automations;
+        let Some((level, cause)) = self.sources().rules else {
+            let reason = if self.is_momentary() {
+                "it pulses when its rules change to on".to_owned()
+            } else if let Some(note) = rules.rules().find_map(|(part, it)| it.progress(part).note) {
+                note.to_string()
+            } else {
+                "no rule knows its input yet".to_owned()
+            };
+            let row = Opinion { priority: Priority::Rules, reason, ..Opinion::default() };
+            return rules.has_rules().then_some(row);
+        };
+
+        let mut row = opinion(Priority::Rules, level, cause.name());
+        if let Some((part, rule)) = rules.source.as_ref().zip(rules.source_rule()) {
+            let progress = rule.progress(part);
+            let awaits_min_off =
+                rules.is_waiting && rule.is_threshold() && progress.wants.is_some();
+            if let Some(note) = progress.note.or(awaits_min_off.then_some(Note::MinOff)) {
+                row.reason = format!("{}: {note}", row.reason);
+            } else if *part == KeyPart::Schedule && rules.rules().count() == 1 {
+                row.until_time = progress.until;
+            }
+        }
+        Some(row)
+    }
+
+    /// The status of each rule. If the output differs from what a rule wants, a note says why.
+    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
+        let is_on = self.wanted().is_on();
+        let mut statuses = BTreeMap::new();
+
+        for (part, rule) in self.automations.rules() {
+            let progress = rule.progress(part);
+            let Some(wants) = progress.wants else { continue };
+
+            let differs = rule.level() == Some(wants) && wants.is_on() != is_on;
+            let note = if !differs || self.is_momentary() {
+                progress.note
+            } else if *self.cause() == rule.cause(part) {
+                let distrust = progress.note.filter(|_| !rule.trust.may_switch_on());
+                distrust.or(rule.is_threshold().then_some(Note::MinOff))
+            } else {
+                Some(self.explain_difference())
+            };
+
+            let status = AutomationStatus {
+                wants: wants.to_string(),
+                until: progress.until,
+                note: note.map(|note| note.to_string()).unwrap_or_default(),
+            };
+            statuses.insert(part.automation_id(), status);
+        }
+        statuses
+    }
+
+    fn explain_difference(&self) -> Note {
+        match self.cause() {
+            Cause::NoCatchUp | Cause::Deadline if self.safety.block.is_some() => Note::NoCatchUp,
+            cause => Note::Overridden(cause.clone()),
+        }
+    }
+}
+
+fn opinion(priority: Priority, level: Level, reason: String) -> Opinion {
+    Opinion { priority, level: level.to_string(), reason, ..Opinion::default() }
+}
+
+/// Explains the level that remains without rules or an override. Its cause may have ended since.
+fn describe_base(cause: &Cause) -> String {
+    match cause {
+        Cause::Limit => "a limit cancelled the last command".to_owned(),
+        Cause::LongestOn => "longest-on ended the last command".to_owned(),
+        cause => cause.name(),
+    }
+}

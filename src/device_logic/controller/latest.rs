@@ -1,0 +1,113 @@
+//! The mode `latest`: the rule that changed last is the *source* of the rules' result.
+//!
+//! There are three additions:
+//!
+//! - A *hold wire* keeps the output on for a time after a press. Its end waits for other holds.
+//! - After a hold or a timer, the output stays on only if a threshold or the schedule wants that.
+//! - If the source is paused or removed, another rule may replace it.
+//!
+//! `takeover` returns the result to the thresholds after an hour.
+
+use std::time::Duration;
+
+use super::cause::Cause;
+use super::decision::Demand;
+use super::rule::{RuleChange, Runner, RunningAutomation};
+use super::rule_set::RuleSet;
+use crate::{KeyPart, Level};
+
+impl RuleSet {
+    pub(super) fn merge_latest(
+        &mut self,
+        now: Duration,
+        changes: &[RuleChange],
+        current: Level,
+        is_ignored: impl Fn(&RuleChange) -> bool,
+    ) {
+        for change in changes {
+            let takeover_at = self.takeover_at;
+            self.follow(now, change.part.clone());
+
+            if is_ignored(change) {
+                self.takeover_at = takeover_at;
+            } else if self.ends_hold(change) {
+                self.end_timer(now, self.members[&change.part].cause(&change.part));
+            }
+        }
+
+        if self.result.is_none() {
+            if let Some(part) = self.infer_source(current) {
+                self.follow(now, part);
+            }
+        } else if self.source.is_some() {
+            self.replace_lost_source(now);
+        }
+    }
+
+    /// Chooses a source when no rule is known to have changed last, preferably one that explains
+    /// the `current` level. A restored "on" comes from a plain wire or a command, because other
+    /// rules end their "on" when Solder stops.
+    fn infer_source(&self, current: Level) -> Option<KeyPart> {
+        let known = self.rules().filter(|(_, rule)| rule.level().is_some());
+        let (part, _) = known.max_by_key(|(_, rule)| {
+            (current.is_on() && !rule.needs_process(), rule.level() == Some(current))
+        })?;
+        Some(part.clone())
+    }
+
+    /// Finds another source if the current source was withdrawn, or no longer wants its "on".
+    fn replace_lost_source(&mut self, now: Duration) {
+        let source = self.source_rule();
+        if self.wants_on() {
+            if source.is_none_or(|rule| rule.level() == Some(Level::OFF)) {
+                let other = self.active_hold().or_else(|| self.find(RunningAutomation::wants_on));
+                self.follow_or_off(now, other, Cause::AutomationEnded);
+            }
+        } else if source.is_none() {
+            match self.result {
+                // Removing a wire never switches an output on.
+                Some(Demand { cause: Cause::Wire(_), .. }) => self.source = None,
+                _ => self.end_timer(now, Cause::AutomationEnded),
+            }
+        }
+    }
+
+    pub(super) fn ends_hold(&self, change: &RuleChange) -> bool {
+        self.is_latest()
+            && !change.level.is_on()
+            && self.members[&change.part].hold_time().is_some()
+    }
+
+    /// A hold wire that wants the output on.
+    pub(super) fn active_hold(&self) -> Option<KeyPart> {
+        self.find(|rule| rule.hold_time().is_some() && rule.wants_on())
+    }
+
+    /// With `latest`, goes off unless a threshold or the schedule wants "on".
+    pub(super) fn end_timer(&mut self, now: Duration, cause: Cause) {
+        if self.is_latest() && self.result.is_some() {
+            let part = self.find(|rule| rule.wire().is_none() && rule.wants_on());
+            self.follow_or_off(now, part, cause);
+        }
+    }
+
+    /// Lets the threshold or schedule that has the result report its level again in the next poll.
+    pub(super) fn repeat_source(&mut self) {
+        if let Some(rule) = self.source.as_ref().and_then(|part| self.members.get_mut(part))
+            && let Runner::Polled(runner) = &mut rule.runner
+        {
+            runner.must_report = true;
+        }
+    }
+
+    /// For the command `auto`: removes the traces of earlier commands from the result.
+    pub(super) fn reassert(&mut self, now: Duration) {
+        self.set_overridden(false);
+        if self.is_latest()
+            && self.source.is_none()
+            && let Some(part) = self.find(RunningAutomation::wants_on)
+        {
+            self.follow(now, part);
+        }
+    }
+}

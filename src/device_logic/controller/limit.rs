@@ -1,0 +1,127 @@
+//! Enforces the limit of an output. A limit is *tripped* unless all its conditions (`gates`) are
+//! known to be true, and then it keeps the output off. `bugs` enables deliberate faults for tests.
+//!
+//! A limit that the board cannot read counts as tripped. So if the guard file is damaged, outputs
+//! with a limit stay off until the board reaches its cluster.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::gates::{Gates, Owner, Truth};
+use super::output::Output;
+use super::readings::AutomationInputs;
+use super::timer::Deadlines;
+use crate::{Failure, Limit, Outcome, Trust};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LimitState {
+    /// The value of the key `limit`. `None`: the output has no limit.
+    pub(super) text: Option<String>,
+    pub(super) gates: Gates,
+    /// The result when the output last acted on it.
+    applied: Truth,
+    /// A client has changed the limit while the board was running.
+    is_edited: bool,
+}
+
+impl LimitState {
+    pub(super) fn set(&mut self, text: Option<String>, is_edited: bool) {
+        let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
+        self.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
+        self.text = text;
+        self.is_edited = is_edited;
+    }
+
+    /// Tells whether only the first readings for an edit are missing. The output is off meanwhile,
+    /// but continues as before if the conditions turn out to hold.
+    fn is_loading(&self) -> bool {
+        self.is_edited && self.gates.is_only_unread()
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.text.is_some()
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        self.exists() && self.gates.is_empty()
+    }
+
+    fn truth(&self) -> Truth {
+        if self.is_unreadable() { Truth::Unknown } else { self.gates.truth() }
+    }
+
+    /// Why a command fails while the limit is tripped.
+    pub(super) fn failure(&self, inputs: &AutomationInputs) -> Failure {
+        let Some((gate, note)) = self.gates.obstacle() else {
+            return Failure::Limited {
+                condition: "valid conditions".to_owned(),
+                state: "the limit cannot be read. Set it again with `solder gpio limit`".to_owned(),
+            };
+        };
+
+        let device = gate.device().filter(|device| inputs.trust(device) == Trust::Current);
+        let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
+            Some((device, reading)) => format!("{device} is {reading}"),
+            None => note.to_string(),
+        };
+        Failure::Limited { condition: gate.to_string(), state }
+    }
+}
+
+impl Output {
+    pub(super) fn is_limit_tripped(&self) -> bool {
+        let is_manual = self.has_attempt() || self.manual.current.is_some();
+        if is_manual && self.bugs.has(Bug::OverrideBeatsLimit) {
+            return false;
+        }
+
+        match self.limit.truth() {
+            // Nothing watches the conditions once the process has stopped.
+            Truth::True => self.safety.is_stopping && self.limit.exists(),
+            Truth::Unknown => !self.bugs.has(Bug::UnknownLimitHolds),
+            Truth::False | Truth::Unread => true,
+        }
+    }
+
+    pub(super) fn evaluate_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        let owner = Owner::Limit { is_output_on: self.driver.may_be_on() };
+        self.limit.gates.evaluate(inputs, owner, timer);
+    }
+
+    /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
+    pub(super) fn enforce_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        self.evaluate_limit(inputs, timer);
+        if !self.is_limit_tripped() || self.safety.is_stopping {
+            return;
+        }
+
+        if self.is_attempting_on() {
+            self.abort_attempt(self.limit.failure(inputs));
+        }
+        if self.limit.is_loading() && !self.is_momentary() {
+            return;
+        }
+
+        if self.manual.is_timed_on() {
+            self.replies.answer_pulse_waiters(Outcome::Unknown(self.limit.failure(inputs)));
+        }
+        self.cancel_manual_on(Cause::Limit);
+    }
+
+    /// Returns control to the rules if the limit has cleared since the last call.
+    pub(super) fn resume_after_limit(&mut self, now: Duration) {
+        if self.limit.is_loading() {
+            return;
+        }
+
+        let truth = self.limit.truth();
+        let previous = std::mem::replace(&mut self.limit.applied, truth);
+
+        if truth == Truth::True && previous != Truth::True {
+            let is_late = self.limit.exists() && self.limit.gates.is_late;
+            self.resume_rules(now, previous == Truth::False && !is_late);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Commands that arrive in the key `set`. `device::remote` describes the client's
+//! side.
+//!
+//! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not
+//! respond. The board handles a new command in one of two
+//! ways:
+//!
+//! - A plain level without a lease starts immediately, if executing it twice would be harmless.
+//! - Any other command is *claimed* first. The board rewrites `set` on condition that it is
+//!   unchanged, and records the command's revision in the key `saved`. The command starts when the
+//!   watch delivers that write. So it cannot run twice, or after its client has withdrawn it.
+//!
+//! For example, a client writes `pulse` in revision 7. `start_or_claim` records a pending claim,
+//! and the next report writes it in revision 8. `resolve_claim` then finds `claimed: 7` in `saved`,
+//! and starts the pulse.
+//!
+//! A toggle is always claimed, and inverts the level that the output has when the claim succeeds.
+//!
+//! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
+//! has an unknown age.
+//!
+//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
+
+use std::time::Duration;
+
+use solder_base::types::{Bug, Revision};
+
+use super::attempt::Waiter;
+use super::cause::Cause;
+use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
+use super::observation::Timing;
+use super::{Controller, MAX_EVENT_AGE};
+use crate::{Action, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome, StoredCommand};
+
+/// Clients can invent any number of device names. At most this many unknown names get an error
+/// report.
+const MISSING_MAX: usize = 32;
+const MISSING_NAME_BYTES_MAX: usize = 128;
+
+/// The maximum number of identical commands that share one claim.
+const DUPLICATES_MAX: usize = 15;
+
+impl Controller {
+    /// Starts a command whose claim has succeeded, or processes a new command in `set`.
+    pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, timing: Timing) {
+        let revision = self.keys.device(name).revision(KeyPart::Set);
+        let duplicates = self.resolve_claim(now, name, timing).unwrap_or_default();
+
+        let is_received =
+            self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
+        if is_received || !self.keys.device(name).has_new_command() {
+            return;
+        }
+
+        let outcome = self.accept_command(now, name, timing, &duplicates);
+        let Some(device) = self.device_or_missing(now, name) else { return };
+        device.mailbox.received = revision;
+        device.outbox.quiet_until = Duration::ZERO;
+
+        let Some(outcome) = outcome else { return };
+        if let Outcome::Failed(error) = &outcome {
+            log::warn!("device {name}: command rejected: {error}");
+        }
+        for duplicate in duplicates {
+            device.record_outcome(duplicate, outcome.clone());
+        }
+        device.record_outcome(revision, outcome);
+    }
+
+    /// Ends a pending claim if `set` has changed. There are three cases:
+    ///
+    /// - The claim has succeeded. The command starts, unless it is too old and would switch the
+    ///   output on.
+    /// - A client has overwritten it with the same plain level. This returns the revisions of the
+    ///   overwritten commands, which then share the result of the new command.
+    /// - Anything else has overwritten it, so the command fails.
+    fn resolve_claim(
+        &mut self,
+        now: Duration,
+        name: &str,
+        timing: Timing,
+    ) -> Option<Vec<Revision>> {
+        let keys = self.keys.device(name);
+        let mailbox = &mut self.devices.get_mut(name)?.mailbox;
+        let claim = mailbox.claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
+
+        let PendingClaim { revision, action, is_toggle, cause, received_at, duplicates } = claim;
+        let mut revisions = duplicates;
+        revisions.push(revision);
+
+        let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
+        let is_repeated = keys.has_new_command() && keys.action() == Some(action);
+        let is_level = !is_toggle && matches!(action, Action::Level(_));
+        if !is_claimed && is_repeated && is_level && revisions.len() <= DUPLICATES_MAX {
+            return Some(revisions);
+        }
+
+        let action = if is_toggle {
+            self.devices[name].interpret(self.toggle_action(name)).unwrap_or(action)
+        } else {
+            action
+        };
+
+        let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
+        let may_switch_on =
+            action.level().is_on() || action == Action::Auto || self.ends_lasting_off(name, action);
+        for revision in revisions {
+            let started = if !is_claimed {
+                Err(Outcome::Failed(Failure::Replaced))
+            } else if is_too_old && may_switch_on {
+                Err(Outcome::Late)
+            } else {
+                let waiter = Some(Waiter::Remote(revision));
+                self.start_command(now, name, action, cause.clone(), waiter)
+                    .map_err(Outcome::Failed)
+            };
+
+            if let Err(outcome) = started {
+                self.devices.get_mut(name)?.record_outcome(revision, outcome);
+            }
+        }
+        None
+    }
+
+    /// Starts or claims the new command in `set`. Returns its outcome, if that is known already.
+    fn accept_command(
+        &mut self,
+        now: Duration,
+        name: &str,
+        timing: Timing,
+        duplicates: &[Revision],
+    ) -> Option<Outcome> {
+        let parsed = match self.keys.device(name).command.clone()? {
+            Ok(StoredCommand::Action(action)) => Ok(action),
+            Ok(StoredCommand::Toggle) if timing == Timing::Late => return Some(Outcome::Late),
+            Ok(StoredCommand::Toggle) => Ok(self.toggle_action(name)),
+            Ok(StoredCommand::Input(bias)) => {
+                return Some(self.make_input(now, name, bias).into());
+            }
+            Err(error) => Err(InvalidCommand::MalformedSet(error)),
+        };
+
+        let is_late = timing == Timing::Late;
+        if (is_late && !self.may_run_late(name)) || self.may_predate_device(name) {
+            return Some(Outcome::Late);
+        }
+
+        let action = match parsed.and_then(|action| self.interpret(now, name, action)) {
+            Ok(Action::Pulse) if is_late => return Some(Outcome::Late),
+            Ok(action) => action,
+            Err(error) => return Some(Outcome::Failed(error.into())),
+        };
+
+        match self.start_or_claim(now, name, action, duplicates) {
+            Ok(()) => None,
+            Err(failure) => Some(Outcome::Failed(failure)),
+        }
+    }
+
+    /// Tells whether the command in `set` may have been meant for an earlier device of this name.
+    /// A command that only holds the output off is safe.
+    fn may_predate_device(&self, name: &str) -> bool {
+        let is_harmless = self.keys.device(name).action().is_some_and(|action| {
+            action != Action::Auto
+                && !action.level().is_on()
+                && !self.ends_lasting_off(name, action)
+        });
+        !is_harmless && self.devices.get(name).is_some_and(|it| it.mailbox.distrusts_snapshot)
+    }
+
+    /// Tells whether the command in `set` may run although its age is unknown.
+    fn may_run_late(&self, name: &str) -> bool {
+        // Leases do not expire while the cluster is down, so the client of such a command may have
+        // given up long ago.
+        let keys = self.keys.device(name);
+        if keys.is_leased() {
+            return false;
+        }
+
+        // The command may be older than an `off keep` that someone has given on this board.
+        if keys.action().is_some_and(|action| self.ends_lasting_off(name, action)) {
+            return false;
+        }
+
+        // A command that was pending when a backup was made must not run after the restore.
+        match self.safe_level_if_inherited(name) {
+            Some(safe_level) => keys.action() == Some(Action::Level(safe_level)),
+            None => true,
+        }
+    }
+
+    /// Tells whether this command could end the output's `off for` or `off keep` early.
+    fn ends_lasting_off(&self, name: &str, action: Action) -> bool {
+        action != Action::Keep(Level::OFF)
+            && self.output(name).is_some_and(|output| output.manual.lasting_off().is_some())
+    }
+
+    /// Starts the valid command in `set` if it needs no claim. Otherwise the next report claims it.
+    fn start_or_claim(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+        duplicates: &[Revision],
+    ) -> Result<(), Failure> {
+        self.check_allowed(now, name, action)?;
+
+        let keys = self.keys.device(name);
+        let revision = keys.revision(KeyPart::Set);
+        let cause = Cause::Command(keys.client(), Some(revision));
+
+        // Only a level that would be restored anyway can safely be executed twice.
+        let is_repeatable = match action {
+            Action::Level(level) => !level.is_on() || self.resumes_level(name),
+            Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => false,
+        };
+        let is_toggle = keys.command == Some(Ok(StoredCommand::Toggle));
+        let needs_claim = is_toggle || !is_repeatable || keys.is_leased();
+
+        if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
+            for &revision in duplicates.iter().chain([&revision]) {
+                let waiter = Some(Waiter::Remote(revision));
+                self.start_command(now, name, action, cause.clone(), waiter)?;
+            }
+        } else if let Some(device) = self.devices.get_mut(name) {
+            let duplicates = duplicates.to_vec();
+            device.mailbox.claim = Some(PendingClaim {
+                revision,
+                action,
+                is_toggle,
+                cause,
+                received_at: now,
+                duplicates,
+            });
+            device.mark_changed(Urgency::Immediate);
+        }
+        Ok(())
+    }
+
+    /// Returns what a command means for a device. A free line becomes an output first.
+    pub(super) fn interpret(
+        &mut self,
+        now: Duration,
+        name: &str,
+        action: Action,
+    ) -> Result<Action, InvalidCommand> {
+        if self.output(name).is_none() {
+            self.use_free_line(now, name, LineMode::Output)?;
+        }
+        self.devices[name].interpret(action)
+    }
+
+    /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the
+    /// error, within limits.
+    pub(super) fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
+        let missing = self.devices.values().filter(|device| !device.exists()).count();
+        let is_within_limits = missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX;
+        if !self.devices.contains_key(name) && is_within_limits {
+            self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
+        }
+        self.devices.get_mut(name)
+    }
+}

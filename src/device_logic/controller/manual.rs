@@ -1,0 +1,288 @@
+//! What commands leave behind: the last command's level, and an *override*, which beats the
+//! output's rules until it ends.
+//!
+//! | command | its override ends |
+//! |---|---|
+//! | a plain level | when the rules change or agree, or after an hour against a threshold |
+//! | `on for` | after its time, or when the rules change to off or to its own level |
+//! | `off for` | after its time |
+//! | `keep` | only with the next command, which also ends all others |
+//!
+//! `off for` and `off keep` are *lasting*: they survive restarts. Limits and safety settings cancel
+//! a manual "on" of any kind. `bugs` enables deliberate faults for tests.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::decision::Demand;
+use super::guard_file::OffOverride;
+use super::output::Output;
+use super::readings::WallClock;
+use super::timer::Deadlines;
+use crate::{Action, Failure, Level};
+
+/// How long a threshold can be overruled. Without this limit, a heater that was switched on in a
+/// warm room would stay on, because its threshold would never change.
+pub(super) const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
+
+/// Added before rounding down to seconds, so that a restart never shortens `off for`.
+const ROUND_UP: Duration = Duration::from_millis(999);
+
+#[derive(Clone, Debug)]
+pub(super) struct Override {
+    /// A plain, timed or kept level. A pulse is a timed "on".
+    pub(super) action: Action,
+    pub(super) cause: Cause,
+    since: Duration,
+    /// The Unix time at which `off for` ends.
+    until_s: Option<i64>,
+    /// `until_s` is from before a restart, and has not been compared with a trusted clock yet.
+    awaits_clock: bool,
+    /// The rules have changed to another level above off during `on for`, so they continue at its
+    /// end.
+    is_joined_by_rules: bool,
+}
+
+impl Override {
+    pub(super) fn new(since: Duration, action: Action, cause: Cause) -> Override {
+        Override {
+            action,
+            cause,
+            since,
+            until_s: None,
+            awaits_clock: false,
+            is_joined_by_rules: false,
+        }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        matches!(self.action, Action::Level(_))
+    }
+
+    /// The time at which it ends at the latest.
+    fn deadline(&self, has_threshold: bool) -> Option<Duration> {
+        match self.action {
+            Action::Timed(_, time) => Some(self.since + time),
+            Action::Level(_) if has_threshold => Some(self.since + OVERRIDE_MAX),
+            _ => None,
+        }
+    }
+
+    /// Keeps the Unix time of the end of `off for` current. Once after a restart, this also
+    /// subtracts the time for which the board was off.
+    fn follow_clock(&mut self, clock: &WallClock) {
+        let Action::Timed(Level::OFF, time) = &mut self.action else { return };
+        if clock.calendar().is_none() {
+            return;
+        }
+
+        if std::mem::take(&mut self.awaits_clock)
+            && let Some(end) = self.until_s.and_then(|until_s| clock.controller_time(until_s))
+        {
+            *time = end.min(*time);
+        }
+        self.until_s = clock.unix_s(self.since + *time + ROUND_UP);
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Manual {
+    /// The level while neither an override nor a rule has an opinion.
+    pub(super) base: Demand,
+    pub(super) current: Option<Override>,
+    /// A command has taken effect since the start.
+    pub(super) is_commanded: bool,
+}
+
+impl Manual {
+    pub(super) fn new(initial: Level) -> Manual {
+        let base = Demand { level: initial, cause: Cause::Start(None) };
+        Manual { base, current: None, is_commanded: false }
+    }
+
+    pub(super) fn lasting_off(&self) -> Option<&Override> {
+        self.current
+            .as_ref()
+            .filter(|current| !current.is_plain() && !current.action.level().is_on())
+    }
+
+    pub(super) fn is_timed_on(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| is_timed_on(current.action))
+    }
+
+    /// Turns the base level into a plain override, unless there is an override already.
+    pub(super) fn hold_base(&mut self, now: Duration) {
+        let action = Action::Level(self.base.level);
+        self.current.get_or_insert(Override::new(now, action, self.base.cause.clone()));
+    }
+
+    /// The lasting override, with the time that it has left at `now`.
+    pub(super) fn saved_off(&self, now: Duration) -> Option<OffOverride> {
+        let off = self.lasting_off()?;
+        let remaining = off.deadline(false).map(|end| end.saturating_sub(now));
+        Some(OffOverride {
+            remaining_ms: remaining.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            until_s: off.until_s,
+            by: off.cause.name(),
+        })
+    }
+
+    /// A restored `off for` counts from time zero. This makes it count from `now` instead.
+    pub(super) fn prolong_restored_off(&mut self, now: Duration) {
+        if let Some(Override { action: Action::Timed(_, time), .. }) = &mut self.current {
+            *time = time.saturating_add(now);
+        }
+    }
+
+    /// Replaces the lasting override with that from before the restart.
+    pub(super) fn restore_off(&mut self, saved: Option<&OffOverride>) {
+        if self.lasting_off().is_some() {
+            self.current = None;
+        }
+        let Some(saved) = saved else { return };
+
+        let action = match saved.remaining_ms {
+            Some(remaining_ms) => Action::Timed(Level::OFF, Duration::from_millis(remaining_ms)),
+            None => Action::Keep(Level::OFF),
+        };
+        let cause = Cause::Start(Some(saved.by.clone()));
+        self.base = Demand::off(cause.clone());
+        self.current = Some(Override {
+            until_s: saved.until_s,
+            awaits_clock: true,
+            ..Override::new(Duration::ZERO, action, cause)
+        });
+    }
+}
+
+/// Tells whether a timer must switch the output off after this command.
+pub(super) fn is_timed_on(action: Action) -> bool {
+    matches!(action, Action::Timed(..) | Action::Pulse) && action.level().is_on()
+}
+
+/// Tells whether a command ends when the rules change to this level.
+fn yields_to_rules(action: Action, level: Level) -> bool {
+    match action {
+        Action::Level(own) => own != level,
+        action => is_timed_on(action) && !level.is_on(),
+    }
+}
+
+impl Output {
+    /// Lets a command take effect. It replaces the previous override.
+    pub(super) fn adopt_command(&mut self, now: Duration, action: Action, cause: Cause) {
+        self.decisions += 1;
+        self.manual.is_commanded = true;
+        self.automations.schedule_takeover(now);
+        if action == Action::Auto || action.level().is_on() {
+            self.safety.block = None;
+        }
+
+        if action == Action::Auto {
+            self.manual.current = None;
+            self.automations.reassert(now);
+            return;
+        }
+
+        self.manual.base = match action {
+            Action::Timed(..) => Demand::off(Cause::Deadline),
+            _ => Demand { level: action.level(), cause: cause.clone() },
+        };
+        self.manual.current = Some(Override::new(now, action, cause));
+        if !self.is_momentary() {
+            self.automations.set_overridden(true);
+        }
+    }
+
+    /// Discards all commands for a level above off.
+    pub(super) fn cancel_manual_on(&mut self, cause: Cause) {
+        if self.is_attempting_on() {
+            self.abort_attempt(Failure::Overridden { by: cause.name() });
+        }
+
+        let cancelled = self.manual.current.take_if(|current| current.action.level().is_on());
+        if cancelled.is_some() || self.manual.base.level.is_on() {
+            self.automations.end_override_of_unread(cause == Cause::Limit);
+            self.manual.base = Demand::off(cause);
+            self.decisions += 1;
+        }
+    }
+
+    /// Ends the override of a plain command for a level above off.
+    pub(super) fn end_plain_on(&mut self) {
+        let is_plain_on =
+            |current: &mut Override| current.is_plain() && current.action.level().is_on();
+        if self.manual.current.take_if(is_plain_on).is_some() {
+            self.decisions += 1;
+        }
+    }
+
+    /// Ends the commands that last only until the rules change to this level.
+    pub(super) fn yield_to_rules(&mut self, rules: &Demand) {
+        if self.attempt.as_ref().is_some_and(|attempt| yields_to_rules(attempt.action, rules.level))
+        {
+            self.abort_attempt(Failure::Overridden { by: rules.cause.name() });
+        }
+
+        let Some(current) = &mut self.manual.current else { return };
+        let is_timed = matches!(current.action, Action::Timed(..));
+        let is_taken_over = is_timed_on(current.action) && current.action.level() == rules.level;
+        if yields_to_rules(current.action, rules.level)
+            || is_taken_over
+            || (is_timed && self.bugs.has(Bug::RuleEndsTimedOff))
+        {
+            self.manual.current = None;
+        } else {
+            current.is_joined_by_rules = true;
+        }
+    }
+
+    /// A plain command is no override if there are no rules, or if they want the same level.
+    pub(super) fn drop_redundant_override(&mut self) {
+        let has_rules = self.automations.has_rules() && !self.is_momentary();
+        let rules_level = self.automations.level();
+        self.manual.current.take_if(|current| {
+            current.is_plain() && (!has_rules || rules_level == Some(current.action.level()))
+        });
+    }
+
+    /// The time at which the override ends at the latest. A threshold that ends a plain "on" waits
+    /// for its `min-on`.
+    pub(super) fn override_deadline(&self) -> Option<Duration> {
+        let current = self.manual.current.as_ref()?;
+        let deadline = current.deadline(self.automations.has_threshold())?;
+
+        if current.is_plain() && current.action.level().is_on() {
+            return Some(deadline.max(self.automations.min_on_ends_at(&self.driver)));
+        }
+        Some(deadline)
+    }
+
+    /// Ends the override when its time is up.
+    pub(super) fn poll_override(&mut self, clock: &WallClock, timer: &mut Deadlines) {
+        let Some(current) = &mut self.manual.current else { return };
+        current.follow_clock(clock);
+
+        let is_due = self.override_deadline().is_some_and(|at| timer.is_due(at));
+        let expired = self.manual.current.take_if(|_| is_due);
+        let Some(expired) = expired else { return };
+
+        self.decisions += 1;
+        self.manual.base = Demand::off(Cause::Deadline);
+
+        let was_on = expired.action.level().is_on();
+        self.automations.end_override_of_unread(!was_on && !expired.is_plain());
+
+        if expired.is_plain() {
+            self.automations.return_to_thresholds(timer.now, was_on);
+            self.resume_rules(timer.now, true);
+        } else if !was_on {
+            self.resume_rules(timer.now, true);
+        } else if !expired.is_joined_by_rules && !self.is_momentary() {
+            self.automations.end_timer(timer.now, Cause::Deadline);
+            self.block_after_timer(timer.now);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the rules of an output that version 0.2.0 would ignore.
+//!
+//! The guard file lists them, because a downgrade must be checked without a login, and while the
+//! server has the store locked.
+
+use std::collections::BTreeSet;
+
+use super::Controller;
+use crate::{Automation, BoardList, Combine, DeviceName, Feature, KeyPart, KeyRow, Report};
+
+/// The `BoardList::PROTOCOL` of 0.2.0, the oldest version that can open this version's data.
+const OLDEST_PROTOCOL: u64 = 2;
+
+/// A description of each rule, for the operator.
+pub type NewerRules = BTreeSet<String>;
+
+/// `rows` are the keys of one output.
+pub fn newer_rules<'a>(
+    rows: impl IntoIterator<Item = &'a KeyRow>,
+    outputs: &BTreeSet<DeviceName>,
+) -> NewerRules {
+    let mut rules = NewerRules::new();
+    for row in rows {
+        let Some((_, part)) = DeviceName::from_key(&row.key) else { continue };
+        let description = match &part {
+            KeyPart::Combine => "`gpio combine`".to_owned(),
+            KeyPart::Schedule => "its schedule".to_owned(),
+            KeyPart::Wire(input) => format!("its wire from {input}"),
+            _ => continue,
+        };
+
+        let features = features_of(&part, &String::from_utf8_lossy(&row.value), outputs);
+        if features.iter().any(|feature| feature.first_protocol() > OLDEST_PROTOCOL) {
+            rules.insert(description);
+        }
+    }
+    rules
+}
+
+fn features_of(part: &KeyPart, text: &str, outputs: &BTreeSet<DeviceName>) -> Vec<Feature> {
+    if *part == KeyPart::Combine {
+        let is_default = matches!(Combine::parse(text), Ok(Combine::Latest));
+        return if is_default { Vec::new() } else { vec![Feature::Combining] };
+    }
+
+    // No version runs an invalid or paused rule.
+    let Some(automation) = Automation::parse(part, text).ok().filter(|it| !it.is_paused) else {
+        return Vec::new();
+    };
+    let mut features = automation.features();
+    if part.input().is_some_and(|input| outputs.contains(input)) {
+        features.push(Feature::OutputWires);
+    }
+    features
+}
+
+/// Returns the outputs that the device lists and the reports among these rows describe.
+pub fn outputs_in(rows: &[KeyRow]) -> BTreeSet<DeviceName> {
+    let mut outputs = BTreeSet::new();
+    for row in rows {
+        if let Some((device, part)) = DeviceName::from_key(&row.key) {
+            if part == KeyPart::Info
+                && Report::parse(&row.value).is_some_and(|report| report.device.is_output())
+            {
+                outputs.insert(device);
+            }
+        } else if let Some(board) = BoardList::board_from_key(&row.key) {
+            let devices = BoardList::parse(&row.value).and_then(|list| list.devices);
+            let listed = devices.iter().flatten().filter(|(_, device)| device.is_output());
+            outputs.extend(listed.map(|(name, _)| DeviceName::new(board, name)));
+        }
+    }
+    outputs
+}
+
+impl Controller {
+    /// Copies an output's newer rules to its guard.
+    pub(super) fn record_newer_rules(&mut self, name: &str) {
+        let rows = &self.keys.device(name).rows;
+        let is_output = |input: &&DeviceName| {
+            if input.board == self.config.board {
+                self.output(&input.name).is_some()
+            } else {
+                self.guards.known_outputs.contains(input)
+            }
+        };
+        let outputs = rows.keys().filter_map(KeyPart::input).filter(is_output).cloned().collect();
+
+        let rules = newer_rules(rows.values(), &outputs);
+        if rules.is_empty() && !self.guards.wanted.contains_key(name) {
+            return;
+        }
+
+        // Until the board has reached the cluster, its own store may lack a rule.
+        let recorded = &mut self.guards.entry(name).newer_rules;
+        if self.link.has_synced {
+            recorded.clear();
+        }
+        recorded.extend(rules);
+    }
+}

@@ -1,0 +1,23 @@
+//! Describes this board's devices from the controller's memory, for requests that must not depend
+//! on the store.
+
+use std::time::Duration;
+
+use super::Controller;
+use crate::DeviceRegistry;
+
+impl Controller {
+    /// Returns a registry of only this board. It has the rules and limits that the controller has
+    /// read, but no labels.
+    pub fn own_registry(&self, now: Duration) -> DeviceRegistry {
+        let board = &self.config.board;
+        let mut registry = DeviceRegistry::new(Some(board));
+        registry.apply_list(board, Some(self.current_list()));
+
+        for row in self.keys.devices.values().flat_map(|keys| keys.rows.values()) {
+            registry.apply(row);
+        }
+        registry.set_local_reports(self.reports(now));
+        registry
+    }
+}

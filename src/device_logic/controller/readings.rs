@@ -1,0 +1,231 @@
+//! What rules and limits read: the states of devices, and the time of day.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Controller;
+use super::observation::Timing;
+use super::output::Output;
+use super::timer::Deadlines;
+use crate::{Calendar, DeviceName, Level, Report, Trust};
+
+/// Smaller differences between two readings of the clock are noise, which could undo a change that
+/// has just happened.
+const CLOCK_STEP_MS: u64 = 1000;
+
+/// The time of day.
+#[derive(Clone, Debug, Default)]
+pub enum WallClock {
+    /// It has not been checked yet, so schedules wait.
+    #[default]
+    Unchecked,
+    /// It may be wrong, so schedules want "off".
+    Untrusted,
+    /// The Unix time of the controller's time zero, in milliseconds.
+    Trusted(i64, Calendar),
+}
+
+impl WallClock {
+    pub(super) fn trust(&self) -> Trust {
+        match self {
+            WallClock::Unchecked => Trust::Unread,
+            WallClock::Untrusted => Trust::Unknown,
+            WallClock::Trusted(..) => Trust::Current,
+        }
+    }
+
+    pub(super) fn calendar(&self) -> Option<&Calendar> {
+        if let WallClock::Trusted(_, calendar) = self { Some(calendar) } else { None }
+    }
+
+    /// Converts a time of the controller to Unix time, rounding down.
+    pub(super) fn unix_s(&self, at: Duration) -> Option<i64> {
+        let WallClock::Trusted(zero_ms, _) = self else { return None };
+        let at_ms = i64::try_from(at.as_millis()).ok()?;
+        Some(zero_ms.checked_add(at_ms)? / 1000)
+    }
+
+    /// Converts a Unix time to a time of the controller. Times before its start become zero.
+    pub(super) fn controller_time(&self, unix_s: i64) -> Option<Duration> {
+        let WallClock::Trusted(zero_ms, _) = self else { return None };
+        let at_ms = unix_s.saturating_mul(1000).saturating_sub(*zero_ms);
+        Some(Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)))
+    }
+
+    /// Formats a time of the controller as RFC 3339.
+    pub(super) fn format(&self, at: Duration) -> Option<String> {
+        Some(self.calendar()?.format(self.unix_s(at)?))
+    }
+
+    pub(super) fn wake_at(&self, unix_s: Option<i64>, timer: &mut Deadlines) {
+        if let Some(at) = unix_s.and_then(|unix_s| self.controller_time(unix_s)) {
+            timer.wake_at(at);
+        }
+    }
+}
+
+/// The state of a device.
+#[derive(Clone, Copy, Debug, PartialEq, derive_more::Display)]
+pub(super) enum Reading {
+    #[display("unknown")]
+    Unknown,
+    Level(Level),
+    /// See `Report::uncertain`.
+    #[display("not confirmed to be {_0}")]
+    Uncertain(Level),
+    Number(f64),
+}
+
+impl Reading {
+    pub(super) fn from_report(report: &Report) -> Reading {
+        match Reading::parse(&report.state) {
+            // For a virtual switch, `uncertain` only repeats its trust for older versions.
+            Reading::Level(level) if report.uncertain && report.trust == Trust::Current => {
+                Reading::Uncertain(level)
+            }
+            reading => reading,
+        }
+    }
+
+    pub(super) fn parse(state: &str) -> Reading {
+        if let Some(level) = Level::parse(state) {
+            return Reading::Level(level);
+        }
+
+        match state.parse::<f64>() {
+            Ok(number) if number.is_finite() => Reading::Number(number),
+            _ => Reading::Unknown,
+        }
+    }
+}
+
+/// What this board knows about a device that its outputs read.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Value {
+    pub(super) reading: Reading,
+    /// The trust of a virtual switch in its own level.
+    switch_trust: Trust,
+}
+
+impl Value {
+    const UNKNOWN: Value = Value { reading: Reading::Unknown, switch_trust: Trust::Current };
+}
+
+#[derive(Clone, Default)]
+pub(super) struct AutomationInputs {
+    /// Devices that have not been read yet are missing.
+    pub(super) readings: BTreeMap<DeviceName, Value>,
+    /// The trust in those values of other boards that are not current.
+    outdated: BTreeMap<DeviceName, Trust>,
+    /// A reading has changed at an unknown time.
+    pub(super) is_late: bool,
+    pub(super) clock: WallClock,
+    /// Grows whenever the clock is set, which invalidates times that were computed from it.
+    pub(super) clock_version: u64,
+}
+
+impl AutomationInputs {
+    /// Stores the report of another board's device. `None`: the device is unknown.
+    pub(super) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
+        let value = report.map_or(Value::UNKNOWN, |report| Value {
+            reading: Reading::from_report(report),
+            switch_trust: report.trust.min(Trust::Unknown),
+        });
+        let previous = self.readings.insert(device.clone(), value);
+        if timing == Timing::Late && previous != Some(value) {
+            self.is_late = true;
+        }
+    }
+
+    pub(super) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
+        if trust == Trust::Current {
+            self.outdated.remove(device);
+        } else {
+            self.outdated.insert(device.clone(), trust);
+        }
+    }
+
+    pub(super) fn reading(&self, device: &DeviceName) -> Option<Reading> {
+        self.readings.get(device).map(|value| value.reading)
+    }
+
+    pub(super) fn trust(&self, device: &DeviceName) -> Trust {
+        let switch_trust = self.readings.get(device).map(|value| value.switch_trust);
+        self.trust_in_reading(device).max(switch_trust.unwrap_or_default())
+    }
+
+    /// Like `trust`, but takes the level of a virtual switch as it is.
+    pub(super) fn trust_in_reading(&self, device: &DeviceName) -> Trust {
+        match self.reading(device) {
+            None => Trust::Unread,
+            Some(Reading::Unknown) => Trust::Unknown,
+            Some(_) => self.outdated.get(device).copied().unwrap_or_default(),
+        }
+    }
+
+    /// The inputs of an output of `board`. An output with `failsafe-after = "never"` does not wait
+    /// for the cluster at startup, so it sees the devices of other boards as unknown.
+    pub(super) fn seen_by(&self, output: &Output, board: &str, has_synced: bool) -> Cow<'_, Self> {
+        let mut inputs = Cow::Borrowed(self);
+        if !has_synced && output.runs_without_quorum() {
+            for device in output.inputs().filter(|device| device.board != board) {
+                inputs.to_mut().readings.insert(device.clone(), Value::UNKNOWN);
+            }
+        }
+        inputs
+    }
+}
+
+impl Controller {
+    /// Tells whether the time of day is of use: for a window, or to show when something ends.
+    pub fn has_schedules(&self) -> bool {
+        self.outputs().any(Output::uses_clock)
+    }
+
+    /// Tells whether a schedule or a condition needs a trusted clock in order to work.
+    pub fn has_windows(&self) -> bool {
+        self.outputs().any(Output::has_window)
+    }
+
+    /// Call this before each `poll`, so that a jump of the clock is noticed.
+    pub fn set_wall_clock(&mut self, clock: WallClock) {
+        if let WallClock::Trusted(old_zero_ms, old_calendar) = &self.inputs.clock
+            && let WallClock::Trusted(new_zero_ms, new_calendar) = &clock
+            && old_zero_ms.abs_diff(*new_zero_ms) < CLOCK_STEP_MS
+            && old_calendar == new_calendar
+        {
+            return;
+        }
+
+        self.inputs.clock = clock;
+        self.inputs.clock_version += 1;
+    }
+
+    /// Brings the readings of this board's own devices up to date, and forgets those that no
+    /// output needs.
+    pub(super) fn read_inputs(&mut self) {
+        let mut readings = BTreeMap::new();
+        for name in self.outputs().flat_map(Output::inputs) {
+            if let Some(reading) = self.reading(name) {
+                readings.insert(name.clone(), reading);
+            }
+        }
+        self.inputs.outdated.retain(|name, _| readings.contains_key(name));
+        self.inputs.readings = readings;
+    }
+
+    /// `None`: the device has not been read yet.
+    fn reading(&self, name: &DeviceName) -> Option<Value> {
+        if name.board != self.config.board {
+            return self.inputs.readings.get(name).copied();
+        }
+
+        match self.devices.get(&name.name) {
+            Some(device) => {
+                Some(Value { reading: device.reading()?, switch_trust: device.status.trust })
+            }
+            None => Some(Value::UNKNOWN),
+        }
+    }
+}

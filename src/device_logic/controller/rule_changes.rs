@@ -1,0 +1,230 @@
+//! What happens to an output when its rules change: an override ends, a block starts or ends, or a
+//! momentary output pulses. The level itself follows from the priority table in `decision`.
+//!
+//! `apply_changes` has four steps:
+//!
+//! 1. Merge the changes of single rules into the rules' result.
+//! 2. Decide whether that is an *event*. Only an event causes a pulse, which is all that a
+//!    momentary output does.
+//! 3. Start or end the block.
+//! 4. After an event, end the override that lasts until the rules change.
+//!
+//! A change is *fresh* if it is known to have happened just now. Acting on any other change is
+//! *catching up*, and outputs that must not do so are *blocked* instead (see `safety`). `bugs`
+//! enables deliberate faults for tests.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::cause::Cause;
+use super::decision::{Demand, Sources, decide};
+use super::observation::Origin;
+use super::output::Output;
+use super::readings::{AutomationInputs, WallClock};
+use super::rule::{RuleChange, Runner};
+use super::timer::Deadlines;
+use crate::{Action, Level};
+
+impl Output {
+    pub(super) fn poll_rules(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+        let members = &mut self.automations.members;
+        let mut changes = Vec::new();
+        for (part, member) in members.iter_mut() {
+            member.poll(part, inputs, &self.driver, timer, &mut changes);
+        }
+
+        // Among simultaneous changes, the schedule beats wires, and thresholds beat both.
+        changes.sort_by_key(|change| members[&change.part].wire().is_none());
+        self.apply_changes(timer.now, changes, &inputs.clock);
+        self.drop_redundant_override();
+    }
+
+    pub(super) fn is_fresh(&self, origin: Origin) -> bool {
+        origin.is_fresh(self.is_in_failsafe())
+    }
+
+    /// Merges changes that have happened together, and acts on the result.
+    pub(super) fn apply_changes(
+        &mut self,
+        now: Duration,
+        mut changes: Vec<RuleChange>,
+        clock: &WallClock,
+    ) {
+        let was_on = self.is_meant_to_be_on();
+        let previous = self.automations.level();
+        let is_edited = std::mem::take(&mut self.automations.is_edited);
+        self.merge_changes(now, &mut changes);
+
+        let has_new_level = self.automations.level() != previous;
+        if changes.is_empty() && !has_new_level {
+            return;
+        }
+
+        let is_event = self.is_event(&changes, has_new_level, is_edited);
+        if self.is_momentary() {
+            if is_event {
+                self.pulse_for(now, &changes, clock);
+            }
+            return;
+        }
+
+        if previous.is_none() && !is_event && self.automations.is_latest() {
+            // The last command is newer than the rules' first opinion.
+            self.manual.hold_base(now);
+        } else {
+            self.decisions += 1;
+        }
+
+        let is_request = is_edited && has_new_level && changes.is_empty();
+        let may_act = self.update_block(now, &changes, is_request, was_on);
+        match self.automations.result.clone() {
+            Some(result) if is_event && may_act => self.yield_to_rules(&result),
+            Some(_) => {}
+            None => self.release(previous),
+        }
+
+        if changes.iter().any(|change| change.origin == Origin::Live) {
+            self.record_press(now);
+        }
+    }
+
+    /// Updates the rules' result. Drops the end of a hold from `changes` while another hold runs.
+    fn merge_changes(&mut self, now: Duration, changes: &mut Vec<RuleChange>) {
+        let is_in_failsafe = self.is_in_failsafe();
+        let is_ignored = |change: &RuleChange| {
+            let is_catching_up = change.level.is_on() && !change.origin.is_fresh(is_in_failsafe);
+            is_catching_up && !self.rules.catches_up()
+        };
+
+        let rules = &mut self.automations;
+        changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
+        rules.merge(now, changes, self.manual.base.level, is_ignored);
+    }
+
+    /// With `latest`, each rule's change is an event. Otherwise only a new result is.
+    fn is_event(&self, changes: &[RuleChange], has_new_level: bool, is_edited: bool) -> bool {
+        let is_newer_than_command =
+            changes.iter().any(|change| change.origin != Origin::Superseded);
+        if self.automations.is_latest() {
+            return is_newer_than_command;
+        }
+        has_new_level && (is_newer_than_command || is_edited)
+    }
+
+    /// Tells whether the output would be on without limits and temporary safety measures.
+    fn is_meant_to_be_on(&self) -> bool {
+        let rules = self.automations.result.as_ref().map(|result| (result.level, &result.cause));
+        let sources = Sources {
+            cutoff: None,
+            tripped_limit: None,
+            attempt: None,
+            failsafe: None,
+            rules,
+            ..self.sources()
+        };
+        decide(&sources).level.is_on()
+    }
+
+    /// Starts or ends the block. Returns false if the output must ignore the changes, because it
+    /// would catch up. `is_request`: a client has caused the result by editing the rules.
+    fn update_block(
+        &mut self,
+        now: Duration,
+        changes: &[RuleChange],
+        is_request: bool,
+        was_on: bool,
+    ) -> bool {
+        let wants_on = self.automations.wants_on();
+        if !wants_on {
+            self.safety.block = None;
+        }
+
+        let is_fresh = (is_request && !self.is_in_failsafe())
+            || changes.iter().any(|change| change.level.is_on() && self.is_fresh(change.origin));
+        if wants_on && is_fresh {
+            self.safety.block = None;
+            self.safety.requested_at = Some(now);
+            return true;
+        }
+
+        if changes.iter().any(|change| self.automations.ends_hold(change)) {
+            self.end_hold(now, was_on);
+            return true;
+        }
+
+        if !was_on {
+            self.block_catching_up(Cause::NoCatchUp);
+        }
+        !wants_on || self.rules.catches_up()
+    }
+
+    /// Hands over to the other rules at the end of a hold. If the output was off already, that
+    /// counts as a new request.
+    fn end_hold(&mut self, now: Duration, was_on: bool) {
+        if self.automations.wants_on() {
+            if was_on {
+                self.block_after_timer(now);
+            } else {
+                self.safety.block.take_if(|_| !self.safety.is_overdue);
+                self.resume_rules(now, true);
+            }
+        }
+
+        let stays_off = self.safety.block.is_some() || self.automations.source.is_none();
+        if stays_off && !self.rules.catches_up() {
+            self.automations.schedule_takeover_after_hold(now);
+        }
+    }
+
+    /// The rules wanted `previous`, and have been withdrawn. Only an override keeps the output on.
+    fn release(&mut self, previous: Option<Level>) {
+        if self.manual.current.is_none() {
+            self.manual.base = Demand::off(Cause::AutomationEnded);
+            if self.bugs.has(Bug::WithdrawnRuleStaysOn) {
+                self.manual.base.level = previous.unwrap_or_default();
+            }
+        }
+    }
+
+    /// Pulses for a fresh change to "on". A pulse that cannot start now is dropped.
+    fn pulse_for(&mut self, now: Duration, changes: &[RuleChange], clock: &WallClock) {
+        let is_held_off = self.is_limit_tripped() || self.manual.lasting_off().is_some();
+        if is_held_off || self.is_retired() || self.may_switch_at() > now {
+            return;
+        }
+
+        for RuleChange { part, level, origin } in changes {
+            if !level.is_on() || *origin == Origin::Fallback || !self.is_fresh(*origin) {
+                continue;
+            }
+            let Some(rule) = self.automations.members.get_mut(part) else { continue };
+            // A press has its own age, so only its conditions need to be current.
+            let trust = if *origin == Origin::Live { rule.gates.trust() } else { rule.trust };
+            if !trust.may_switch_on() {
+                continue;
+            }
+            if let Runner::Polled(runner) = &mut rule.runner
+                && !runner.claim_pulse(now, clock)
+            {
+                continue;
+            }
+
+            let cause = rule.cause(part);
+            self.start_command(now, Action::Pulse, cause, None);
+        }
+    }
+
+    /// Applies the timers of the rules' result, once all other sources are up to date.
+    pub(super) fn settle_rules(&mut self, timer: &mut Deadlines) {
+        if self.is_momentary() {
+            return;
+        }
+
+        self.poll_takeover(timer);
+        if !self.automations.wants_on() {
+            self.safety.block = None;
+        }
+        self.automations.update_waiting(&self.driver, timer);
+    }
+}

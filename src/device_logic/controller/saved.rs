@@ -1,0 +1,123 @@
+//! The format of the state that survives a restart, in the key `saved` and in the state files.
+//!
+//! `resume` converts an output to and from this state, and `persistence` decides when it is
+//! written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::guard_file::OffOverride;
+use crate::Level;
+use crate::report::is_zero;
+
+/// The state of one output or counter that survives a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct SavedState {
+    /// The level to restore. It is "off" with `timed`, `limited` and `off`.
+    pub millionths: u32,
+    /// A deadline is running, or the output is on until an automation switches it off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub timed: bool,
+    /// The last revision of the command key `set` that has a result.
+    pub seen: i64,
+    /// Increases with each change. It is 0 in files written by early 0.2.0, which lack this field.
+    pub version: u64,
+    /// The data directory from which an output's state was saved. See `inherited`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub incarnation: String,
+    /// The revision of `set` that this write has claimed: the board has taken that command, and
+    /// will execute it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed: Option<i64>,
+    /// The Unix time of the schedule's next change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<i64>,
+    /// The pulses of a counter.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub count: u64,
+    /// The output has a limit, so it must be off while Solder does not run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub limited: bool,
+    /// The Unix time at which the window of a momentary output's last pulse ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pulsed_until: Option<i64>,
+    /// The hysteresis of the rules' conditions on sensors: those that were true.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub gates: BTreeSet<String>,
+    /// What each automation wanted last, by `KeyPart::automation_id`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub wires: BTreeMap<String, bool>,
+    /// The levels of the entries of `wires` that are between off and on, in millionths.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dimmed: BTreeMap<String, u32>,
+    /// Missing if no rule had an opinion, or before version 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules: Option<SavedRules>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off: Option<OffOverride>,
+}
+
+/// What the rules of an output wanted together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct SavedRules {
+    pub millionths: u32,
+    /// The `KeyPart::automation_id` of the rule that this level came from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// The level stays if that rule is withdrawn.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outlasts_source: bool,
+    /// The output's saved level comes from a command, and lasts until the rules change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overridden: bool,
+}
+
+/// By device name.
+pub type SavedOutputs = BTreeMap<String, SavedState>;
+
+impl SavedState {
+    pub fn level(&self) -> Level {
+        Level::from_millionths(self.millionths)
+    }
+
+    /// What the rule with this `KeyPart::automation_id` wanted last.
+    pub(super) fn rule_level(&self, id: &str) -> Option<Level> {
+        let dimmed = self.dimmed.get(id).copied().map(Level::from_millionths);
+        dimmed.or(self.wires.get(id).copied().map(Level::from))
+    }
+
+    pub(super) fn set_rule_level(&mut self, id: &str, level: Level) {
+        self.wires.insert(id.to_owned(), level.is_on());
+        if level.is_on() && level != Level::ON {
+            self.dimmed.insert(id.to_owned(), level.as_millionths());
+        }
+    }
+
+    /// Keeps the state of rules that this board's own store lacks, until the cluster has been read.
+    pub(super) fn keep_unloaded_rules(&mut self, previous: &SavedState, is_untouched: bool) {
+        if self.wires.is_empty() {
+            self.gates.extend(previous.gates.iter().cloned());
+        }
+        for (id, &is_on) in &previous.wires {
+            self.wires.entry(id.clone()).or_insert(is_on);
+        }
+        if self.rules.is_none() && is_untouched {
+            self.rules.clone_from(&previous.rules);
+            self.until = self.until.or(previous.until);
+        }
+        self.pulsed_until = self.pulsed_until.or(previous.pulsed_until);
+    }
+
+    /// Compares two states. The countdown of `off for` is no reason to write.
+    pub(super) fn is_same_as(&self, other: &SavedState) -> bool {
+        match (&self.off, &other.off) {
+            (Some(off), Some(other_off)) if off.until_s == other_off.until_s => {
+                SavedState { off: other.off.clone(), ..self.clone() } == *other
+            }
+            _ => self == other,
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Decides when sensors are read, which values are published, and when those expire.
+//!
+//! A sensor is read from a file or by running a program. `timer.is_due` also schedules a wakeup if
+//! its time is still ahead.
+
+use std::time::Duration;
+
+use solder_base::types::Bug;
+
+use super::status::Fault;
+use super::timer::Deadlines;
+use super::{Controller, Effect};
+use crate::EffectError;
+
+/// A value expires after this many intervals without a successful read, unless one read may take
+/// longer than that.
+const STALE_INTERVALS: u32 = 3;
+
+/// Sensors on one bus wait for each other anyway, and a small board has memory for only a few
+/// interpreters.
+const FILE_READS_MAX: usize = 1;
+const PROGRAM_READS_MAX: usize = 4;
+
+/// A read that takes longer than this no longer counts towards those limits, so a hanging sensor
+/// does not block the others.
+const SLOW_READ_TIME: Duration = Duration::from_secs(1);
+
+/// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Values are rounded to six decimal places.
+const ROUNDING_SCALE: f64 = 1e6;
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct SensorSpec {
+    pub unit: String,
+    pub interval: Duration,
+    /// How long one read may take.
+    pub time_limit: Duration,
+    /// Smaller changes are not published, unless a limit depends on them.
+    pub min_change: f64,
+    /// How often a failed read is repeated before the sensor counts as failed.
+    pub retries: u32,
+    pub is_program: bool,
+}
+
+pub(super) struct SensorState {
+    spec: SensorSpec,
+    next_read_at: Duration,
+    reading_since: Option<Duration>,
+    last_success: Duration,
+    published: Option<f64>,
+    /// Failed reads in a row.
+    failures: u32,
+}
+
+impl SensorState {
+    pub(super) fn new(now: Duration, spec: SensorSpec) -> SensorState {
+        Self {
+            spec,
+            next_read_at: now,
+            reading_since: None,
+            last_success: now,
+            published: None,
+            failures: 0,
+        }
+    }
+
+    fn expires_at(&self) -> Duration {
+        let SensorSpec { interval, time_limit, .. } = self.spec;
+        let lifetime = (STALE_INTERVALS * interval).max(interval + time_limit);
+        self.last_success + lifetime
+    }
+
+    /// Records a successful read, and returns whether to publish the value: if it is the first, if
+    /// it differs from the published value by at least `min_change`, or if it has crossed a bound.
+    fn record_value(
+        &mut self,
+        now: Duration,
+        value: f64,
+        mut bounds: impl Iterator<Item = f64>,
+    ) -> bool {
+        self.last_success = now;
+        self.failures = 0;
+
+        let is_significant = self.published.is_none_or(|published| {
+            let change = rounded((value - published).abs());
+            let has_crossed =
+                bounds.any(|bound| value.partial_cmp(&bound) != published.partial_cmp(&bound));
+            has_crossed || (change > 0.0 && change >= self.spec.min_change)
+        });
+        if is_significant {
+            self.published = Some(value);
+        }
+        is_significant
+    }
+
+    /// Records a failed read, and returns whether the sensor now counts as failed.
+    fn record_failure(&mut self, now: Duration) -> bool {
+        self.failures = self.failures.saturating_add(1);
+        let may_retry = self.failures <= self.spec.retries;
+        if may_retry {
+            self.next_read_at = self.next_read_at.min(now + RETRY_PAUSE);
+        } else {
+            self.published = None;
+        }
+
+        // A value that is still fresh hides the failed read. Before the first value, the error is
+        // shown.
+        self.published.is_none()
+    }
+}
+
+/// Drops digits that no sensor has, so that numbers that look the same are equal.
+pub(super) fn rounded(value: f64) -> f64 {
+    // Adding zero turns -0 into 0.
+    (value * ROUNDING_SCALE).round() / ROUNDING_SCALE + 0.0
+}
+
+/// Rounds the result of a read, and rejects a value that is then not finite.
+fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
+    let raw = result.map_err(Fault::Driver)?;
+    let value = rounded(raw);
+    if value.is_finite() { Ok(value) } else { Err(Fault::ValueTooLarge(raw)) }
+}
+
+impl Controller {
+    pub(super) fn expire_sensors(&mut self, timer: &mut Deadlines) {
+        for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
+            let Some(sensor) = &mut device.sensor else { continue };
+            if timer.is_due(sensor.expires_at()) && !self.config.bugs.has(Bug::SensorNeverExpires) {
+                sensor.published = None;
+                device.fail(Fault::SensorTimeout);
+            }
+        }
+    }
+
+    pub(super) fn poll_sensors(&mut self, timer: &mut Deadlines) {
+        if !self.is_stopping {
+            self.start_reads(timer, false, FILE_READS_MAX);
+            self.start_reads(timer, true, PROGRAM_READS_MAX);
+        }
+    }
+
+    /// Starts the reads that are due, the longest overdue first.
+    fn start_reads(&mut self, timer: &mut Deadlines, is_program: bool, reads_max: usize) {
+        let mut running = 0;
+        let mut due = Vec::new();
+        for (name, device) in &mut self.devices {
+            let Some(sensor) = &mut device.sensor else { continue };
+            if sensor.spec.is_program != is_program {
+                continue;
+            }
+
+            if let Some(since) = sensor.reading_since {
+                let is_slow = timer.is_due(since + SLOW_READ_TIME);
+                if !is_slow {
+                    running += 1;
+                }
+            } else if !self.retired.names.contains(name) && timer.is_due(sensor.next_read_at) {
+                due.push((name, sensor));
+            }
+        }
+
+        due.sort_by_key(|(_, sensor)| sensor.next_read_at);
+        due.truncate(reads_max.saturating_sub(running));
+        for (name, sensor) in due {
+            sensor.reading_since = Some(timer.now);
+            sensor.next_read_at = timer.now + sensor.spec.interval;
+            self.effects.push(Effect::Measure(name.clone()));
+        }
+    }
+
+    /// The result of [`Effect::Measure`].
+    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, EffectError>) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        let Some(sensor) = &mut device.sensor else { return };
+        sensor.reading_since = None;
+        device.outbox.quiet_until = now;
+
+        match checked_value(result) {
+            Ok(value) => {
+                let must_publish = sensor.record_value(now, value, self.keys.limit_bounds(name));
+                if must_publish {
+                    device.status.measurement = Some(value.to_string());
+                    device.status.since = now;
+                    device.status.fault = None;
+                    device.status.changes += 1;
+                    device.mark_changed(self.keys.urgency_of(name));
+                }
+            }
+            Err(fault) => {
+                let has_failed = sensor.record_failure(now);
+                if has_failed {
+                    device.fail(fault);
+                }
+            }
+        }
+    }
+}

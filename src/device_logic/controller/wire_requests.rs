@@ -1,0 +1,92 @@
+//! Passes the state of an input to one wire of an output, and acts on the wire's request.
+//!
+//! A follow or hold wire is a rule, so its new level goes to `rule_changes`. A toggle or set wire
+//! gives a command. A change is *fresh* if it is known to have happened just now.
+
+use std::time::Duration;
+
+use super::cause::Cause;
+use super::gates::Owner;
+use super::observation::{Observation, Origin, Timing};
+use super::output::Output;
+use super::readings::AutomationInputs;
+use super::rule::{RuleChange, Runner};
+use super::timer::Deadlines;
+use super::wire::WireRequest;
+use crate::{Action, Failure, KeyPart, Level};
+
+impl Output {
+    /// Passes the state of an input to the wire in this key. `None`: the state is unknown.
+    pub(super) fn observe(
+        &mut self,
+        now: Duration,
+        part: &KeyPart,
+        observation: Option<Observation>,
+        timing: Timing,
+        inputs: &AutomationInputs,
+    ) {
+        // A condition may have changed since the last poll. The next poll schedules the wakeups.
+        let mut timer = Deadlines::new(now);
+        self.evaluate_limit(inputs, &mut timer);
+
+        let Some(member) = self.automations.members.get_mut(part) else { return };
+        let cause = member.cause(part);
+        let Runner::Wire(runner) = &mut member.runner else { return };
+        let gate = member.gates.evaluate(inputs, Owner::Rule, &mut timer);
+        let request = runner.observe(now, observation, timing, gate);
+        member.update_trust(part, inputs);
+        let may_switch_on = member.gates.trust().may_switch_on();
+
+        match request {
+            Some(WireRequest::Level(level, origin)) => {
+                let change = RuleChange { part: part.clone(), level, origin };
+                let ends_hold =
+                    self.automations.ends_hold(&change) && self.automations.active_hold().is_none();
+                self.apply_changes(now, vec![change], &inputs.clock);
+
+                // The rule that takes over ties with the changes from the same snapshot.
+                if ends_hold && timing == Timing::Late && self.rules.resumes_level() {
+                    self.automations.repeat_source();
+                }
+            }
+            Some(WireRequest::Set(level, origin)) if may_switch_on || !level.is_on() => {
+                self.press(now, level, cause, origin);
+            }
+            Some(WireRequest::Toggle(origin)) if may_switch_on || self.wanted().is_on() => {
+                self.press(now, Level::from(!self.wanted().is_on()), cause, origin);
+            }
+            Some(WireRequest::Set(..) | WireRequest::Toggle(_)) | None => {}
+        }
+    }
+
+    /// Executes the command of a toggle or set wire. Nobody waits for it, so it needs no attempt.
+    fn press(&mut self, now: Duration, level: Level, cause: Cause, origin: Origin) {
+        if self.is_retired() {
+            return;
+        }
+
+        let is_by_person = origin == Origin::Live;
+        if self.manual.lasting_off().is_some() && !(level.is_on() && is_by_person) {
+            return;
+        }
+
+        let is_too_late = !self.is_fresh(origin) && !self.rules.resumes_level();
+        if level.is_on() && (self.is_limit_tripped() || self.safety.is_resting || is_too_late) {
+            return;
+        }
+
+        if self.is_momentary() {
+            if level.is_on() && self.may_switch_at() <= now {
+                self.start_command(now, Action::Pulse, cause, None);
+            }
+            return;
+        }
+
+        self.abort_attempt(Failure::Overridden { by: cause.name() });
+        self.adopt_command(now, Action::Level(level), cause);
+        self.safety.requested_at = Some(now);
+        if is_by_person {
+            self.record_press(now);
+        }
+    }
+}

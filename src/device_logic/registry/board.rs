@@ -1,0 +1,119 @@
+//! What the registry knows about one board, and which of its devices exist.
+//!
+//! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its
+//! key `info`, which expires when the board goes offline. Together they decide how a device
+//! appears:
+//!
+//! - A listed device with a report is healthy, or failed with a reason.
+//! - A listed device without a report is offline, with its last seen state.
+//! - A device that is not listed, or whose board is not a member, was removed.
+//! - Version 0.1 does not list its devices. If all reports of such a board are missing, the devices
+//!   that were seen before are offline. If only some are missing, those devices were removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::device::DeviceEntry;
+use crate::{BoardList, DeviceName, DeviceState, ListedDevice, ListedLine};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct BoardEntry {
+    pub list: Option<BoardList>,
+    /// The board had a list before `DeviceRegistry::reset`.
+    pub had_list: bool,
+    pub devices: BTreeMap<String, DeviceEntry>,
+}
+
+impl BoardEntry {
+    /// Returns the devices in the board's list. Version 0.1 does not list its devices.
+    pub(super) fn listed(&self) -> Option<&BTreeMap<String, ListedDevice>> {
+        self.list.as_ref()?.devices.as_ref()
+    }
+
+    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user
+    /// of a line.
+    fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
+        let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
+        Some(ListedDevice {
+            line: line.name.clone(),
+            direction: line.direction.clone(),
+            ..ListedDevice::default()
+        })
+    }
+
+    /// Returns all devices that may exist on this board. `board` is the board's name.
+    pub(super) fn device_names(&self, board: &str) -> Vec<DeviceName> {
+        let mut names: BTreeSet<&str> = self.devices.keys().map(String::as_str).collect();
+        if let Some(listed) = self.listed() {
+            names.extend(listed.keys().map(String::as_str));
+        }
+
+        if let Some(list) = &self.list {
+            // A name of the maximum length may have been truncated.
+            let v0_1_names = list.v0_1_devices().map(|(name, _)| name);
+            names.extend(v0_1_names.filter(|name| name.len() < ListedLine::DEVICE_BYTES_MAX));
+        }
+
+        names.into_iter().map(|name| DeviceName::new(board, name)).collect()
+    }
+
+    /// Tells whether any device has a current report. A board without devices sends no reports.
+    pub(super) fn has_reports(&self) -> bool {
+        self.devices.values().any(|device| device.current_report().is_some())
+    }
+
+    /// Tells whether a device of another board exists, even if that board is offline.
+    pub(super) fn has_device(&self, name: &str, device: &DeviceEntry) -> bool {
+        if let Some(listed) = self.listed() {
+            return listed.contains_key(name);
+        }
+        if self.v0_1_device(name).is_some() || device.current_report().is_some() {
+            return true;
+        }
+
+        // If the list was deleted, a report that was seen earlier proves nothing.
+        if self.had_list && self.list.is_none() {
+            return false;
+        }
+
+        // If all reports of the board are missing, it is offline. If only this one is, the device
+        // was removed.
+        device.last_seen_report().is_some() && !self.has_reports()
+    }
+
+    /// Drops the entry of a device that has no keys left, unless the device may only be offline.
+    pub(super) fn prune_device(&mut self, name: &str) {
+        let Some(device) = self.devices.get(name) else { return };
+        let may_exist = match self.listed() {
+            Some(listed) => listed.contains_key(name),
+            None => self.list.is_some() || !self.had_list,
+        };
+
+        let shows_last_state = may_exist && device.last_seen_report().is_some();
+        if !device.has_keys() && !shows_last_state {
+            self.devices.remove(name);
+        }
+    }
+
+    pub(super) fn prune_devices(&mut self) {
+        let names: Vec<String> = self.devices.keys().cloned().collect();
+        for name in names {
+            self.prune_device(&name);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.list.is_none() && self.devices.is_empty()
+    }
+
+    /// Returns a device's state according to its newest report, or else to the board's list.
+    pub(super) fn last_known_state(&self, name: &str, device: &DeviceEntry) -> DeviceState {
+        if let Some(report) = device.current_report().or(device.last_seen_report()) {
+            return DeviceState::from_report(report);
+        }
+
+        match self.listed().and_then(|listed| listed.get(name)) {
+            Some(listed) => DeviceState::from_listed(listed),
+            None => DeviceState::from_listed(&self.v0_1_device(name).unwrap_or_default()),
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Finds the rules and limits that cannot work, and the outputs that need a person. `solder status`
+//! and alerts report them.
+
+use super::DeviceRegistry;
+use super::device::DeviceEntry;
+use crate::wiring::{Inventory, WiringCheck, format_path};
+use crate::{
+    Automation, AutomationError, Blocked, Combine, Control, DeviceKind, DeviceName, DeviceState,
+    Feature, Level, Limit, Orphan, Priority, WiringError,
+};
+
+/// A problem with the control of an output. In the messages, "it" is the output.
+#[derive(Clone, Debug, PartialEq, derive_more::Display)]
+pub enum ControlProblem {
+    #[display("its limit is ignored, because its board runs an older version of Solder")]
+    LimitIgnored,
+    #[display("its limit {}", _0.predicate())]
+    LimitBroken(BrokenAutomation),
+    /// The rules want the output on, but this condition of its limit is unknown.
+    #[display("its limit keeps it off, because the condition '{_0}' is unknown")]
+    LimitUnknown(String),
+    Broken(BrokenAutomation),
+    #[display("it stays off, because {_0}")]
+    Blocked(Blocked),
+    #[display("it has a threshold and another rule, and the latest change wins")]
+    Uncombined,
+}
+
+/// Why a stored rule or limit cannot work.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[error("an automation {}", self.predicate())]
+pub enum BrokenAutomation {
+    Invalid(AutomationError),
+    InvalidCombine(AutomationError),
+    /// The limit's key has a lease, so the limit could expire unnoticed.
+    Leased,
+    MissingOutput,
+    MissingInput(DeviceName),
+    /// The board of this input is not in the cluster.
+    MissingBoard(DeviceName),
+    /// The devices exist, but their kinds, wires or boards do not fit.
+    Miswired(WiringError),
+}
+
+impl BrokenAutomation {
+    /// Completes a sentence that starts with "an automation" or "its limit".
+    fn predicate(&self) -> String {
+        match self {
+            Self::Invalid(error) => format!("is invalid: {error}"),
+            Self::InvalidCombine(error) => format!("mode is invalid, so `all` applies: {error}"),
+            Self::Leased => "has a lease, so it counts as tripped".to_owned(),
+            Self::MissingOutput => "is stored for this output, which does not exist".to_owned(),
+            Self::MissingInput(input) => format!("needs {input}, which does not exist"),
+            Self::MissingBoard(input) => {
+                format!("needs {input}, but the board {} does not exist", input.board)
+            }
+            Self::Miswired(WiringError::Cycle(path)) => {
+                format!("forms a cycle (loop): {}", format_path(path))
+            }
+            Self::Miswired(error) => format!("cannot work: {error}"),
+        }
+    }
+}
+
+impl DeviceRegistry {
+    /// Returns the problems of all outputs, including removed outputs that still have rules.
+    pub fn control_problems(&self) -> Vec<(DeviceName, ControlProblem)> {
+        let mut problems = Vec::new();
+        for (name, _) in self.entries() {
+            for problem in self.control_problems_of(&name) {
+                problems.push((name.clone(), problem));
+            }
+        }
+        problems
+    }
+
+    /// Returns the problems of one output: at most one of each kind, with the most severe first.
+    pub fn control_problems_of(&self, output: &DeviceName) -> Vec<ControlProblem> {
+        let Some(entry) = self.entry(output) else { return Vec::new() };
+        if self.is_orphaned(output, entry) {
+            return vec![ControlProblem::Broken(BrokenAutomation::MissingOutput)];
+        }
+        let Some(state) = self.state(output) else { return Vec::new() };
+
+        let mut problems = Vec::from_iter(self.limit_problem(output, entry, &state));
+        let has_limit_problem = !problems.is_empty();
+
+        if let Err(broken) = self.check_stored_rules(output, &state) {
+            problems.push(ControlProblem::Broken(broken));
+        }
+
+        match state.control.as_ref().and_then(|control| control.blocked) {
+            Some(Blocked::UnreadableLimit) if has_limit_problem => {}
+            Some(blocked) => problems.push(ControlProblem::Blocked(blocked)),
+            None => {}
+        }
+
+        if state.needs_combine() && self.supports(&output.board, Feature::Combining) {
+            problems.push(ControlProblem::Uncombined);
+        }
+        problems
+    }
+
+    /// Returns the rules and limits whose output does not exist.
+    pub(crate) fn orphans(&self) -> Vec<Orphan> {
+        let mut orphans = Vec::new();
+        for (output, entry) in self.entries() {
+            if !self.is_orphaned(&output, entry) {
+                continue;
+            }
+
+            for (source, value) in entry.rules_and_limit() {
+                orphans.push(Orphan {
+                    output: output.to_string(),
+                    source: source.to_owned(),
+                    value: value.clone(),
+                });
+            }
+        }
+        orphans
+    }
+
+    fn is_orphaned(&self, output: &DeviceName, entry: &DeviceEntry) -> bool {
+        entry.rules_and_limit().next().is_some() && self.is_missing(output)
+    }
+
+    fn limit_problem(
+        &self,
+        output: &DeviceName,
+        entry: &DeviceEntry,
+        state: &DeviceState,
+    ) -> Option<ControlProblem> {
+        if let Some(value) = &entry.limit {
+            if !self.supports(&output.board, Feature::Limits) {
+                return Some(ControlProblem::LimitIgnored);
+            }
+            if entry.is_limit_leased {
+                return Some(ControlProblem::LimitBroken(BrokenAutomation::Leased));
+            }
+            if let Err(broken) = self.check_stored_limit(output, value) {
+                return Some(ControlProblem::LimitBroken(broken));
+            }
+        }
+
+        unknown_condition(state.control.as_ref()?, state.momentary)
+            .map(ControlProblem::LimitUnknown)
+    }
+
+    fn check_stored_limit(&self, output: &DeviceName, value: &str) -> Result<(), BrokenAutomation> {
+        let limit = Limit::parse(value).map_err(BrokenAutomation::Invalid)?;
+        let check = WiringCheck { inventory: self, output };
+        check.limit(&limit).or_else(|error| self.diagnose(error))
+    }
+
+    fn check_stored_rules(
+        &self,
+        output: &DeviceName,
+        state: &DeviceState,
+    ) -> Result<(), BrokenAutomation> {
+        let check = WiringCheck { inventory: self, output };
+
+        for (part, value) in state.automation_keys() {
+            let automation = Automation::parse(&part, value).map_err(BrokenAutomation::Invalid)?;
+            if !automation.is_paused {
+                check.automation(&part, &automation).or_else(|error| self.diagnose(error))?;
+            }
+        }
+
+        match state.combine.as_deref().map(Combine::parse) {
+            // Older boards ignore the key, which has the effect of `latest`.
+            None | Some(Ok(Combine::Latest)) => Ok(()),
+            Some(Ok(_)) => check.combine().map_err(BrokenAutomation::Miswired),
+            Some(Err(error)) => Err(BrokenAutomation::InvalidCombine(error)),
+        }
+    }
+
+    /// Decides what a failed check means for a stored key. An unknown input is a problem only if it
+    /// is certain to be missing.
+    fn diagnose(&self, error: WiringError) -> Result<(), BrokenAutomation> {
+        let input = match error {
+            WiringError::InputIsFreeLine(input) | WiringError::GateWithoutDevice(input) => input,
+            error => return Err(BrokenAutomation::Miswired(error)),
+        };
+        if !self.is_missing(&input) {
+            return Ok(());
+        }
+
+        let has_board = self.boards().any(|(board, _)| board == input.board)
+            || self.members.values().any(|member| *member == input.board);
+        if has_board {
+            Err(BrokenAutomation::MissingInput(input))
+        } else {
+            Err(BrokenAutomation::MissingBoard(input))
+        }
+    }
+
+    /// Tells whether a device is known not to exist.
+    fn is_missing(&self, device: &DeviceName) -> bool {
+        if self.state(device).is_some() {
+            return false;
+        }
+        let Some(board) = self.member_board(&device.board) else { return true };
+
+        match board.listed() {
+            // A device of this server's board has no state until its first report.
+            Some(listed) => !listed.contains_key(&device.name),
+            // While a board of version 0.1 is offline, its list does not show all of its devices.
+            None => board.list.is_none() || board.has_reports(),
+        }
+    }
+}
+
+/// Returns an unknown condition of the limit, if the rules want the output on. The rules of a
+/// momentary output may want a pulse at any time.
+fn unknown_condition(control: &Control, is_momentary: bool) -> Option<String> {
+    let rules = control.row(Priority::Rules)?;
+    let is_needed = is_momentary || Level::parse(&rules.level).is_some_and(Level::is_on);
+
+    let unknown = control.limits.iter().find(|gate| gate.holds.is_none())?;
+    is_needed.then(|| unknown.condition.clone())
+}
+
+impl Inventory for DeviceRegistry {
+    fn kind(&self, device: &DeviceName) -> Option<DeviceKind> {
+        self.state(device).map(|state| state.kind)
+    }
+
+    /// Leaves out paused wires, because pausing a wire breaks its cycle.
+    fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName> {
+        let Some(state) = self.state(output) else { return Vec::new() };
+        state.active_automations().filter_map(|(part, _)| part.input().cloned()).collect()
+    }
+
+    fn has_feature(&self, board: &str, feature: Feature) -> bool {
+        self.supports(board, feature)
+    }
+
+    /// A board that has not published its list yet may have a location.
+    fn has_location(&self, board: &str) -> bool {
+        self.list(board).is_none_or(|list| list.located)
+    }
+}

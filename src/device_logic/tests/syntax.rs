@@ -1,0 +1,166 @@
+//! The text forms of conditions, rules and limits.
+
+use super::device;
+use crate::{
+    Automation, AutomationError, DeviceName, Gate, KeyPart, Limit, TimeOfDay, inputs_of,
+    parse_level, rename_in_conditions,
+};
+
+fn wire_key() -> KeyPart {
+    KeyPart::Wire(device("hall/source"))
+}
+
+fn rule(text: &str) -> Result<Automation, AutomationError> {
+    Automation::parse(&wire_key(), text)
+}
+
+#[test]
+fn parses_all_forms_of_conditions() {
+    for (text, expected) in [
+        ("'hall/window = LOW'", "hall/window off"),
+        ("Küche 1/Left door Open", "Küche 1/Left door on"),
+        ("\"hall/front door\" closed", "hall/front door off"),
+        ("hall/lamp above on", "hall/lamp above on"),
+        ("bath/floor  Below 28,5  UNTIL 30", "bath/floor below 28.5 until 30"),
+        ("pool/air above 0", "pool/air above 0"),
+        ("pool/air above 1 until 1", "pool/air above 1"),
+        ("hall/air below roof above 3 until -1", "hall/air below roof above 3 until -1"),
+        ("From 10pm to 6am", "22:00 to 06:00"),
+        ("22:00-06:00 on mon-fri", "22:00 to 06:00 on mon-fri"),
+        ("sunset-30m - sunrise-1h", "sunset-30m to sunrise-1h"),
+    ] {
+        let gate = Gate::parse(text).expect(text);
+        assert_eq!(gate.to_string(), expected);
+        assert_eq!(Gate::parse(expected), Ok(gate));
+    }
+}
+
+#[test]
+fn explains_invalid_conditions() {
+    for (text, expected) in [
+        ("", "not a condition"),
+        ("window off", "not a condition"),
+        ("hall/lamp 40%", "not a condition"),
+        ("sunset-20", "not a condition"),
+        ("bath/floor below NaN", "not a number"),
+        ("bath/floor below 30 until 1", "must be above 30"),
+        ("25:00 to 03:00", "not a time of day"),
+    ] {
+        let message = Gate::parse(text).expect_err(text).to_string();
+        assert!(message.contains(expected), "{text}: {message}");
+    }
+}
+
+#[test]
+fn upper_and_lower_bounds_are_different_subjects() {
+    let same = |left, right| Gate::parse(left).unwrap().same_subject(&Gate::parse(right).unwrap());
+
+    assert!(same("a/b below 5", "a/b below 9"));
+    assert!(same("a/b on", "a/b off"));
+    assert!(same("1 to 2", "3 to 4"));
+    assert!(!same("a/b below 5", "a/b above 2"));
+    assert!(!same("a/b on", "a/c on"));
+    assert!(!same("a/b on", "1 to 2"));
+}
+
+#[test]
+fn rules_keep_their_text() {
+    for text in [
+        "paused below 20 until 21 min-on 5m if-unknown on while attic/window off",
+        "below 20 until 21 while attic/lit while dark off",
+        "hold 5m while a/b on while a/c below 3 until 4 while sunset to sunrise",
+        "set on on long-press while a/b off",
+        "set 40% invert",
+    ] {
+        assert_eq!(rule(text).expect(text).to_string(), text);
+    }
+}
+
+/// A copy of how version 0.2 parses the text after the first `while`.
+fn v0_2_accepts_condition(rule: &str) -> bool {
+    let (_, condition) = rule.split_once(" while ").expect("a condition");
+    condition.rsplit_once([' ', '=']).is_some_and(|(name, level)| {
+        parse_level(level).is_ok() && DeviceName::parse(name.trim_end_matches([' ', '='])).is_some()
+    })
+}
+
+#[test]
+fn v0_2_rejects_new_conditions_instead_of_misreading_them() {
+    let conditions =
+        ["a/b off", "06:00 to 22:00", "a/t above 0", "a/t below 0 until 1", "a/t above -0"];
+    let mut lists: Vec<String> = conditions.map(str::to_owned).into();
+    for first in conditions {
+        lists.extend(conditions.map(|second| format!("{first} while {second}")));
+    }
+
+    for list in lists {
+        let original = rule(&format!("below 5 until 6 if-unknown on while {list}")).unwrap();
+        let stored = original.to_string();
+        assert_eq!(v0_2_accepts_condition(&stored), list == "a/b off", "{stored}");
+
+        let stored_gates = rule(&stored).unwrap().gates;
+        assert!(original.gates.iter().all(|gate| stored_gates.contains(gate)), "{stored}");
+    }
+}
+
+#[test]
+fn repeated_options_keep_their_released_meaning() {
+    for (text, meaning) in [
+        ("below 20 until 21 until 25", "below 20 until 21"),
+        ("below 20 until 21 above 30", "below 20 until 21"),
+        ("follow if-unknown off if-unknown on", "follow if-unknown on"),
+        ("toggle hold 5s", "hold 5s"),
+    ] {
+        assert_eq!(rule(text).unwrap().to_string(), meaning);
+    }
+}
+
+#[test]
+fn rejects_invalid_set_wires() {
+    for (text, expected) in [("set off if-unknown on", "only on presses"), ("set", "cannot set")] {
+        let message = rule(text).expect_err(text).to_string();
+        assert!(message.contains(expected), "{text}: {message}");
+    }
+}
+
+#[test]
+fn named_times_do_not_mix_with_digits() {
+    for text in ["1midnight", "6:noon"] {
+        assert!(TimeOfDay::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn parses_limits() {
+    let expected = "while a/b off while a/t below 28 until 30";
+    for text in
+        [expected, "a/b off; a/t below 28 until 30;", "While a/b=0; WHILE a/t below 28 until 30\n"]
+    {
+        assert_eq!(Limit::parse(text).expect(text).to_string(), expected);
+    }
+
+    for text in ["", ";", "while", "a/b off while", "a/b off; nonsense", &"a/b off;".repeat(9)] {
+        assert!(Limit::parse(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn finds_the_inputs_of_rules_and_limits() {
+    assert_eq!(inputs_of(&KeyPart::Limit, "a/t above 2; 1 to 2; a/t below 9"), [device("a/t")]);
+    assert_eq!(inputs_of(&wire_key(), "toggle while a/b on"), ["hall/source", "a/b"].map(device));
+    assert_eq!(inputs_of(&wire_key(), "nonsense"), [device("hall/source")]);
+}
+
+#[test]
+fn renames_devices_in_conditions() {
+    let rename = |old: &DeviceName| (old.board == "a").then(|| DeviceName::new("new", &old.name));
+
+    for (part, value, expected) in [
+        (KeyPart::Limit, "a/t below 5; aa/b on", Some("while new/t below 5 while aa/b on")),
+        (wire_key(), "paused toggle while a/b on", Some("paused toggle while new/b on")),
+        (KeyPart::Schedule, "1 to 2 while b/a on", None),
+        (KeyPart::Label, "a/b on", None),
+    ] {
+        assert_eq!(rename_in_conditions(&part, value, &rename).as_deref(), expected);
+    }
+}

@@ -1,0 +1,688 @@
+//! The task that runs the controller. It executes the controller's effects, and feeds it events
+//! from the hardware and the cluster.
+//!
+//! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs,
+//! concurrently with its loop.
+//!
+//! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what
+//! this board's devices do. A *free line* is a GPIO line that the config does not name. A command
+//! can turn it into a device. pigpio is a GPIO daemon whose protocol Solder also serves.
+//!
+//! A *report* is the detailed state of a device, which its board publishes in the store. An
+//! output's *guard* is what may force it off: its limit, and a running `off --for` or `off --keep`.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::{Future, pending, poll_fn};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use futures_lite::future::{or, race, yield_now};
+use smol::channel::Sender;
+use solder_base::logging;
+use solder_base::signal::{Job, finished, first_finished, sleep_until};
+use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
+use solder_cluster::member::Cluster;
+use solder_device_logic::controller::{
+    Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, SavedOutputs,
+};
+use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
+use solder_programs::{Program, ProgramRunner};
+
+use super::clock::ClockMonitor;
+use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
+use super::guard_file::GuardFile;
+use super::handle::{
+    AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
+};
+use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
+use super::history::HistoryRecorder;
+use super::key_migration::{self, KeyMigration};
+use super::key_reader::KeyWatch;
+use super::lines::OpenLines;
+use super::pigpio_pwm::PulseConfig;
+use super::reload::Retiring;
+use super::report_checks;
+use super::restore::{self, Restored};
+use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
+use super::state_files::StateFiles;
+use super::sync::{self, KeySnapshot};
+
+/// The state keys of a device expire this long after its board goes offline.
+const LEASE_TTL: Duration = Duration::from_secs(60);
+
+/// The maximum number of local commands that wait for their result.
+const PENDING_COMMANDS_MAX: usize = 1024;
+
+/// The maximum number of edges that `drain_edges` processes. A line may change faster than its
+/// edges are processed.
+const EDGES_MAX: usize = 64;
+
+pub(super) type ReplySender = Sender<Result<CommandReply, CommandError>>;
+
+/// Runs until it is dropped. Outputs keep their levels until then.
+pub async fn run(
+    cluster: Cluster,
+    settings: DeviceSettings,
+    data_dir: PathBuf,
+    history: HistoryRecorder,
+    inbox: AgentInbox,
+) {
+    let mut agent = DeviceAgent::start(cluster, settings, data_dir, history).await;
+    inbox.has_started.set(true);
+
+    loop {
+        agent.run_controller();
+        agent.finish_retiring();
+        agent.notify(&inbox);
+        agent.finish_stopping();
+
+        let handle_event = agent.next_event(&inbox).await;
+        let now = agent.now();
+        // The event may carry other boards' reports, which count as unknown during a NOSPACE or
+        // CORRUPT alarm. So the controller must learn of an alarm first.
+        agent.read_alarm();
+        handle_event(&mut agent, now);
+
+        // A line that changes constantly must not starve the other tasks.
+        yield_now().await;
+    }
+}
+
+pub(super) struct DeviceAgent {
+    pub(super) cluster: Cluster,
+    started: Instant,
+    pub(super) controller: Controller,
+    pub(super) devices: BTreeMap<String, DeviceConfig>,
+    /// The names in `devices` that come from the config. The others were made from free lines.
+    pub(super) configured: BTreeSet<String>,
+    pub(super) lines: OpenLines,
+    programs: ProgramRunner,
+    /// Removing an entry discards the result of that sensor's running read.
+    pub(super) sensor_memories: BTreeMap<String, Rc<Cell<SensorMemory>>>,
+    pub(super) files: StateFiles,
+    pub(super) guard_file: GuardFile,
+    pub(super) history: HistoryRecorder,
+    pub(super) clock: ClockMonitor,
+    pub(super) retiring: Retiring,
+    /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
+    /// changes.
+    has_quorum: bool,
+    pub(super) keys: KeyFeed,
+    /// At most one job of each kind runs for each device, and a few checks for each other board.
+    /// Each returns the handler of its result.
+    jobs: Vec<Job<AgentRequest>>,
+    waiters: Waiters,
+    pub(super) pins: PigpioState,
+}
+
+/// The source of the controller's keys: a snapshot, followed by a watch.
+pub(super) struct KeyFeed {
+    /// Moves the keys of renamed devices before the next snapshot.
+    pub(super) migration: KeyMigration,
+    syncing: Option<Job<KeySnapshot>>,
+    watch: Option<KeyWatch>,
+}
+
+/// The parts of this process that wait for the agent.
+#[derive(Default)]
+struct Waiters {
+    /// The clients of unfinished commands, by command ID.
+    commands: BTreeMap<u64, ReplySender>,
+    last_id: u64,
+    /// Signalled whenever the report of a device changes.
+    subscribers: Vec<Sender<()>>,
+    /// The caller of `stop`, which waits for this channel to close.
+    stopping: Option<Sender<()>>,
+    has_stopped: bool,
+}
+
+/// The state that the agent keeps for pigpio clients.
+#[derive(Default)]
+pub(super) struct PigpioState {
+    pub(super) listeners: Vec<Sender<LevelMask>>,
+    /// The levels that were last sent to the listeners.
+    pub(super) mask: LevelMask,
+    /// By line number.
+    pub(super) pulse_configs: BTreeMap<u32, PulseConfig>,
+}
+
+impl DeviceAgent {
+    /// Restores the state of the devices from this board's store and files. This needs no quorum.
+    async fn start(
+        cluster: Cluster,
+        settings: DeviceSettings,
+        data_dir: PathBuf,
+        history: HistoryRecorder,
+    ) -> DeviceAgent {
+        cluster.wait_replayed().await;
+        // `plan` has the detected renames, and the keys as if they had already been moved.
+        let (plan, migration) = key_migration::begin(&cluster, &settings.devices, &data_dir).await;
+        history.rename(&plan.names).await;
+
+        let files = StateFiles::new(&data_dir, &cluster.id().to_string());
+        let guard_file = GuardFile::new(&data_dir, &settings);
+        let read_files = {
+            let files = files.clone();
+            let guard_file = guard_file.clone();
+            let board = cluster.name();
+            move || {
+                // From now on, a crash can leave outputs on.
+                files.mark_running();
+                (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
+            }
+        };
+        let (Restored { outputs, guards }, rows, sensors) = smol::unblock(read_files).await;
+
+        let lines = OpenLines::new(&settings.chips);
+        let config =
+            controller_config(&cluster, &settings, &lines, sensors, guards, outputs.left_on);
+
+        DeviceAgent {
+            started: Instant::now(),
+            clock: ClockMonitor::new(&settings),
+            controller: Controller::new(config, &rows, outputs.newest, &outputs.durable),
+            configured: settings.devices.keys().cloned().collect(),
+            devices: settings.devices,
+            lines,
+            programs: ProgramRunner(settings.command_socket),
+            sensor_memories: BTreeMap::new(),
+            files,
+            guard_file,
+            history,
+            retiring: Retiring::default(),
+            has_quorum: false,
+            keys: KeyFeed { migration, syncing: None, watch: None },
+            jobs: Vec::new(),
+            waiters: Waiters::default(),
+            pins: PigpioState::default(),
+            cluster,
+        }
+    }
+
+    /// Returns the controller's time, which counts from the start of the agent.
+    pub(super) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Executes effects until the controller has no more.
+    pub(super) fn run_controller(&mut self) {
+        self.controller.set_clock(unix_time_of_zero(self.now()));
+        self.read_clock();
+        self.read_alarm();
+        self.controller.set_grace_periods(report_checks::grace_periods(&self.cluster));
+        self.cluster.set_prompt_checks(self.controller.has_timed_failsafe());
+
+        loop {
+            let effects = self.controller.poll(self.now());
+            if effects.is_empty() {
+                return;
+            }
+            for effect in effects {
+                self.execute(effect);
+            }
+        }
+    }
+
+    fn read_alarm(&mut self) {
+        self.controller.set_alarm(self.now(), self.cluster.alarm().is_some());
+    }
+
+    /// Passes the time of day to the controller. A board that has no use for it does not check
+    /// its clock.
+    fn read_clock(&mut self) {
+        if !self.controller.has_schedules() {
+            self.clock.stop();
+        } else if let Some(check) = self.clock.start_check(self.now()) {
+            self.spawn(check, |agent, now, result| agent.clock.finish_check(now, result));
+        }
+
+        self.clock.update_warning(self.controller.has_windows(), &self.cluster);
+        self.controller.set_wall_clock(self.clock.read(self.now()));
+    }
+
+    fn execute(&mut self, effect: Effect) {
+        match effect {
+            Effect::Drive(name, level) => self.drive(name, level),
+            Effect::OpenInput(name) => self.open_input(&name),
+            Effect::Measure(name) => self.measure(name),
+            Effect::SimulatePress(name, level) => {
+                let result = self.simulate_press(&name, level);
+                self.controller.press_simulated(&name, result.map_err(EffectError::new));
+            }
+            Effect::Configure(name, mode) => {
+                self.lines.release(&name);
+                self.devices.insert(name.clone(), DeviceConfig::free_line(&name, mode));
+            }
+            Effect::Sync => self.start_sync(),
+            Effect::Lease(lease) => self.renew_lease(lease),
+            Effect::CheckReports(check) => self.check_reports(check),
+            Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
+            Effect::Save { all, durable, left_on } => self.save(all, durable, left_on),
+            Effect::SaveGuards(guards) => self.save_guards(guards),
+            Effect::Reply { id, outcome, state, is_replicated, control } => {
+                if let Some(client) = self.waiters.commands.remove(&id) {
+                    let reply =
+                        CommandReply { state: ReplyState::Reported(state), is_replicated, control };
+                    let _ = client.try_send(reply.with_outcome(outcome));
+                }
+            }
+        }
+    }
+
+    fn start_sync(&mut self) {
+        self.keys.watch = None;
+        let snapshot = sync::snapshot(self.cluster.clone(), self.keys.migration.clone());
+        self.keys.syncing = Some(Box::pin(snapshot));
+    }
+
+    fn renew_lease(&mut self, lease: Option<LeaseId>) {
+        let cluster = self.cluster.clone();
+        let renewal = async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
+        self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
+    }
+
+    fn check_reports(&mut self, check: ReportCheck) {
+        let cluster = self.cluster.clone();
+        let checking = async move { (report_checks::run(&cluster, &check).await, check) };
+        self.spawn(checking, |agent, now, (result, check)| {
+            agent.controller.reports_checked(now, &check, &result);
+        });
+    }
+
+    /// Proposes a transaction that reports `devices`. If the store has reached its quota, the
+    /// transaction may use the extra space that is kept for the purpose `reserve`.
+    fn publish(
+        &mut self,
+        request: TxnRequest,
+        devices: Vec<String>,
+        reserve: Option<ReservePurpose>,
+    ) {
+        let cluster = self.cluster.clone();
+        let write = async move {
+            match reserve {
+                Some(purpose) => cluster.txn_with_reserve(request, purpose).await?,
+                None => cluster.txn(request).await?,
+            };
+            Ok(())
+        };
+
+        self.spawn(write, move |agent, now, result| {
+            agent.controller.written(now, &devices, result)
+        });
+    }
+
+    /// Saves `all` so that it survives a crash, and the rest so that it survives a power cut.
+    fn save(&mut self, all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs) {
+        // After the stop, `solder fail-safe` relies on the files. Another write would erase what
+        // `mark_stopped` has recorded.
+        if self.waiters.has_stopped {
+            return;
+        }
+
+        let files = self.files.clone();
+        let write = smol::unblock(move || files.write(all, durable, &left_on));
+        self.spawn(write, |agent, now, result| {
+            agent.controller.saved(now, result.map_err(EffectError::new));
+        });
+    }
+
+    fn save_guards(&mut self, guards: Guards) {
+        let file = self.guard_file.clone();
+        let write = smol::unblock(move || file.write(guards));
+        self.spawn(write, |agent, now, result| {
+            agent.controller.guards_saved(now, result.map_err(EffectError::new));
+        });
+    }
+
+    /// Runs `work` as a job. The loop calls `handler` with its result.
+    pub(super) fn spawn<T: 'static>(
+        &mut self,
+        work: impl Future<Output = T> + 'static,
+        handler: impl Handler<T>,
+    ) {
+        self.jobs.push(Box::pin(handle_with(work, handler)));
+    }
+
+    fn drive(&mut self, name: String, level: Level) {
+        match &self.devices[&name].kind {
+            HardwareKind::Program(program) => self.drive_program(name, program.clone(), level),
+            _ => self.drive_line(&name, level),
+        }
+    }
+
+    fn drive_program(&mut self, name: String, program: Program, level: Level) {
+        let running = self.programs.clone().run(name.clone(), program, Some(level.to_string()));
+
+        self.spawn(running, move |agent, now, result| {
+            let result = match result {
+                Ok(_output) => Ok(()),
+                Err(error) if error.is_start_failure() => Err(EffectError::not_started(error)),
+                Err(error) => Err(EffectError::new(error)),
+            };
+            agent.controller.driven(now, &name, result);
+        });
+    }
+
+    fn drive_line(&mut self, name: &str, level: Level) {
+        let was_open = self.lines.is_open(name);
+        let result = self.lines.drive(name, &self.devices[name], level);
+
+        // Whether an output can be dimmed is known only once it is open.
+        if !was_open && let Some(is_dimmable) = self.lines.is_dimmable(name) {
+            let dimming = if is_dimmable { Dimming::Supported } else { Dimming::Unsupported };
+            self.controller.set_dimming(name, dimming);
+            self.refresh_line_list();
+        }
+
+        self.controller.driven(self.now(), name, result.map_err(EffectError::new));
+    }
+
+    fn open_input(&mut self, name: &str) {
+        let result = self.lines.open_input(name, &self.devices[name]);
+        self.controller.opened(self.now(), name, result.map_err(EffectError::new));
+        self.refresh_line_list();
+    }
+
+    fn measure(&mut self, name: String) {
+        let HardwareKind::Sensor(sensor) = self.devices[&name].kind.clone() else { return };
+        let slot = self.sensor_memories.entry(name.clone()).or_default();
+        let mut memory = slot.get();
+        let slot = Rc::downgrade(slot);
+
+        let programs = self.programs.clone();
+        let reading = async move {
+            let value = sensor.measure(programs, name.clone(), &mut memory).await;
+            (name, value, memory)
+        };
+
+        self.spawn(
+            reading,
+            move |agent, now, (name, value, memory): (String, Result<f64, _>, _)| {
+                let Some(slot) = slot.upgrade() else { return };
+                slot.set(memory);
+                agent.controller.measured(now, &name, value.map_err(EffectError::new));
+            },
+        );
+    }
+
+    fn simulate_press(&mut self, name: &str, level: Level) -> Result<(), HardwareError> {
+        let device = self.devices.get(name).ok_or(HardwareError::NoSuchDevice)?;
+        self.lines.hardware.simulate_press(device, level)
+    }
+
+    pub(super) fn refresh_line_list(&mut self) {
+        if let Ok(lines) = self.lines.hardware.lines() {
+            self.controller.set_lines(lines);
+        }
+    }
+
+    /// Waits for the next event, and returns its handler.
+    async fn next_event(&mut self, inbox: &AgentInbox) -> AgentRequest {
+        // Timers and alarms only wake the loop, which checks both after every event.
+        let timer = handle_with(sleep_until(self.next_wakeup()), |_, _, ()| ());
+        let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
+
+        // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
+        let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
+            agent.quorum_changed(now);
+        });
+        let synced = handle_with(finished(&mut self.keys.syncing), Self::keys_synced);
+        let changed = handle_with(next_key_changes(&mut self.keys.watch), Self::keys_changed);
+        // The quorum is checked first, because it determines whether key changes count as late:
+        // commands and presses that arrive after an outage may be too old to act on.
+        let from_cluster = or(or(quorum, alarm), or(synced, changed));
+
+        let job = first_finished(&mut self.jobs);
+        let request = inbox.next_request();
+        let edge = poll_fn(|context| self.lines.poll(context));
+        let line =
+            handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
+
+        // `or` prefers its first future, while `race` chooses at random. Neither a busy line nor a
+        // busy cluster may starve the other.
+        let external = race(from_cluster, race(request, line));
+        or(job, or(external, timer)).await
+    }
+
+    /// Returns when the controller's next timer or the next check of the clock is due.
+    fn next_wakeup(&self) -> Option<Instant> {
+        let clock_check = if self.controller.has_schedules() { self.clock.check_at } else { None };
+        let earliest = [self.controller.next_wakeup(), clock_check].into_iter().flatten().min()?;
+        self.started.checked_add(earliest)
+    }
+
+    /// An outage counts from when Raft would have noticed a broken cable, however many short
+    /// contacts with the leader there have been since.
+    fn quorum_changed(&mut self, now: Duration) {
+        self.has_quorum = !self.has_quorum;
+
+        let noticeable_at = self.cluster.current_at() + self.cluster.liveness_times().detection;
+        let lost_at = noticeable_at.saturating_duration_since(self.started).min(now);
+        self.controller.set_quorum(if self.has_quorum { now } else { lost_at }, self.has_quorum);
+    }
+
+    fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
+        self.keys.watch = Some(snapshot.watch);
+        self.controller.synced(now, &snapshot.rows);
+    }
+
+    fn keys_changed(&mut self, now: Duration, rows: Option<Vec<KeyRow>>) {
+        match rows {
+            Some(rows) => self.controller.keys_changed(now, &rows),
+            None => {
+                self.keys.watch = None;
+                self.controller.watch_lost();
+            }
+        }
+    }
+
+    /// Handles the edges that have already happened.
+    pub(super) fn drain_edges(&mut self) {
+        for _ in 0..EDGES_MAX {
+            let edge = self.lines.poll(&mut Context::from_waker(Waker::noop()));
+            let Poll::Ready((name, change)) = edge else { break };
+
+            self.line_changed(self.now(), &name, change);
+            self.run_controller();
+            self.notify_listeners();
+        }
+    }
+
+    /// Handles an edge of an input, or the loss of a device's line.
+    fn line_changed(&mut self, now: Duration, name: &str, change: io::Result<EdgeChange>) {
+        match change {
+            Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
+            Err(error) => {
+                let error = EffectError::new(HardwareError::LineLost(error));
+                self.lines.release(name);
+                self.controller.line_lost(now, name, error);
+                self.refresh_line_list();
+            }
+        }
+    }
+
+    /// Starts a command that was given on this board.
+    pub(super) fn start_command(
+        &mut self,
+        now: Duration,
+        name: &str,
+        command: LocalCommand,
+        by: &CommandSender,
+        reply: &ReplySender,
+    ) -> Result<(), Rejection> {
+        self.admit(name, command, by)?;
+
+        let id = self.waiters.last_id + 1;
+        match command {
+            LocalCommand::Action(action) => {
+                self.controller.command(now, name, action, &by.name, id)?
+            }
+            LocalCommand::Toggle => {
+                let action = self.controller.toggle_action(name);
+                self.controller.command(now, name, action, &by.name, id)?;
+            }
+            LocalCommand::PinLevel(level) => {
+                self.controller.write_pin(now, name, level, &by.name, id)?
+            }
+            LocalCommand::Press(is_on) => {
+                let _ = reply.try_send(Ok(self.press(name, is_on.into())?));
+                return Ok(());
+            }
+        }
+
+        // The controller responds later, with `Effect::Reply`.
+        self.waiters.last_id = id;
+        self.waiters.commands.insert(id, reply.clone());
+        Ok(())
+    }
+
+    /// Checks that the device can accept a command from this sender now. If too many clients wait,
+    /// "off" takes the place of the client that has waited longest.
+    fn admit(
+        &mut self,
+        name: &str,
+        command: LocalCommand,
+        by: &CommandSender,
+    ) -> Result<(), Rejection> {
+        if !by.is_local && self.controller.is_wires_only(name) {
+            return Err(Rejection::WiresOnly);
+        }
+        if self.waiters.commands.len() < PENDING_COMMANDS_MAX {
+            return Ok(());
+        }
+
+        if !command.makes_safe(&self.controller, name) {
+            return Err(Rejection::Busy);
+        }
+        if let Some((_, oldest)) = self.waiters.commands.pop_first() {
+            let _ = oldest.try_send(Err(Uncertainty::Device(Failure::StillWaiting).into()));
+        }
+        Ok(())
+    }
+
+    /// Presses or releases a simulated input for a client of this board.
+    fn press(&mut self, name: &str, level: Level) -> Result<CommandReply, Rejection> {
+        self.controller.check_press(name).map_err(Failure::Invalid)?;
+        self.simulate_press(name, level)
+            .map_err(|error| Failure::Driver(EffectError::new(error)))?;
+
+        let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
+        Ok(CommandReply {
+            state: ReplyState::Reported(state),
+            is_replicated: self.has_quorum,
+            control: None,
+        })
+    }
+
+    pub(super) fn subscribe(&mut self, subscriber: Sender<()>) {
+        self.waiters.subscribers.push(subscriber);
+    }
+
+    /// `stopped` is closed once the outputs are safe.
+    pub(super) fn stop(&mut self, stopped: Sender<()>) {
+        self.controller.stop();
+        self.waiters.stopping = Some(stopped);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.waiters.stopping.is_some() || self.waiters.has_stopped
+    }
+
+    /// Once the controller has stopped, records the failed outputs for `solder fail-safe`, and then
+    /// releases the caller of `stop`.
+    fn finish_stopping(&mut self) {
+        if self.waiters.stopping.is_none() || !self.controller.has_stopped() {
+            return;
+        }
+        let caller = self.waiters.stopping.take();
+        self.waiters.has_stopped = true;
+
+        let mut reports = self.controller.reports(self.now());
+        reports.retain(|_, report| report.device.is_output() && !report.error.is_empty());
+        let failed_outputs = reports.into_keys().collect();
+
+        let files = self.files.clone();
+        let write = smol::unblock(move || files.mark_stopped(failed_outputs));
+        self.spawn(write, move |_, _, ()| drop(caller));
+    }
+
+    /// Notifies the other parts of this process of changes.
+    fn notify(&mut self, inbox: &AgentInbox) {
+        let bytes = self.controller.written_bytes();
+        inbox.report_stats.update(|stats| ReportStats { bytes, ..stats });
+
+        self.notify_listeners();
+
+        let has_changed = self.controller.take_changed();
+        if has_changed {
+            // Sending fails only if the subscriber has been dropped.
+            self.waiters.subscribers.retain(|subscriber| subscriber.force_send(()).is_ok());
+        }
+    }
+}
+
+fn controller_config(
+    cluster: &Cluster,
+    settings: &DeviceSettings,
+    lines: &OpenLines,
+    sensors: Vec<String>,
+    guards: Option<Guards>,
+    left_on: BTreeSet<String>,
+) -> Config {
+    let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
+    let list = BoardList {
+        lines: lines.list(needs_lines),
+        member: cluster.id().to_string(),
+        incarnation: format!("{:x}", cluster.incarnation()),
+        host: cluster.host_alias().unwrap_or_default(),
+        located: settings.location.is_some(),
+        sensors,
+        ..BoardList::default()
+    };
+    let devices = settings.devices.iter().map(|(name, device)| (name.clone(), device.spec()));
+
+    Config {
+        board: cluster.name(),
+        start_number: cluster.start_number(),
+        has_always_stamped: cluster.has_always_stamped(),
+        list,
+        devices: devices.collect(),
+        allows_free_lines: settings.allows_free_lines,
+        report_bytes_per_day: settings.report_bytes_per_day,
+        lease_ttl: scaled_timeout(LEASE_TTL),
+        grace: report_checks::grace_periods(cluster),
+        guards,
+        left_on,
+        bugs: Bugs::default(),
+    }
+}
+
+/// Waits for changed keys, or forever if there is no watch. Returns `None` if the watch is lost.
+async fn next_key_changes(watch: &mut Option<KeyWatch>) -> Option<Vec<KeyRow>> {
+    let Some(watch) = watch else { return pending().await };
+    watch.next().await.ok()?
+}
+
+/// A closure that receives the agent, its current time and the result of an event.
+pub(super) trait Handler<T>: FnOnce(&mut DeviceAgent, Duration, T) + 'static {}
+
+impl<T, F: FnOnce(&mut DeviceAgent, Duration, T) + 'static> Handler<T> for F {}
+
+/// Waits for an event, and returns the request that handles it.
+async fn handle_with<T: 'static>(
+    event: impl Future<Output = T>,
+    handler: impl Handler<T>,
+) -> AgentRequest {
+    let value = event.await;
+    Box::new(move |agent, now| handler(agent, now, value))
+}
+
+/// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock
+/// has not been set.
+pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<i64> {
+    logging::now_s().map(|unix_s| unix_s as i64 - elapsed.as_secs() as i64)
+}

@@ -1,0 +1,52 @@
+//! Cleans up after a board whose config no longer has devices. Otherwise its old list would make
+//! other boards wait for them.
+//!
+//! A board's *list* is the key `devices/<board>`, which names its devices. For each device, the
+//! board also publishes its state and a detailed *report* (the key `info`).
+
+use std::time::Duration;
+
+use async_io::Timer;
+use solder_base::types::{Error, KeyRange, TxnRequest};
+use solder_cluster::member::Cluster;
+use solder_device_logic::txn::delete;
+use solder_device_logic::{BoardList, DeviceName, KeyPart};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Keeps the transaction below the limit on operations.
+const DEVICE_KEYS_MAX: usize = 100;
+
+/// Deletes the list, the states and the reports that this board has published. Commands, rules,
+/// limits and counts stay, because the devices may be configured again.
+pub async fn delete_published_keys(cluster: Cluster) {
+    cluster.wait_replayed().await;
+
+    while let Err(error) = try_delete(&cluster).await {
+        log::debug!("cannot delete the device keys of this board yet: {error}");
+        Timer::after(RETRY_INTERVAL).await;
+        // Wait until this board receives the cluster's changes.
+        cluster.wait_current(true).await;
+    }
+}
+
+async fn try_delete(cluster: &Cluster) -> Result<(), Error> {
+    let board = cluster.name();
+    let list_key = BoardList::key(&board);
+    let (rows, _) = cluster.read_local(KeyRange::single(list_key.clone())).await?;
+    let Some(row) = rows.first() else { return Ok(()) };
+    let devices = BoardList::parse(&row.value).and_then(|list| list.devices).unwrap_or_default();
+
+    let mut keys = vec![list_key];
+    for name in devices.into_keys() {
+        let device = DeviceName::new(&board, &name);
+        keys.push(device.key(&KeyPart::State));
+        keys.push(device.key(&KeyPart::Info));
+    }
+    // Keys beyond the limit expire with their lease after a minute.
+    keys.truncate(1 + DEVICE_KEYS_MAX);
+
+    let success = keys.into_iter().map(|key| delete(KeyRange::single(key))).collect();
+    cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+    Ok(())
+}

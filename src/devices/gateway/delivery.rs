@@ -1,0 +1,293 @@
+//! Writes one command to a device's keys, and waits for its board to respond.
+//!
+//! For example, the client `phone` switches on `hall/lamp`:
+//!
+//! 1. This server writes `on` to the device's key `set`, and `phone` to `asked`.
+//! 2. The board `hall` *claims* the command by rewriting `set`, and acknowledges it in `reason`.
+//! 3. The board publishes the result in `info`, which this server watches.
+//!
+//! If the board does not respond, this server withdraws the command by restoring the previous value
+//! of `set`. `Delivery` lists the variations for older boards, offline boards and a full store.
+
+use std::future::pending;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::or;
+use solder_base::signal::{returning, sleep_until, within};
+use solder_base::types::{Error, KeyRange, LeaseId, ReservePurpose, Revision, TxnRequest};
+use solder_cluster::member::{WatchStream, into_events};
+use solder_device_logic::remote::{Confirmation, NextStep, RemoteCommand, Withdrawal};
+use solder_device_logic::txn::{if_unchanged, put};
+use solder_device_logic::{
+    Action, Command, DeviceRegistry, Failure, KeyPart, Level, Outcome, Report, StoredCommand,
+};
+
+use super::withdraw::{withdraw_command, withdraw_press, withdraw_unconfirmed};
+use super::{CommandRequest, CommandResult, Gateway, IfOffline};
+use crate::{CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty};
+
+/// If its server dies, a command expires after between half of this time and all of it.
+const LEASE_TTL: Duration = Duration::from_secs(20);
+
+/// The lease that this server's recent commands share.
+#[derive(Clone, Copy)]
+pub(crate) struct CommandLease {
+    id: LeaseId,
+    granted_at: Instant,
+}
+
+/// A command that is about to be written to the keys of another board's device.
+#[derive(Clone, Copy)]
+pub(super) struct OutgoingCommand<'a> {
+    pub(super) request: &'a CommandRequest,
+    pub(super) payload: Payload,
+    pub(super) delivery: Delivery,
+    /// The write fails with `Rejection::Busy` unless `set` still has this revision.
+    pub(super) follows: Option<Revision>,
+    /// The command must be in the store by this time. `None`: it may arrive late.
+    pub(super) expires_at: Option<Instant>,
+}
+
+/// The key that a command is written to, and its value.
+#[derive(Clone, Copy)]
+pub(super) enum Payload {
+    Set(StoredCommand),
+    Press(Level),
+}
+
+/// How a command is written to the keys. This depends on the version of the receiving board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    /// On a lease. The board claims and answers the command.
+    Claimed,
+    /// On a lease, but not claimed. This is for presses, and for early 0.2.0.
+    Leased,
+    /// Without a lease, and withdrawn if the board does not respond.
+    Unleased,
+    /// Without a lease, and left for the board if it does not respond.
+    Queued,
+    /// A command for the safe level while the store is full: without a lease, and never withdrawn.
+    Reserved(ReservePurpose),
+}
+
+impl Delivery {
+    /// Chooses the best delivery that the board's version supports.
+    pub(super) fn choose(registry: &DeviceRegistry, request: &CommandRequest) -> Delivery {
+        let board = &request.device.board;
+        let may_lease = !matches!(request.command, Command::Input(_));
+        if may_lease && registry.claims_commands(board) {
+            return Delivery::Claimed;
+        }
+
+        match request.if_offline {
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of
+            // its command expires.
+            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
+            IfOffline::Fail => Delivery::Unleased,
+            IfOffline::Wait => Delivery::Queued,
+        }
+    }
+}
+
+impl<'a> OutgoingCommand<'a> {
+    pub(super) fn new(
+        registry: &DeviceRegistry,
+        request: &'a CommandRequest,
+        payload: Payload,
+        delivery: Delivery,
+    ) -> Self {
+        let CommandRequest { device, command, if_offline, .. } = request;
+        let follows = (*command == Command::Toggle).then(|| registry.command_revision(device));
+
+        let may_be_late =
+            *if_offline == IfOffline::Wait || command.makes_safe(registry.safe_level(device));
+        let expires_at = if may_be_late { None } else { Some(request.expires_at()) };
+        OutgoingCommand { request, payload, delivery, follows, expires_at }
+    }
+
+    /// Checks that the command is still wanted, because each step before its write can stall.
+    fn check_still_valid(&self) -> Result<(), Rejection> {
+        if self.request.is_replaced.get() {
+            return Err(Failure::Replaced.into());
+        }
+        if self.expires_at.is_some_and(|at| Instant::now() >= at) {
+            return Err(Rejection::Late);
+        }
+        Ok(())
+    }
+
+    /// A board that claims commands answers them explicitly. Otherwise the result is inferred from
+    /// the reported state.
+    fn confirmation(&self) -> Confirmation {
+        if self.delivery == Delivery::Claimed {
+            return Confirmation::Answer;
+        }
+
+        match self.payload {
+            Payload::Set(StoredCommand::Action(Action::Level(level))) => Confirmation::Level(level),
+            Payload::Set(_) | Payload::Press(_) => Confirmation::KnownState,
+        }
+    }
+
+    /// Returns the transaction that writes the command.
+    fn txn(&self, lease: LeaseId) -> TxnRequest {
+        let CommandRequest { device, sender, .. } = self.request;
+        let put_part = |part, value: &str| put(device.key(&part), value, lease);
+        let success = match self.payload {
+            Payload::Set(command) => {
+                vec![
+                    put_part(KeyPart::Asked, &sender.name),
+                    put_part(KeyPart::Set, &command.to_string()),
+                ]
+            }
+            Payload::Press(level) => vec![put_part(KeyPart::Press, &level.to_string())],
+        };
+
+        match self.follows {
+            Some(revision) => if_unchanged(device.key(&KeyPart::Set), revision, success),
+            None => TxnRequest { success, ..TxnRequest::default() },
+        }
+    }
+}
+
+impl Gateway<'_> {
+    /// Writes a command and waits for its result.
+    pub(super) async fn send(&self, outgoing: OutgoingCommand<'_>) -> CommandResult {
+        let mut result = self.try_send(&outgoing).await;
+        // `Late` means that the board has dropped the command as possibly too old, for example
+        // just after an outage. It has not executed the command, so a second attempt is safe unless
+        // the command has expired.
+        if matches!(result, Ok((Outcome::Late, _))) {
+            result = self.try_send(&outgoing).await;
+        }
+
+        let (outcome, reply) = result?;
+        reply.with_outcome(outcome)
+    }
+
+    /// Makes one attempt: writes the command, and then does what `RemoteCommand` decides. Returns
+    /// the outcome of the command with the reply for a success.
+    async fn try_send(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<(Outcome, CommandReply), CommandError> {
+        let OutgoingCommand { request, payload, delivery, .. } = *outgoing;
+        let device = &request.device;
+        let board = device.board.clone();
+        let revision = self.write_command(outgoing).await?;
+
+        let (mut command, mut step) = match delivery {
+            Delivery::Reserved(_) => RemoteCommand::safe(revision),
+            _ => RemoteCommand::new(revision, outgoing.confirmation()),
+        };
+        let report_key = KeyRange::single(device.key(&KeyPart::Info));
+        let mut reports = self.cluster().watch_after(report_key, revision).ok();
+
+        loop {
+            step = match step {
+                NextStep::Wait(timeout) => {
+                    let answer = within(timeout, next_outcome(&command, &mut reports)).await;
+                    if let Some(answer) = answer {
+                        return Ok(answer);
+                    }
+                    command.timed_out()
+                }
+                NextStep::Withdraw => {
+                    let withdrawal = match payload {
+                        Payload::Set(command) if delivery == Delivery::Queued => {
+                            return Ok((Outcome::Done, CommandReply::waiting(command, board)));
+                        }
+                        Payload::Set(_) => withdraw_command(self.cluster(), device, revision).await,
+                        Payload::Press(_) => withdraw_press(self.cluster(), device, revision).await,
+                    };
+                    command.withdrawn(withdrawal.unwrap_or(Withdrawal::Failed))
+                }
+                NextStep::ReportWithdrawn => return Err(OfflineError::Withdrawn { board }.into()),
+                NextStep::ReportUnconfirmed => return Err(Uncertainty::NoAnswer { board }.into()),
+            }
+        }
+    }
+
+    /// Writes a command to the device's keys, and returns its revision.
+    pub(super) async fn write_command(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+    ) -> Result<Revision, CommandError> {
+        let lease = match outgoing.delivery {
+            Delivery::Claimed | Delivery::Leased => self.shared_lease().await?,
+            Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_) => LeaseId::NONE,
+        };
+
+        outgoing.check_still_valid()?;
+
+        let txn = outgoing.txn(lease);
+        let write = async {
+            match outgoing.delivery {
+                Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(txn, purpose).await,
+                _ => self.cluster().txn(txn).await,
+            }
+        };
+        let expired = returning(sleep_until(outgoing.expires_at), Err(Error::Timeout));
+
+        match or(write, expired).await {
+            Ok(committed) if committed.succeeded => Ok(committed.revision),
+            Ok(_) => Err(Rejection::Busy.into()),
+            Err(
+                error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady),
+            ) => {
+                if let Payload::Set(command) = outgoing.payload
+                    && outgoing.delivery == Delivery::Claimed
+                    && outgoing.expires_at.is_some()
+                {
+                    withdraw_unconfirmed(self.cluster(), &outgoing.request.device, command, lease)
+                        .await;
+                }
+                Err(Uncertainty::UnconfirmedWrite(error).into())
+            }
+            Err(error) => {
+                // The lease may be the cause, so the next command gets a new lease.
+                self.view.0.command_lease.set(None);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Commands that follow each other share a lease, because granting one is a write on every
+    /// board.
+    async fn shared_lease(&self) -> Result<LeaseId, Error> {
+        if let Some(lease) = self.view.0.command_lease.get()
+            && lease.granted_at.elapsed() < LEASE_TTL / 2
+        {
+            return Ok(lease.id);
+        }
+
+        let id = self.cluster().ensure_lease(None, LEASE_TTL).await?;
+        self.view.0.command_lease.set(Some(CommandLease { id, granted_at: Instant::now() }));
+        Ok(id)
+    }
+}
+
+/// Waits for the report that answers a command. It waits forever if the watch has failed, so the
+/// command times out.
+async fn next_outcome(
+    command: &RemoteCommand,
+    reports: &mut Option<WatchStream>,
+) -> (Outcome, CommandReply) {
+    while let Some(watch) = reports {
+        let Ok(message) = watch.next().await else { break };
+        let Some(events) = into_events(message.payload) else { break };
+
+        for event in &events {
+            if let Some(report) = Report::parse(&event.record.value)
+                && let Some(outcome) = command.outcome_in(&report)
+            {
+                let state = ReplyState::Reported(report.state);
+                let reply = CommandReply { state, is_replicated: true, control: report.control };
+                return (outcome, reply);
+            }
+        }
+    }
+
+    *reports = None;
+    pending().await
+}

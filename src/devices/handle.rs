@@ -1,0 +1,280 @@
+//! The interface through which other parts of this process use this board's devices.
+//!
+//! An `AgentHandle` sends requests to the agent, which executes each request immediately.
+//!
+//! The *agent* is the task that owns this board's devices and their hardware. pigpio is a GPIO
+//! daemon whose protocol Solder also serves.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use smol::channel::{Receiver, Sender, bounded};
+use solder_base::signal::within;
+use solder_device_logic::controller::Controller;
+use solder_device_logic::{Action, Bias, Command, Failure, Level, Report};
+
+use super::agent::{DeviceAgent, ReplySender};
+use super::command_result::{CommandError, CommandReply, Rejection, Uncertainty};
+use super::gateway::CommandRequest;
+
+/// The capacity of the request queue. Each client waits for its response, so this counts concurrent
+/// clients.
+const REQUESTS_MAX: usize = 64;
+
+/// How long a shutdown waits for programs and files. systemd kills the process after 90 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// A closure for the agent to run. The agent passes in its current time.
+pub(super) type AgentRequest = Box<dyn FnOnce(&mut DeviceAgent, Duration)>;
+
+/// The sender of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandSender {
+    /// The name that users see as the cause of the device's state (`DeviceState::by`).
+    pub name: String,
+    /// The client runs on this board, so `when-cut-off = "wires-only"` does not reject it.
+    pub is_local: bool,
+}
+
+impl CommandSender {
+    /// Any pigpio client. It may run on another machine.
+    pub(crate) fn pigpio() -> CommandSender {
+        CommandSender { name: "a program, by pigpio's protocol".to_owned(), is_local: false }
+    }
+}
+
+/// One step of a command, as this board's agent executes it. A press has two steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LocalCommand {
+    Action(Action),
+    Toggle,
+    /// Presses (`true`) or releases (`false`) a simulated input.
+    Press(bool),
+    /// A pigpio client's write. It is saved only once the client pauses.
+    PinLevel(Level),
+}
+
+impl LocalCommand {
+    /// See `Command::makes_safe`. Releasing a simulated input also counts.
+    pub(super) fn makes_safe(self, controller: &Controller, name: &str) -> bool {
+        let action = match self {
+            LocalCommand::Action(action) => action,
+            LocalCommand::Toggle => controller.toggle_action(name),
+            LocalCommand::Press(is_on) => return !is_on,
+            LocalCommand::PinLevel(level) => Action::Level(level),
+        };
+        Command::Action(action).makes_safe(controller.safe_level(name))
+    }
+}
+
+/// An operation of a pigpio client on a line. Lines are given by number, so 17 means `GPIO17`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinCall {
+    /// Returns 1 if the config forces the line to remain an output.
+    MakeInput(u32),
+    MakeOutput(u32),
+    /// Returns 1 if the line is an output.
+    IsOutput(u32),
+    Pull(u32, Bias),
+    /// Ignores changes that last for less than the second value, in microseconds.
+    Filter(u32, u32),
+    /// Returns 1 if the line is on.
+    Read(u32),
+    Write(u32, Level),
+    /// Returns the lines that are on, as `LevelMask`.
+    LevelMask,
+    /// Starts PWM with this duty cycle.
+    SetDutyCycle(u32, Level),
+    /// Returns the duty cycle in millionths.
+    DutyCycle(u32),
+    /// Starts servo pulses of this width. Zero stops them.
+    SetServo(u32, Duration),
+    /// Returns the servo pulse width in microseconds.
+    Servo(u32),
+    /// Sets the PWM frequency in hertz. Returns the frequency that the line has afterwards.
+    SetFrequency(u32, u32),
+    Frequency(u32),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinError {
+    /// The board has no such line.
+    NoSuchLine,
+    /// Another program holds the line, the line can only be on or off, or the command has failed,
+    /// for example because of a limit or an offline board.
+    NotPermitted,
+    /// The line is not sending this kind of pulses (PWM or servo).
+    NoPulses,
+}
+
+/// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device
+/// uses.
+pub type LevelMask = u32;
+
+/// The bytes that this board's reports (the published states of its devices) have written to the
+/// WAL since the start, and their daily budget.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReportStats {
+    pub bytes: u64,
+    pub bytes_per_day: u64,
+}
+
+/// The receiving end of an `AgentHandle`.
+pub struct AgentInbox {
+    pub(super) receiver: Receiver<AgentRequest>,
+    pub(super) report_stats: Rc<Cell<ReportStats>>,
+    pub(super) has_started: Rc<Cell<bool>>,
+}
+
+impl AgentInbox {
+    /// Waits for a request, or forever if all handles have been dropped.
+    pub(super) async fn next_request(&self) -> AgentRequest {
+        match self.receiver.recv().await {
+            Ok(request) => request,
+            Err(_) => pending().await,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct AgentHandle {
+    requests: Sender<AgentRequest>,
+    report_stats: Rc<Cell<ReportStats>>,
+    has_started: Rc<Cell<bool>>,
+}
+
+impl AgentHandle {
+    pub fn new(bytes_per_day: u64) -> (AgentHandle, AgentInbox) {
+        let (requests, receiver) = bounded(REQUESTS_MAX);
+        let report_stats = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
+        let has_started = Rc::new(Cell::new(false));
+
+        let handle = AgentHandle {
+            requests,
+            report_stats: report_stats.clone(),
+            has_started: has_started.clone(),
+        };
+        (handle, AgentInbox { receiver, report_stats, has_started })
+    }
+
+    /// Until the agent has read the store, it drives no output and handles no request.
+    pub fn has_started(&self) -> bool {
+        self.has_started.get()
+    }
+
+    /// Executes a command for a device of this board, with or without a quorum. It succeeds once
+    /// the hardware has the level, and the command would survive a power cut.
+    pub(super) async fn execute(
+        &self,
+        request: &CommandRequest,
+        command: LocalCommand,
+    ) -> Result<CommandReply, CommandError> {
+        let name = request.device.name.clone();
+        let by = request.sender.clone();
+        let expires_at = request.expires_at();
+
+        let start = move |agent: &mut DeviceAgent, now, reply: ReplySender| {
+            // A request waits for as long as the agent takes to start.
+            let is_late =
+                Instant::now() >= expires_at && !command.makes_safe(&agent.controller, &name);
+            let started = if is_late {
+                Err(Rejection::Late)
+            } else {
+                agent.start_command(now, &name, command, &by, &reply)
+            };
+
+            if let Err(rejection) = started {
+                let _ = reply.try_send(Err(rejection.into()));
+            }
+        };
+
+        let reply = self.call_with_channel(1, start).await;
+        match reply.recv().await {
+            Ok(result) => result,
+            Err(_) => Err(Uncertainty::Device(Failure::ShuttingDown).into()),
+        }
+    }
+
+    /// Rejects further commands, and waits until the outputs that need it are at their safe level
+    /// (their `failsafe` level, or else off). Gives up after `STOP_TIMEOUT`.
+    pub async fn stop(&self) {
+        let stopped = async {
+            let channel = self.call_with_channel(1, |agent, _, sender| agent.stop(sender)).await;
+            // The agent responds by closing the channel.
+            let _ = channel.recv().await;
+        };
+
+        if within(STOP_TIMEOUT, stopped).await.is_none() {
+            log::error!("stopping, although some outputs have not confirmed their safe level");
+        }
+    }
+
+    /// Returns the current state of this board's devices, including changes that the cluster does
+    /// not have yet.
+    pub async fn reports(&self) -> BTreeMap<String, Report> {
+        self.call(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
+    }
+
+    /// Returns a channel that signals each change of `reports`. The signal does not say what has
+    /// changed.
+    pub async fn subscribe(&self) -> Receiver<()> {
+        self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
+    }
+
+    /// Executes a call of a pigpio client. A call that has no result returns 0. A call that sets a
+    /// level succeeds once the hardware has that level.
+    pub async fn pin_call(&self, call: PinCall) -> Result<u32, PinError> {
+        let (reply, outcome) = bounded(1);
+        let response = self.call(move |agent, now| agent.pin_call(now, call, &reply)).await;
+        let value = response.unwrap_or(Err(PinError::NotPermitted))?;
+
+        // The channel closes without an outcome if the call has started no command.
+        match outcome.recv().await {
+            Ok(Err(_)) => Err(PinError::NotPermitted),
+            Ok(Ok(_)) | Err(_) => Ok(value),
+        }
+    }
+
+    /// Returns a channel with the current levels and all later changes. A slow receiver loses the
+    /// oldest changes.
+    pub async fn subscribe_levels(&self, capacity: usize) -> Receiver<LevelMask> {
+        let register = |agent: &mut DeviceAgent, _, listener: Sender<LevelMask>| {
+            let _ = listener.try_send(agent.pins.mask);
+            agent.pins.listeners.push(listener);
+        };
+        self.call_with_channel(capacity, register).await
+    }
+
+    pub fn report_stats(&self) -> ReportStats {
+        self.report_stats.get()
+    }
+
+    /// Runs `work` on the agent and returns its result, or `None` if the agent has stopped.
+    pub(super) async fn call<T: 'static>(
+        &self,
+        work: impl FnOnce(&mut DeviceAgent, Duration) -> T + 'static,
+    ) -> Option<T> {
+        let respond = |agent: &mut DeviceAgent, now, reply: Sender<T>| {
+            let result = work(agent, now);
+            let _ = reply.try_send(result);
+        };
+
+        let reply = self.call_with_channel(1, respond).await;
+        reply.recv().await.ok()
+    }
+
+    /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the
+    /// agent stops.
+    pub(super) async fn call_with_channel<T: 'static>(
+        &self,
+        capacity: usize,
+        work: impl FnOnce(&mut DeviceAgent, Duration, Sender<T>) + 'static,
+    ) -> Receiver<T> {
+        let (sender, receiver) = bounded(capacity);
+        let _ = self.requests.send(Box::new(|agent, now| work(agent, now, sender))).await;
+        receiver
+    }
+}

@@ -1,0 +1,207 @@
+//! The kinds of sensor, and how to read them: from the kernel's files, from files that programs
+//! write, and from the output of programs.
+//!
+//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The
+//! controller, MQTT and the web UI see only a number and a unit.
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use solder_device_logic::controller::SensorSpec;
+use solder_programs::{Program, ProgramRunner};
+
+use super::SYSFS_ROOT;
+use super::error::{HardwareError, SensorError};
+use super::sensor_age::FileAge;
+use super::sensor_channels::{self, SensorChannel, SensorNameError};
+use super::sensor_file::{FILE_TIME_LIMIT, read_number};
+use super::sensor_number::parse_number;
+use crate::check::check_sensor_file;
+
+/// The result of one read, before the scale and the offset from the config apply.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Measurement {
+    /// The number as it was read.
+    raw: f64,
+    /// The number with the kernel's scale and offset.
+    scaled: f64,
+}
+
+impl Measurement {
+    fn unscaled(raw: f64) -> Measurement {
+        Measurement { raw, scaled: raw }
+    }
+}
+
+/// What one read of a sensor passes on to the next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SensorMemory {
+    /// The last number that the sensor returned, before scaling.
+    last_raw: Option<f64>,
+    file_age: FileAge,
+}
+
+/// A device whose state is a number that is read periodically.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SensorConfig {
+    pub source: SensorSource,
+    /// The number is multiplied by this.
+    pub scale: f64,
+    /// This is added after scaling.
+    pub offset: f64,
+    /// A value outside this range counts as a failed read.
+    pub plausible: RangeInclusive<f64>,
+    /// How often a failed read is repeated before the sensor counts as failed.
+    pub retries: u32,
+    pub unit: String,
+    pub interval: Duration,
+    /// Smaller changes are not published, unless an output's limit depends on them.
+    pub min_change: f64,
+    /// A file that has not been updated for this long counts as a failed read.
+    pub max_age: Option<Duration>,
+}
+
+/// The kinds of sensor, by where their number comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SensorSource {
+    /// A file that the kernel or a program updates, or the name of a kernel sensor such as
+    /// `bme280/temperature`.
+    File(PathBuf),
+    /// A program that prints the number.
+    Program(Program),
+}
+
+/// Settings hold no `NaN`.
+impl Eq for SensorConfig {}
+
+impl SensorConfig {
+    /// Reads the sensor, and returns its value if it is recent and plausible.
+    pub(crate) async fn measure(
+        &self,
+        runner: ProgramRunner,
+        name: String,
+        memory: &mut SensorMemory,
+    ) -> Result<f64, SensorError> {
+        let measurement =
+            self.source.clone().read(runner, name, memory.last_raw, self.scale).await?;
+        memory.last_raw = Some(measurement.raw);
+
+        if let SensorSource::File(path) = &self.source
+            && let Some(max_age) = self.max_age
+        {
+            let checked = memory.file_age.check(path, max_age).await;
+            checked.map_err(|problem| SensorError::File { path: path.clone(), problem })?;
+        }
+
+        self.convert(measurement.scaled)
+    }
+
+    /// Applies the scale and the offset, and rejects an implausible result.
+    fn convert(&self, number: f64) -> Result<f64, SensorError> {
+        let value = number * self.scale + self.offset;
+        if self.plausible.contains(&value) {
+            Ok(value)
+        } else {
+            Err(SensorError::Implausible(value))
+        }
+    }
+
+    /// Describes the sensor to the controller, which decides when to read it.
+    pub(crate) fn spec(self) -> SensorSpec {
+        let SensorConfig { source, unit, interval, min_change, retries, .. } = self;
+        let is_program = matches!(source, SensorSource::Program(_));
+        let time_limit = match source {
+            SensorSource::File(_) => FILE_TIME_LIMIT,
+            SensorSource::Program(program) => program.time_limit,
+        };
+
+        SensorSpec { unit, interval, time_limit, min_change, retries, is_program }
+    }
+}
+
+impl SensorSource {
+    /// Checks that the sensor exists, without reading it.
+    pub(super) fn check(&self) -> Result<(), HardwareError> {
+        match self {
+            SensorSource::File(file) if file.is_absolute() => check_sensor_file(file),
+            SensorSource::File(name) => {
+                named_channel(name)?;
+                Ok(())
+            }
+            SensorSource::Program(program) => Ok(program.check()?),
+        }
+    }
+
+    /// Reads the sensor. `previous` is the raw number of the previous read.
+    async fn read(
+        self,
+        runner: ProgramRunner,
+        name: String,
+        previous: Option<f64>,
+        config_scale: f64,
+    ) -> Result<Measurement, SensorError> {
+        match self {
+            // A sensor on a slow bus takes up to a second, and one on a broken bus may never
+            // return.
+            SensorSource::File(file) => {
+                smol::unblock(move || read_scaled(&file, previous, config_scale)).await
+            }
+            SensorSource::Program(program) => {
+                let output = runner.run(name, program, None).await?;
+                if output.is_empty() {
+                    return Err(SensorError::NoOutput);
+                }
+
+                let number = parse_number(&output).map_err(SensorError::InvalidOutput)?;
+                Ok(Measurement::unscaled(number))
+            }
+        }
+    }
+}
+
+/// A relative path that does not exist is the name of a sensor. It is looked up for each read,
+/// because a driver may be loaded later.
+fn named_channel(file: &Path) -> Result<Option<SensorChannel>, SensorNameError> {
+    if file.is_absolute() || file.exists() {
+        return Ok(None);
+    }
+
+    let channel = sensor_channels::find(Path::new(SYSFS_ROOT), &file.to_string_lossy())?;
+    Ok(Some(channel))
+}
+
+fn read_scaled(
+    file: &Path,
+    previous: Option<f64>,
+    config_scale: f64,
+) -> Result<Measurement, SensorError> {
+    let Some(channel) = named_channel(file)? else {
+        return read_number(file, previous).map(Measurement::unscaled);
+    };
+
+    let raw = read_number(&channel.file, previous)?;
+    Ok(Measurement { raw, scaled: channel.value(raw, config_scale) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_script(script: &str) -> Result<Measurement, SensorError> {
+        let argv = vec!["/bin/sh".to_owned(), "-c".to_owned(), script.to_owned()];
+        let source = SensorSource::Program(Program { argv, time_limit: Duration::from_secs(60) });
+        smol::block_on(source.read(ProgramRunner::default(), "a".to_owned(), None, 1.0))
+    }
+
+    #[test]
+    fn the_output_of_a_program_is_parsed_like_a_file() {
+        assert_eq!(read_script("echo 21,5 °C").unwrap(), Measurement::unscaled(21.5));
+
+        let error = read_script("echo nan").unwrap_err();
+        assert!(error.to_string().contains("printed \"nan\", which is not"), "{error}");
+
+        let error = read_script("true").unwrap_err();
+        assert!(error.to_string().contains("printed nothing"), "{error}");
+    }
+}

@@ -1,0 +1,305 @@
+//! Records the history of this board's devices: a week of sensor values, and the latest changes of
+//! all other devices.
+//!
+//! ```text
+//!   the agent's reports --> buffer in memory --once an hour--> files, one per day
+//!                                   \--------- queries ---------/--> the web UI of any board
+//! ```
+//!
+//! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may
+//! lose the last hour. One hour of twenty sensors takes 4 KB, which is one or two blocks on the
+//! card.
+//!
+//! The *agent* is the task that runs this board's devices. The system clock is *confirmed* once NTP
+//! or an RTC has set it. Until then it may *step* (jump), and saved entries are moved along with
+//! it. Entries from earlier boots keep their times.
+
+mod buffer;
+mod files;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future::or;
+use smol::channel::Receiver;
+use solder_base::signal::within;
+use solder_cluster::clock;
+
+use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
+pub use self::buffer::{Sample, StateChange};
+use self::files::ClockHeader;
+use super::agent::unix_time_of_zero;
+use super::handle::AgentHandle;
+
+/// The name of the history directory inside the data directory.
+pub(super) const HISTORY_DIR: &str = solder_cluster::board::record::DIR;
+
+/// The history has one entry per sensor for each interval of this length.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);
+
+/// The number of 15-minute intervals between writes.
+const SAMPLES_PER_FLUSH: u32 = 4;
+
+/// Changes that arrive within this time are processed as one batch.
+const BATCH_DELAY: Duration = Duration::from_millis(200);
+
+/// How often to look for a correction of the clock, until the clock is confirmed.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The number of changes kept per device. Users rarely read more.
+const CHANGES_MAX: usize = 20;
+
+/// The history of one device, oldest entry first. Times are in Unix seconds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DeviceHistory {
+    pub samples: Vec<(i64, Sample)>,
+    pub changes: Vec<(i64, StateChange)>,
+}
+
+impl DeviceHistory {
+    fn add(&mut self, at_s: i64, event: HistoryEvent) {
+        match event {
+            HistoryEvent::Sample(sample) => self.samples.push((at_s, sample)),
+            HistoryEvent::Change(change) => self.changes.push((at_s, change)),
+        }
+    }
+
+    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX`
+    /// changes.
+    fn compact(&mut self) {
+        self.changes.dedup_by(|(_, later), (_, earlier)| later.repeats(earlier));
+
+        let excess = self.changes.len().saturating_sub(CHANGES_MAX);
+        self.changes.drain(..excess);
+    }
+}
+
+/// Records and reads the history of this board's devices.
+#[derive(Clone)]
+pub struct HistoryRecorder(Rc<RecorderState>);
+
+struct RecorderState {
+    files: Arc<Mutex<HistoryFiles>>,
+    started: Instant,
+    buffer: RefCell<HistoryBuffer>,
+}
+
+enum RecorderEvent {
+    DeviceChanged,
+    IntervalEnded,
+    AgentStopped,
+}
+
+/// The history directory. All its methods block.
+struct HistoryFiles {
+    dir: PathBuf,
+    /// The Unix time of the boot when the files were last corrected.
+    booted_at_s: Option<u64>,
+}
+
+impl HistoryFiles {
+    fn rename(&self, names: &BTreeMap<String, String>) {
+        if let Err(error) = files::rename(&self.dir, names) {
+            log::warn!("cannot move the history of renamed devices to their new names: {error}");
+        }
+    }
+
+    /// Moves the saved entries if the clock has been corrected.
+    fn follow_clock(&mut self) {
+        let booted_at_s = clock::booted_at_s();
+        if self.booted_at_s.is_some_and(|before_s| !clock::is_step(before_s, booted_at_s)) {
+            return;
+        }
+
+        match files::correct_times(&self.dir, &ClockHeader::current()) {
+            Ok(()) => self.booted_at_s = Some(booted_at_s),
+            Err(error) => {
+                log::debug!("cannot correct the times in {} yet: {error}", self.dir.display())
+            }
+        }
+    }
+}
+
+impl RecorderState {
+    /// Takes the buffered entries, and returns the blocking work that saves them. They stay in
+    /// memory until the system clock shows a plausible date, which need not be confirmed.
+    fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
+        let header = if clock::is_confirmed() { None } else { Some(ClockHeader::current()) };
+        let started_at_s = unix_time_of_zero(self.started.elapsed())?;
+        let entries = self.buffer.borrow_mut().take(started_at_s);
+
+        Some(move |history: &mut HistoryFiles| {
+            if let Err(error) = files::append_with_header(&history.dir, &entries, header.as_ref()) {
+                log::warn!("cannot save the device history in {}: {error}", history.dir.display());
+            }
+            history.follow_clock();
+        })
+    }
+}
+
+impl HistoryRecorder {
+    pub fn new(data_dir: &Path) -> HistoryRecorder {
+        let files = HistoryFiles { dir: data_dir.join(HISTORY_DIR), booted_at_s: None };
+        HistoryRecorder(Rc::new(RecorderState {
+            files: Arc::new(Mutex::new(files)),
+            started: Instant::now(),
+            buffer: RefCell::default(),
+        }))
+    }
+
+    /// Records this board's devices until the agent stops.
+    pub async fn run(self, agent: AgentHandle) {
+        or(self.record(agent), self.watch_clock()).await;
+    }
+
+    /// Corrects the files soon after the clock steps, because entries can be corrected only during
+    /// the boot in which they were dated. Never returns.
+    async fn watch_clock(&self) {
+        loop {
+            // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per
+            // write.
+            smol::unblock(clock::confirm_locally).await;
+            let is_confirmed = clock::is_confirmed();
+            self.with_files(HistoryFiles::follow_clock).await;
+            if is_confirmed {
+                return pending().await;
+            }
+
+            // Check again after a step of the clock, or else after `SAMPLE_INTERVAL`.
+            let booted_at_s = clock::booted_at_s();
+            let stepped = async {
+                while !clock::is_step(booted_at_s, clock::booted_at_s()) {
+                    Timer::after(CLOCK_CHECK_INTERVAL).await;
+                }
+            };
+            within(SAMPLE_INTERVAL, stepped).await;
+        }
+    }
+
+    /// Runs `work` on a thread that may block.
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut HistoryFiles) -> T + Send + 'static,
+    ) -> T {
+        let files = self.0.files.clone();
+        smol::unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
+    }
+
+    async fn record(&self, agent: AgentHandle) {
+        let changes = agent.subscribe().await;
+        let mut intervals = 0;
+        let mut interval_end = SAMPLE_INTERVAL;
+
+        loop {
+            let reports = agent.reports().await;
+            self.0.buffer.borrow_mut().record(self.now(), &reports);
+
+            match self.next_event(&changes, interval_end).await {
+                RecorderEvent::AgentStopped => return,
+                RecorderEvent::DeviceChanged => {
+                    Timer::after(BATCH_DELAY).await;
+                }
+                RecorderEvent::IntervalEnded => {
+                    self.0.buffer.borrow_mut().end_interval(self.now());
+                    // Count from now, because a board that was suspended has no values for the
+                    // missed intervals.
+                    interval_end = self.now() + SAMPLE_INTERVAL;
+
+                    intervals += 1;
+                    if intervals % SAMPLES_PER_FLUSH == 0 {
+                        self.flush().await;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn next_event(&self, changes: &Receiver<()>, interval_end: Duration) -> RecorderEvent {
+        let Some(remaining) = interval_end.checked_sub(self.now()) else {
+            return RecorderEvent::IntervalEnded;
+        };
+
+        match within(remaining, changes.recv()).await {
+            Some(Ok(())) => RecorderEvent::DeviceChanged,
+            Some(Err(_)) => RecorderEvent::AgentStopped,
+            None => RecorderEvent::IntervalEnded,
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.0.started.elapsed()
+    }
+
+    /// Appends the buffered entries to the files. They stay in memory until the system clock shows
+    /// a plausible date.
+    pub async fn flush(&self) {
+        if let Some(save) = self.0.prepare_flush() {
+            self.with_files(save).await;
+        }
+    }
+
+    /// Moves the buffered history of renamed devices now. The returned future moves their files.
+    pub(super) fn rename(
+        &self,
+        names: &BTreeMap<String, String>,
+    ) -> impl Future<Output = ()> + use<> {
+        self.0.buffer.borrow_mut().rename(names);
+
+        let recorder = self.clone();
+        let names = names.clone();
+        async move { recorder.with_files(move |files| files.rename(&names)).await }
+    }
+
+    /// Returns the history of one of this board's devices. Sensor values are limited to the last
+    /// `max_age_s` seconds.
+    pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
+        let name = device.to_owned();
+        let read = move |history: &mut HistoryFiles| {
+            history.follow_clock();
+            files::read(&history.dir, &name)
+        };
+        let mut history = self.with_files(read).await;
+
+        if let Some(started_at_s) = unix_time_of_zero(self.now()) {
+            self.0.buffer.borrow().copy_into(device, started_at_s, &mut history);
+            let now_s = started_at_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
+            history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
+        }
+
+        history.compact();
+        history
+    }
+}
+
+/// Writes the buffered entries if the server stops because of an error. A cancelled task may keep
+/// the recorder alive until the process exits, so an orderly stop calls `flush`.
+impl Drop for RecorderState {
+    fn drop(&mut self) {
+        if let Some(save) = self.prepare_flush() {
+            save(&mut self.files.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+}
+
+/// Imports history for a device. The board that owns `data_dir` must not be running. This function
+/// blocks.
+pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
+    let entry = |at_s, event| HistoryEntry { at_s, device: device.to_owned(), event };
+
+    let mut entries = Vec::new();
+    for (at_s, sample) in history.samples {
+        entries.push(entry(at_s, HistoryEvent::Sample(sample)));
+    }
+    for (at_s, change) in history.changes {
+        entries.push(entry(at_s, HistoryEvent::Change(change)));
+    }
+
+    files::append(&data_dir.join(HISTORY_DIR), &entries)
+}

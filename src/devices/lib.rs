@@ -1,0 +1,75 @@
+//! The I/O of devices: hardware, programs, files and the cluster. `solder_device_logic` has the
+//! keys and makes the decisions.
+//!
+//! ```text
+//!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions
+//!   keys of all boards, the agent ------> View ---> the CLI, the web UI, MQTT and pigpio
+//! ```
+//!
+//! The *agent* is the task that runs this board's devices. The *controller* is the state machine
+//! that tells the agent what to do. The [`View`] has the state of the devices of all boards.
+//!
+//! The [`Gateway`] is the entry point for commands, whichever board the device is on.
+
+mod abandoned;
+mod agent;
+mod check;
+mod cleanup;
+mod clock;
+mod command_result;
+pub mod dangling;
+mod fail_safe;
+mod gateway;
+mod guard_file;
+mod handle;
+mod hardware;
+mod history;
+mod key_filter;
+mod key_migration;
+mod key_reader;
+mod lines;
+mod locations;
+mod markers;
+pub mod mqtt;
+mod names;
+mod newer_features;
+pub mod pigpio;
+mod pigpio_calls;
+mod pigpio_pwm;
+mod program_file;
+mod reload;
+mod rename;
+mod report_checks;
+mod restore;
+mod settings;
+mod state_files;
+mod sync;
+mod view;
+
+pub use solder_device_logic::{Bias, Command};
+
+pub use self::abandoned::find_abandoned_outputs;
+pub use self::agent::run;
+pub use self::check::{HardwareProblem, check_hardware};
+pub use self::cleanup::delete_published_keys;
+pub use self::command_result::{
+    CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
+};
+pub use self::fail_safe::{drive_named_to_safe_levels, drive_to_safe_levels, retire_programs};
+pub use self::gateway::{CommandRequest, Gateway, IfOffline};
+pub use self::guard_file::{GuardFile, GuardFileError};
+pub use self::handle::{
+    AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,
+};
+pub use self::hardware::{HardwareError, SensorConfig, SensorSource, sensor_names, unit_of_sensor};
+pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
+pub use self::markers::Marker;
+pub use self::names::{
+    NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
+};
+pub use self::newer_features::newer_features;
+pub use self::reload::{DeviceChanges, RetireError};
+pub use self::settings::{
+    DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, PwmTarget,
+};
+pub use self::view::{Subscription, View};

@@ -1,0 +1,177 @@
+//! Publishes the devices of all boards over MQTT with Home Assistant discovery, and executes
+//! commands from the broker.
+//!
+//! ```text
+//!   devices::View --DeviceRegistry--> Reconciler --messages that differ--> Session --> broker
+//!                                         ^---------retained messages-----    |
+//!   devices::Gateway <----- CommandTasks <---------------commands-------------'
+//! ```
+//!
+//! A *retained* message is stored by the broker, and sent to every later subscriber of its topic.
+//! Retained messages outlive boards, devices and the publishing board. So each session first reads
+//! the retained messages and corrects them (see `reconciler`). If several boards use the same
+//! broker, `election` chooses one publisher.
+//!
+//! `topics` lists the topics. `prefix_claim` explains what happens if other clusters use the
+//! same broker.
+
+mod classes;
+mod commands;
+mod discovery;
+mod election;
+mod error;
+mod identifiers;
+mod prefix_claim;
+mod publisher;
+mod reconciler;
+mod session;
+mod topics;
+mod transport;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use smol::LocalExecutor;
+use solder_base::input::percent::decode_path;
+use solder_base::logging::RateLimit;
+use solder_base::secret::{Secret, SecretUrl};
+use solder_base::types::Backoff;
+use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
+
+pub use self::classes::{classes, units_of};
+use self::publisher::MqttPublisher;
+use crate::View;
+
+/// The shortest and the longest pause before reconnecting.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broker {
+    pub host: String,
+    pub port: u16,
+    /// The user name and password, as written in the URL.
+    pub user: Option<(String, Secret)>,
+    pub tls: Tls,
+}
+
+/// Whether the connection uses TLS, and how the broker's certificate is verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tls {
+    Off,
+    /// Trust the system's CAs.
+    SystemCas,
+    /// Trust the certificates in this file: the broker's CA, or the broker's own certificate.
+    Ca(PathBuf),
+}
+
+/// Credentials for the broker.
+#[derive(Debug, PartialEq, Eq)]
+struct Login {
+    user: String,
+    password: Secret,
+}
+
+impl Login {
+    /// Returns `None` if the user or the password is not valid percent-encoded text.
+    fn percent_decoded(&self) -> Option<Login> {
+        let decode = |text: &str| String::from_utf8(decode_path(text).ok()?).ok();
+        let password = Secret::new(decode(self.password.expose())?);
+        Some(Login { user: decode(&self.user)?, password })
+    }
+}
+
+impl Broker {
+    /// Returns the URL without the login, for messages.
+    pub fn url(&self) -> SecretUrl {
+        let scheme = if self.tls == Tls::Off { "mqtt" } else { "mqtts" };
+        format!("{scheme}://{}:{}", self.host, self.port).into()
+    }
+
+    /// Returns the credentials to try: first as written in the URL, then percent-decoded if that
+    /// differs. Version 0.1 did not decode them.
+    fn logins(&self) -> Vec<Login> {
+        let Some((user, password)) = self.user.clone() else { return Vec::new() };
+        let written = Login { user, password };
+
+        match written.percent_decoded() {
+            Some(decoded) if decoded != written => vec![written, decoded],
+            _ => vec![written],
+        }
+    }
+}
+
+/// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.
+pub async fn publish(
+    view: View,
+    broker: Broker,
+    data_dir: PathBuf,
+    executor: Rc<LocalExecutor<'static>>,
+) {
+    let cluster = view.cluster().clone();
+    let hardware_id = prefix_claim::hardware_id(&data_dir);
+    let mut publisher = MqttPublisher::new(view, broker.clone(), hardware_id, executor);
+
+    // Pauses and log intervals grow, because a broker may be offline for weeks.
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut log_limit = RateLimit::backing_off();
+    loop {
+        let connected_at = Instant::now();
+        let result = publisher.serve().await;
+
+        // Only a lasting connection resets them: some brokers accept every connection and close it
+        // soon.
+        if connected_at.elapsed() > RETRY_MAX {
+            backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+            log_limit = RateLimit::backing_off();
+        }
+
+        // `Ok` means that the cluster's topic prefix or owner ID has changed. Reconnect
+        // immediately.
+        let Err(error) = result else { continue };
+        let details = format!("cannot publish devices to {}: {error}", broker.url());
+        let fix =
+            "check that the broker is running and that this board's `mqtt` setting is correct";
+        let condition = MQTT_NOT_RUNNING.with(details, fix);
+        let may_log = log_limit.try_acquire_for(error.to_string(), Instant::now()).is_some();
+        if may_log {
+            log::warn!("{condition}");
+        }
+        cluster.report(condition);
+
+        // The jitter keeps two boards that took over at the same moment from colliding again.
+        let pause = backoff.next_pause();
+        let jitter = 0.75 + fastrand::f64() / 2.0;
+        Timer::after(pause.mul_f64(jitter)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tries_credentials_as_written_and_then_decoded() {
+        let logins = |user: &str, password: &str| {
+            let user = Some((user.to_owned(), password.into()));
+            Broker { host: "broker".into(), port: 1883, user, tls: Tls::Off }.logins()
+        };
+        let login =
+            |user: &str, password: &str| Login { user: user.into(), password: password.into() };
+
+        assert_eq!(logins("home", "plain"), [login("home", "plain")]);
+        assert_eq!(
+            logins("home", "s%C3%A9%20%25"),
+            [login("home", "s%C3%A9%20%25"), login("home", "sé %")]
+        );
+        assert_eq!(logins("a%3Ab", ""), [login("a%3Ab", ""), login("a:b", "")]);
+
+        // These passwords cannot be decoded.
+        for password in ["cret%", "50%é", "%+1", "%FF"] {
+            assert_eq!(logins("home", password), [login("home", password)]);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Executes the calls of pigpio clients, which address lines by number instead of by device name.
+//!
+//! A free line becomes a device that is named after the line, such as `GPIO17`. A device from the
+//! config keeps its direction and its rules, regardless of what a client requests.
+//!
+//! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the
+//! config uses it.
+
+use std::time::Duration;
+
+use solder_device_logic::Level;
+
+use super::agent::{DeviceAgent, ReplySender};
+use super::handle::{CommandSender, LevelMask, LocalCommand, PinCall, PinError};
+use super::settings::{DeviceConfig, Drive, HardwareKind};
+
+/// The response to a successful call that has no result.
+const NO_RESULT: u32 = 0;
+
+impl DeviceAgent {
+    /// Returns the device that uses this line.
+    pub(super) fn device_on_line(&self, line: u32) -> Option<String> {
+        let line = format!("GPIO{line}");
+        self.devices.iter().find(|(_, device)| device.line == line).map(|(name, _)| name.clone())
+    }
+
+    /// Executes a call. Listeners receive all earlier edges before it returns, so a client can
+    /// distinguish them from later edges. If the call sets a level, `reply` receives the outcome.
+    pub(super) fn pin_call(
+        &mut self,
+        now: Duration,
+        call: PinCall,
+        reply: &ReplySender,
+    ) -> Result<u32, PinError> {
+        let result = self.dispatch_call(now, call, reply);
+        self.run_controller();
+        self.notify_listeners();
+
+        // What the call has switched may have changed an input at the other end of a cable.
+        self.drain_edges();
+        result
+    }
+
+    fn dispatch_call(
+        &mut self,
+        now: Duration,
+        call: PinCall,
+        reply: &ReplySender,
+    ) -> Result<u32, PinError> {
+        match call {
+            PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
+            PinCall::MakeInput(line) => {
+                self.make_input(now, line, reply)?;
+                Ok(self.is_output(line).into())
+            }
+            PinCall::MakeOutput(line) => {
+                self.make_output(line)?;
+                Ok(NO_RESULT)
+            }
+            PinCall::Pull(line, bias) => {
+                self.configure_line(line, |device| device.bias = bias)?;
+                Ok(NO_RESULT)
+            }
+            PinCall::Filter(line, microseconds) => {
+                self.set_debounce(line, Duration::from_micros(microseconds.into()))?;
+                Ok(NO_RESULT)
+            }
+            PinCall::Read(line) => Ok(self.read_line(line)?.into()),
+            PinCall::Write(line, level) => {
+                let name = self.require_output(line)?;
+                self.write_level(now, &name, level, reply)?;
+                self.end_pulses(now, line)?;
+                Ok(NO_RESULT)
+            }
+            PinCall::LevelMask => Ok(self.level_mask()),
+            PinCall::SetDutyCycle(line, duty_cycle) => {
+                self.set_duty_cycle(now, line, duty_cycle, reply)?;
+                Ok(NO_RESULT)
+            }
+            PinCall::DutyCycle(line) => self.duty_cycle(line),
+            PinCall::SetServo(line, pulse) => {
+                self.set_servo(now, line, pulse, reply)?;
+                Ok(NO_RESULT)
+            }
+            PinCall::Servo(line) => self.servo(line),
+            PinCall::SetFrequency(line, hertz) => self.set_frequency(now, line, hertz, reply),
+            PinCall::Frequency(line) => Ok(self.frequency(line)),
+        }
+    }
+
+    fn is_output(&self, line: u32) -> bool {
+        self.device_on_line(line).is_some_and(|name| self.devices[&name].is_output())
+    }
+
+    fn make_input(
+        &mut self,
+        now: Duration,
+        line: u32,
+        reply: &ReplySender,
+    ) -> Result<(), PinError> {
+        // Scripts rely on this call to switch a free line off when they exit. A guarded line (with
+        // a limit, `off --for` or `off --keep`) stays an output, so it is switched off here.
+        if let Some(name) = self.device_on_line(line)
+            && !self.configured.contains(&name)
+            && self.controller.is_guarded(&name)
+            && self.controller.level(&name).is_some_and(Level::is_on)
+        {
+            self.write_level(now, &name, Level::OFF, reply)?;
+        }
+
+        self.configure_line(line, |device| {
+            if device.is_output() {
+                device.kind = HardwareKind::Input(Duration::ZERO);
+            }
+        })
+    }
+
+    fn make_output(&mut self, line: u32) -> Result<(), PinError> {
+        self.configure_line(line, |device| {
+            if !device.is_output() {
+                device.kind = HardwareKind::Output(Drive::default());
+            }
+        })
+    }
+
+    fn set_debounce(&mut self, line: u32, debounce: Duration) -> Result<(), PinError> {
+        self.configure_line(line, |device| {
+            if !device.is_output() {
+                device.kind = HardwareKind::Input(debounce);
+            }
+        })
+    }
+
+    /// Returns whether the line is on.
+    fn read_line(&mut self, line: u32) -> Result<bool, PinError> {
+        // Change nothing, but open a free line as an input.
+        self.configure_line(line, |_| ())?;
+
+        let level = self.device_on_line(line).and_then(|name| self.controller.level(&name));
+        Ok(level.is_some_and(Level::is_on))
+    }
+
+    /// Makes the line an output if the config allows that, and returns the name of its device.
+    pub(super) fn require_output(&mut self, line: u32) -> Result<String, PinError> {
+        self.make_output(line)?;
+        let name = self.device_on_line(line).ok_or(PinError::NoSuchLine)?;
+
+        if !self.devices[&name].is_output() {
+            return Err(PinError::NotPermitted);
+        }
+        Ok(name)
+    }
+
+    /// Sets an output. The level is published to the cluster only once the client pauses.
+    pub(super) fn write_level(
+        &mut self,
+        now: Duration,
+        name: &str,
+        level: Level,
+        reply: &ReplySender,
+    ) -> Result<(), PinError> {
+        self.start_command(
+            now,
+            name,
+            LocalCommand::PinLevel(level),
+            &CommandSender::pigpio(),
+            reply,
+        )
+        .map_err(|_| PinError::NotPermitted)?;
+        self.run_controller();
+        Ok(())
+    }
+
+    /// Creates an input device if the line has no device. Then applies `change` to the device,
+    /// unless the config defines the device, or it has a limit, `off --for` or `off --keep`.
+    /// Reopening such an output would end its override, and an input cannot be held off.
+    fn configure_line(
+        &mut self,
+        line: u32,
+        change: impl FnOnce(&mut DeviceConfig),
+    ) -> Result<(), PinError> {
+        let name = self.device_on_line(line).unwrap_or_else(|| format!("GPIO{line}"));
+        if self.configured.contains(&name) || self.controller.is_guarded(&name) {
+            return Ok(());
+        }
+
+        let current = self.devices.get(&name);
+        let mut updated = match current {
+            Some(device) => device.clone(),
+            None => DeviceConfig::new(&name, HardwareKind::Input(Duration::ZERO)),
+        };
+        change(&mut updated);
+        if current == Some(&updated) {
+            return Ok(());
+        }
+
+        // Reopening the line would release it from the safe level at which a reload holds it.
+        if self.retiring.names.contains(&name) {
+            return Err(PinError::NotPermitted);
+        }
+        self.open_free_line(&name, updated)
+    }
+
+    /// Opens a free line with new settings. Removes its device if that fails.
+    fn open_free_line(&mut self, name: &str, device: DeviceConfig) -> Result<(), PinError> {
+        self.lines.release(name);
+        self.controller.add(self.now(), name, device.spec());
+        self.devices.insert(name.to_owned(), device);
+        self.run_controller();
+        if self.lines.is_open(name) {
+            return Ok(());
+        }
+
+        self.controller.remove(name);
+        self.devices.remove(name);
+
+        // If the line exists, another program holds it.
+        let lines = self.lines.hardware.lines().unwrap_or_default();
+        let exists = lines.iter().any(|listed| listed.name == name);
+        Err(if exists { PinError::NotPermitted } else { PinError::NoSuchLine })
+    }
+
+    /// Sends changed levels to the listeners. A slow listener loses the oldest changes.
+    pub(super) fn notify_listeners(&mut self) {
+        if self.pins.listeners.is_empty() {
+            return;
+        }
+
+        let levels = self.level_mask();
+        if levels != self.pins.mask {
+            self.pins.mask = levels;
+            self.pins.listeners.retain(|listener| listener.force_send(levels).is_ok());
+        }
+    }
+
+    fn level_mask(&self) -> LevelMask {
+        let mut mask = 0;
+        for (name, device) in &self.devices {
+            let is_on = self.controller.level(name).is_some_and(|level| level > Level::OFF);
+            if is_on
+                && let Some(line) = line_number(device)
+                && line < LevelMask::BITS
+            {
+                mask |= 1 << line;
+            }
+        }
+        mask
+    }
+}
+
+/// Returns 17 for a device on `GPIO17`.
+pub(super) fn line_number(device: &DeviceConfig) -> Option<u32> {
+    device.line.strip_prefix("GPIO")?.parse().ok()
+}

@@ -1,0 +1,278 @@
+//! Detects that this board or its devices were renamed, by comparing the config with the store.
+//!
+//! A board's *list* is the key `devices/<board>`. It records the member that wrote it, and the line
+//! of each device. So a list of this member under another name reveals a renamed board, and a line
+//! that has another name in the config reveals a renamed device.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedLine, inputs_of};
+
+use super::{BoardIdentity, NameMapping, RenamePlan, StoredList, has_count};
+use crate::locations::{DeviceLocation, line_address, locate_all};
+use crate::program_file::{Checksums, argument_checksums};
+use crate::settings::DeviceConfig;
+
+/// The location of each device, by name.
+type Locations = BTreeMap<String, DeviceLocation>;
+
+/// Maps old device names to new names.
+type Renames = BTreeMap<String, String>;
+
+/// Finds the board names under which this member has keys, and the renamed devices under each. A
+/// former name that another member has taken is skipped. Fills in the names, messages and
+/// warnings of `plan`.
+pub(super) fn find_renames<'a>(
+    identity: &'a BoardIdentity<'a>,
+    rows: &'a [KeyRow],
+    plan: &mut RenamePlan,
+) -> NameMapping<'a> {
+    let mut lists = parse_lists(rows);
+    let names = BTreeMap::from([(identity.board, Renames::new())]);
+    let mut mapping = NameMapping { identity, names, lists: BTreeMap::new() };
+
+    for board in own_board_names(identity, &lists) {
+        let with_keys = devices_with_keys(board, rows);
+        let is_former = board != identity.board;
+        if is_former && !with_keys.is_empty() {
+            report_former_name(identity, board, plan);
+        }
+        if is_former && identity.others.contains(board) {
+            continue;
+        }
+
+        let mut renames = Renames::new();
+        if let Some(stored) = lists.remove(board) {
+            renames = renames_in_list(identity, board, &stored.list, &with_keys, plan);
+            mapping.lists.insert(board, stored);
+        }
+        mapping.names.insert(board, renames);
+    }
+    mapping
+}
+
+/// Returns the lists of all boards. An invalid list counts as empty.
+fn parse_lists(rows: &[KeyRow]) -> BTreeMap<&str, StoredList<'_>> {
+    let mut lists = BTreeMap::new();
+    for row in rows {
+        if let Some(board) = BoardList::board_from_key(&row.key) {
+            let list = BoardList::parse(&row.value).unwrap_or_default();
+            lists.insert(board, StoredList { row, list });
+        }
+    }
+    lists
+}
+
+/// Returns the board names whose keys belong to this member.
+fn own_board_names<'a>(
+    identity: &BoardIdentity<'a>,
+    lists: &BTreeMap<&'a str, StoredList<'a>>,
+) -> BTreeSet<&'a str> {
+    let mut boards: BTreeSet<&str> = lists.keys().copied().collect();
+    boards.insert(identity.board);
+    if let Some(former_name) = identity.former_name {
+        boards.insert(former_name);
+    }
+
+    let member = identity.member.to_string();
+    boards.retain(|&board| match lists.get(board) {
+        Some(stored) if !stored.list.member.is_empty() => stored.list.member == member,
+        // The list was written by version 0.1, or is missing.
+        _ => board == identity.board || identity.former_name == Some(board),
+    });
+    boards
+}
+
+fn report_former_name(identity: &BoardIdentity<'_>, board: &str, plan: &mut RenamePlan) {
+    let own_board = identity.board;
+    if identity.others.contains(board) {
+        plan.warnings.push(format!(
+            "this board was named {board}, but another member has that name now. The commands and \
+             wires under {DEVICES}{board}/ are not moved. Create them again for {own_board}"
+        ));
+    } else {
+        plan.messages.push(format!(
+            "this board was named {board}. Moving the commands and wires of its devices to \
+             {own_board}"
+        ));
+    }
+}
+
+/// Returns the devices of a board that have keys worth moving: a command, a label, a schedule, a
+/// limit, a count, either end of a wire, or a condition that names them.
+fn devices_with_keys(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
+    let mut devices = Vec::new();
+    for row in rows {
+        let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
+        devices.extend(inputs_of(&part, &String::from_utf8_lossy(&row.value)));
+
+        match part {
+            KeyPart::Set
+            | KeyPart::Label
+            | KeyPart::Schedule
+            | KeyPart::Limit
+            | KeyPart::Combine => devices.push(device),
+            KeyPart::Saved if has_count(row) => devices.push(device),
+            KeyPart::Wire(input) => devices.extend([device, input]),
+            _ => {}
+        }
+    }
+
+    devices.into_iter().filter(|device| device.board == board).map(|device| device.name).collect()
+}
+
+/// Returns the unambiguous renames of the devices in a list. Only the devices in `with_keys` get a
+/// message or a warning.
+fn renames_in_list(
+    identity: &BoardIdentity<'_>,
+    board: &str,
+    list: &BoardList,
+    with_keys: &BTreeSet<String>,
+    plan: &mut RenamePlan,
+) -> Renames {
+    let stored = locate_all(list, with_keys);
+    let configured = configured_locations(identity.devices, list);
+    let checksums = argument_checksums(identity.devices);
+    let mut renames = match_devices(&stored, identity.programs, &configured, &checksums);
+
+    for old in ambiguous_names(&renames, &stored, &configured) {
+        let Some(new) = renames.remove(&old) else { continue };
+        if with_keys.contains(&old) {
+            let line = &stored[&old].address;
+            plan.warnings.push(format!(
+                "{line} was renamed from {board}/{old} to {new}, but another line has or had one \
+                 of these names. The commands and wires of {old} are not moved to {new}. Check \
+                 {new} with `solder gpio list`"
+            ));
+        }
+    }
+
+    for (old, new) in &renames {
+        if with_keys.contains(old) {
+            plan.messages.push(format!(
+                "device {old} was renamed to {new}, and keeps its rules and its limit"
+            ));
+        }
+        // `all_names` has every rename. `names` omits old names that another device has taken.
+        plan.all_names.insert(old.clone(), new.clone());
+        if !configured.contains_key(old) {
+            plan.names.insert(old.clone(), new.clone());
+        }
+    }
+    renames
+}
+
+/// Returns the unambiguous renames between two configs of a board that has these lines.
+pub(crate) fn renames_between(
+    old: &BTreeMap<String, DeviceConfig>,
+    new: &BTreeMap<String, DeviceConfig>,
+    lines: Vec<ListedLine>,
+) -> Renames {
+    let list = BoardList { lines, ..BoardList::default() };
+    let before = configured_locations(old, &list);
+    let after = configured_locations(new, &list);
+
+    let mut renames =
+        match_devices(&before, &argument_checksums(old), &after, &argument_checksums(new));
+    for name in ambiguous_names(&renames, &before, &after) {
+        renames.remove(&name);
+    }
+    renames
+}
+
+/// Maps old names to the new names of the same hardware, including ambiguous renames.
+fn match_devices(
+    old: &Locations,
+    old_checksums: &Checksums,
+    new: &Locations,
+    new_checksums: &Checksums,
+) -> Renames {
+    let mut renames = match_by_location(old, new);
+
+    // Devices that share a program differ in its arguments. A name that stays in use keeps its
+    // keys, because arguments are also edited for other reasons.
+    let removed = programs_missing_from(new, old, old_checksums);
+    let added = programs_missing_from(old, new, new_checksums);
+    renames.extend(match_by_location(&removed, &added));
+    renames
+}
+
+fn configured_locations(devices: &BTreeMap<String, DeviceConfig>, list: &BoardList) -> Locations {
+    let mut locations = Locations::new();
+    for (name, device) in devices {
+        let address = line_address(list, &device.line);
+        locations.insert(name.clone(), DeviceLocation { address, is_output: device.is_output() });
+    }
+    locations
+}
+
+/// Returns the programs in `locations` whose names `other` lacks. Each address includes the
+/// checksum of the program's arguments.
+fn programs_missing_from(
+    other: &Locations,
+    locations: &Locations,
+    checksums: &Checksums,
+) -> Locations {
+    let mut programs = Locations::new();
+    for (name, location) in locations {
+        if !other.contains_key(name)
+            && let Some(checksum) = checksums.get(name)
+        {
+            let address = format!("{} {checksum}", location.address);
+            programs.insert(name.clone(), DeviceLocation { address, ..*location });
+        }
+    }
+    programs
+}
+
+/// Maps each stored name to the name that its line has now, if that is a different name.
+fn match_by_location(stored: &Locations, configured: &Locations) -> Renames {
+    let new_names = names_by_location(configured);
+
+    let mut renames = Renames::new();
+    for (location, old) in names_by_location(stored) {
+        if let Some(&new) = new_names.get(location)
+            && new != old
+        {
+            renames.insert(old.to_owned(), new.to_owned());
+        }
+    }
+    renames
+}
+
+/// Indexes devices by line. Omits lines that several devices share, because they identify no
+/// device.
+fn names_by_location(locations: &Locations) -> BTreeMap<&DeviceLocation, &str> {
+    let mut names = BTreeMap::new();
+    for (name, location) in locations {
+        let users = locations.values().filter(|&other| other == location).count();
+        if users == 1 {
+            names.insert(location, name.as_str());
+        }
+    }
+    names
+}
+
+/// Returns the old names in all ambiguous chains of renames.
+///
+/// A chain, such as a -> b -> c, is unambiguous if its first name is no longer in use and its last
+/// name was not in use before. A swap has no first name, so it is never ambiguous.
+fn ambiguous_names(renames: &Renames, stored: &Locations, configured: &Locations) -> Vec<String> {
+    let new_names: BTreeSet<&String> = renames.values().collect();
+    let chain_starts = renames.keys().filter(|name| !new_names.contains(name));
+
+    let mut ambiguous = Vec::new();
+    for first in chain_starts {
+        let mut old_names = Vec::new();
+        let mut last = first;
+        while let Some(next) = renames.get(last) {
+            old_names.push(last.clone());
+            last = next;
+        }
+
+        if configured.contains_key(first) || stored.contains_key(last) {
+            ambiguous.extend(old_names);
+        }
+    }
+    ambiguous
+}

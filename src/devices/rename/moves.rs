@@ -1,0 +1,152 @@
+//! Decides for each key below `devices/` whether a rename keeps it, moves it or deletes it, and
+//! renames the devices in its value.
+//!
+//! A device's key `set` holds its latest command. A *wire* is a rule that lets an input switch an
+//! output. Its key names both devices, so renaming either of them moves it. A *limit* lists the
+//! conditions without which an output stays off.
+//!
+//! `identity.revision` is the newest revision that this board had when it started.
+
+use std::collections::BTreeMap;
+
+use solder_base::types::{Bytes, Revision};
+use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow, rename_in_conditions};
+
+use super::{NameMapping, has_count, is_limit};
+
+/// The rows that remain, indexed by their keys after the move. Each row still has its old key.
+pub(super) type MovedRows<'a> = BTreeMap<Bytes, &'a KeyRow>;
+
+/// Maps a device's current name to the name under which its newest command is stored.
+type NewestCommands = BTreeMap<DeviceName, DeviceName>;
+
+enum KeyFate {
+    Keep,
+    MoveTo(Bytes),
+    Delete,
+}
+
+/// Returns the rows under their new keys. If several rows get the same key, the newest wins.
+/// But the limit of a renamed output beats a limit that a removed output has left behind.
+pub(super) fn move_rows<'a>(mapping: &NameMapping<'_>, rows: &'a [KeyRow]) -> MovedRows<'a> {
+    let commands = mapping.newest_commands(rows);
+
+    let mut moved = MovedRows::new();
+    for row in rows {
+        let key = match mapping.fate_of(row, &commands) {
+            KeyFate::Keep => row.key.clone(),
+            KeyFate::MoveTo(key) => key,
+            KeyFate::Delete => continue,
+        };
+
+        let rank = |row: &KeyRow| {
+            let is_left_behind =
+                is_limit(row) && row.key == key && row.rev.main <= mapping.identity.revision;
+            (!is_left_behind, row.rev)
+        };
+        if moved.get(&key).is_none_or(|other| rank(other) < rank(row)) {
+            moved.insert(key, row);
+        }
+    }
+    moved
+}
+
+impl NameMapping<'_> {
+    /// Returns the rows that get a new key or a new value, each with its key after the move.
+    pub(super) fn changed_rows<'a>(
+        &self,
+        moved: &'a MovedRows<'a>,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a KeyRow)> {
+        let rows = moved.iter().map(|(key, &row)| (key, row));
+        rows.filter(|(key, row)| **key != row.key || self.new_value(row) != row.value)
+    }
+
+    /// Returns a row's value with the current device names in its conditions, if it has any.
+    pub(super) fn new_value(&self, row: &KeyRow) -> Bytes {
+        let rename = |device: &DeviceName| {
+            let current = self.current_name(device, row.rev.main);
+            (current != *device).then_some(current)
+        };
+
+        if let Some((_, part)) = DeviceName::from_key(&row.key)
+            && let Ok(text) = str::from_utf8(&row.value)
+            && let Some(renamed) = rename_in_conditions(&part, text, &rename)
+        {
+            return renamed.into_bytes().into();
+        }
+        row.value.clone()
+    }
+
+    fn newest_commands(&self, rows: &[KeyRow]) -> NewestCommands {
+        let mut commands = Vec::new();
+        for row in rows {
+            if let Some((device, KeyPart::Set)) = DeviceName::from_key(&row.key) {
+                commands.push((row.rev.main, device));
+            }
+        }
+
+        // A device may have commands under several of its names. The newest is inserted last.
+        commands.sort();
+        let mut newest = NewestCommands::new();
+        for (revision, device) in commands {
+            newest.insert(self.current_name(&device, revision), device);
+        }
+        newest
+    }
+
+    fn fate_of(&self, row: &KeyRow, commands: &NewestCommands) -> KeyFate {
+        let Some((device, part)) = DeviceName::from_key(&row.key) else {
+            return if self.is_former_list(&row.key) { KeyFate::Delete } else { KeyFate::Keep };
+        };
+        let current = self.current_name(&device, row.rev.main);
+        let delete_if_renamed = if current == device { KeyFate::Keep } else { KeyFate::Delete };
+
+        match part {
+            KeyPart::Wire(input) => {
+                let input = self.current_name(&input, row.rev.main);
+                KeyFate::MoveTo(current.key(&KeyPart::Wire(input)))
+            }
+            KeyPart::Label | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
+                KeyFate::MoveTo(current.key(&part))
+            }
+            // `saved` is what the board restores after a restart. A pulse counter keeps its total.
+            KeyPart::Saved if has_count(row) => KeyFate::MoveTo(current.key(&part)),
+            // The board restores a renamed output from `set`, or from its own files.
+            KeyPart::Saved => delete_if_renamed,
+            // `reason`, `asked` and `info` describe `set`, so they follow it.
+            KeyPart::Set | KeyPart::Reason | KeyPart::Asked | KeyPart::Info => {
+                match commands.get(&current) {
+                    Some(newest) if *newest == device => KeyFate::MoveTo(current.key(&part)),
+                    Some(_) => KeyFate::Delete,
+                    None => delete_if_renamed,
+                }
+            }
+            KeyPart::State | KeyPart::Press if self.is_configured(&device) => KeyFate::Keep,
+            KeyPart::State | KeyPart::Press => delete_if_renamed,
+        }
+    }
+
+    /// Returns the current name of a device that appears in a key written in `revision`.
+    fn current_name(&self, device: &DeviceName, revision: Revision) -> DeviceName {
+        // The devices of other boards keep their names.
+        let Some(renames) = self.names.get(&*device.board) else { return device.clone() };
+
+        // A key that was written after this board started already uses the current names.
+        if revision > self.identity.revision && self.is_configured(device) {
+            return device.clone();
+        }
+
+        let name = renames.get(&device.name).unwrap_or(&device.name);
+        DeviceName::new(self.identity.board, name)
+    }
+
+    fn is_configured(&self, device: &DeviceName) -> bool {
+        device.board == self.identity.board && self.identity.devices.contains_key(&device.name)
+    }
+
+    /// Returns whether `key` is `devices/<board>` for an earlier name of this board.
+    fn is_former_list(&self, key: &[u8]) -> bool {
+        let Some(board) = BoardList::board_from_key(key) else { return false };
+        self.former_boards().any(|former| former == board)
+    }
+}

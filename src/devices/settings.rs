@@ -1,0 +1,175 @@
+//! The configuration of a board's devices. Devices can be configured only on their own board.
+//!
+//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use solder_device_logic::controller::{CounterSpec, DeviceSpec, Dimming, Role};
+use solder_device_logic::{Bias, LineMode, Location, OutputRules};
+use solder_programs::Program;
+
+use super::hardware::SensorConfig;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeviceSettings {
+    pub chips: GpioBackend,
+    /// Clients on any board may control any free line, using the line's name as the device name.
+    pub allows_free_lines: bool,
+    /// The number of bytes per day that publishing this board's device states may write to the WAL.
+    pub report_bytes_per_day: u64,
+    pub devices: BTreeMap<String, DeviceConfig>,
+    /// The socket of the systemd unit that runs programs. `None`: they are children of this
+    /// process.
+    pub command_socket: Option<PathBuf>,
+    /// The board's geographic position, for schedules that use sunrise or sunset.
+    pub location: Option<Location>,
+    /// Schedules use the clock even if neither NTP nor an RTC confirms it.
+    pub trusts_clock: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum GpioBackend {
+    /// The real lines of this board.
+    #[default]
+    Kernel,
+    /// Lines in memory, for trying things out. Each pair is wired together.
+    Simulated(Vec<(String, String)>),
+}
+
+/// The settings of one `[devices.NAME]` table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeviceConfig {
+    /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is
+    /// its output line if the config names one. For other kinds, it is the text to display instead
+    /// of a line.
+    pub line: String,
+    /// A low voltage is `on`.
+    pub is_active_low: bool,
+    /// The line's pull resistor.
+    pub bias: Bias,
+    /// The startup and safety settings, such as `initial` and `failsafe`. Applies only to outputs.
+    pub rules: OutputRules,
+    pub kind: HardwareKind,
+    /// Set for an input whose pulses are counted.
+    pub counter: Option<CounterSpec>,
+    /// The device's class in Home Assistant.
+    pub class: String,
+}
+
+/// The hardware behind a device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HardwareKind {
+    /// Changes that last for less than this time are ignored.
+    Input(Duration),
+    Output(Drive),
+    /// An LED with this name in `/sys/class/leds`.
+    Led(String),
+    Pwm(Pwm),
+    /// An output that is switched by running a program with the level.
+    Program(Program),
+    /// An on/off output without hardware, for modes such as "holiday".
+    Virtual,
+    Sensor(SensorConfig),
+}
+
+/// A channel of `/sys/class/pwm`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pwm {
+    pub target: PwmTarget,
+    pub period: Duration,
+    /// For a servo, the pulse widths at 0 % and 100 %. With `None`, the level is the duty cycle.
+    pub servo_range: Option<(Duration, Duration)>,
+}
+
+/// How the config selects a PWM channel.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum PwmTarget {
+    #[display("{chip}:{channel}")]
+    Channel { chip: String, channel: u32 },
+    /// The channel that a Raspberry Pi connects to this GPIO line.
+    #[display("GPIO{_0}")]
+    Gpio(u32),
+}
+
+/// The voltages that an output actively drives: both, only low, or only high.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Drive {
+    #[default]
+    PushPull,
+    OpenDrain,
+    OpenSource,
+}
+
+impl DeviceConfig {
+    /// Returns a device with default settings.
+    pub fn new(line: &str, kind: HardwareKind) -> DeviceConfig {
+        DeviceConfig {
+            line: line.to_owned(),
+            is_active_low: false,
+            bias: Bias::AsIs,
+            rules: OutputRules::default(),
+            kind,
+            counter: None,
+            class: String::new(),
+        }
+    }
+
+    /// Returns the device that a command makes of a free line.
+    pub(super) fn free_line(line: &str, mode: LineMode) -> DeviceConfig {
+        match mode {
+            LineMode::Input(bias) => DeviceConfig {
+                bias,
+                ..DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO))
+            },
+            LineMode::Output => DeviceConfig::new(line, HardwareKind::Output(Drive::default())),
+        }
+    }
+
+    /// Describes the device to the controller, which does not know the kinds of hardware.
+    pub(super) fn spec(&self) -> DeviceSpec {
+        let role = match self.kind.clone() {
+            HardwareKind::Input(_) => match &self.counter {
+                Some(counter) => Role::Counter(counter.clone()),
+                None => Role::Input(self.bias),
+            },
+            HardwareKind::Output(_)
+            | HardwareKind::Led(_)
+            | HardwareKind::Pwm(_)
+            | HardwareKind::Virtual => Role::Output(self.rules.clone()),
+            HardwareKind::Program(_) => Role::Program(self.rules.clone()),
+            HardwareKind::Sensor(sensor) => Role::Sensor(sensor.spec()),
+        };
+
+        let dimming = match self.kind {
+            HardwareKind::Input(_) | HardwareKind::Output(_) | HardwareKind::Virtual => {
+                Dimming::Unsupported
+            }
+            HardwareKind::Pwm(_) => Dimming::Supported,
+            HardwareKind::Led(_) | HardwareKind::Program(_) | HardwareKind::Sensor(_) => {
+                Dimming::Unknown
+            }
+        };
+
+        DeviceSpec { line: self.line.clone(), role, dimming, class: self.class.clone() }
+    }
+
+    /// Returns the unit of a sensor or a counter. It is empty for other devices.
+    pub fn unit(&self) -> &str {
+        match (&self.kind, &self.counter) {
+            (HardwareKind::Sensor(sensor), _) => &sensor.unit,
+            (_, Some(counter)) => &counter.unit,
+            _ => "",
+        }
+    }
+
+    pub fn is_output(&self) -> bool {
+        !matches!(self.kind, HardwareKind::Input(_) | HardwareKind::Sensor(_))
+    }
+
+    /// Tells whether the device uses a line of a GPIO chip.
+    pub fn has_line(&self) -> bool {
+        matches!(self.kind, HardwareKind::Input(_) | HardwareKind::Output(_))
+    }
+}

@@ -1,0 +1,359 @@
+//! The two files that hold the state of outputs. `solder_device_logic::controller::saved`
+//! explains when they are written.
+//!
+//! `devices.toml` in the data directory is synced. It exists only while the board has state that
+//! the cluster lacks:
+//!
+//! ```toml
+//! format = 1
+//! [outputs.lamp]
+//! millionths = 1000000    # on
+//! seen = 17               # the revision of the last command that has a result
+//! version = 4             # increases with each change
+//! ```
+//!
+//! `devices.live` is one line of JSON with all outputs. It is in systemd's `RUNTIME_DIRECTORY` if
+//! there is one, and otherwise in the data directory. It is overwritten in place and never synced,
+//! so it is valid only until the machine reboots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+
+use rustix::process::geteuid;
+use serde::{Deserialize, Serialize};
+use solder_base::system::write_atomic;
+use solder_cluster::board::file::{self, FileError};
+use solder_device_logic::controller::{LeftOnOutputs, SavedOutputs};
+
+use super::markers::Marker;
+
+const DURABLE_FILE: &str = "devices.toml";
+const FORMAT_VERSION: u32 = 1;
+const LIVE_FILE: &str = "devices.live";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+
+/// A failure to read or write `devices.toml`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StateFileError {
+    #[error(transparent)]
+    Read(#[from] FileError),
+    /// `message` comes from the TOML parser.
+    #[error("{path} is damaged: {message}")]
+    Damaged { path: PathBuf, message: String },
+    #[error("{path} was written by a newer version of Solder")]
+    NewerFormat { path: PathBuf },
+    #[error("cannot write {path}: {error}")]
+    Write { path: PathBuf, error: io::Error },
+}
+
+/// The content of `devices.toml`.
+#[derive(Serialize, Deserialize)]
+struct DurableFile {
+    format: u32,
+    #[serde(default)]
+    outputs: SavedOutputs,
+}
+
+/// The content of `devices.live`.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct LiveFile {
+    /// The kernel's ID of the boot in which the file was written.
+    boot: String,
+    /// The ID of the member that wrote the file. Another member does not restore its outputs.
+    member: String,
+    /// The server has stopped, and all outputs that need it are at their safe level.
+    /// `systemd/gpio.conf` reads this field too.
+    pub(super) is_safe: bool,
+    /// The outputs whose driver had failed when the server stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) failed: Vec<String>,
+    pub(super) outputs: SavedOutputs,
+}
+
+impl LiveFile {
+    fn to_line(&self) -> String {
+        serde_json::to_string(self).expect("strings and numbers always serialize") + "\n"
+    }
+}
+
+/// The state of the outputs, as read from both files at startup.
+pub(super) struct RestoredOutputs {
+    /// The newest state of each output, under its current name.
+    pub(super) newest: SavedOutputs,
+    /// The content of `devices.toml`.
+    pub(super) durable: SavedOutputs,
+    /// The outputs whose programs have not confirmed "off".
+    pub(super) left_on: BTreeSet<String>,
+}
+
+/// Reads and writes both files. All methods block.
+#[derive(Clone)]
+pub(super) struct StateFiles {
+    data_dir: PathBuf,
+    live_path: PathBuf,
+    boot: String,
+    member: String,
+}
+
+impl StateFiles {
+    pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
+        // This process may have inherited the variable from another service that has started it.
+        let live_dir = match env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from) {
+            Some(runtime_dir) if runtime_dir.ends_with("solder") => runtime_dir,
+            _ => data_dir.to_owned(),
+        };
+        let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
+
+        StateFiles {
+            data_dir: data_dir.to_owned(),
+            live_path: live_dir.join(LIVE_FILE),
+            boot: boot_id.trim().to_owned(),
+            member: member.to_owned(),
+        }
+    }
+
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    /// Reads both files. `renamed` maps the old names of outputs to their current names.
+    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> RestoredOutputs {
+        let durable = self.read_durable().unwrap_or_else(|error| {
+            log::warn!("{error}. Outputs start with the state stored in the cluster");
+            SavedOutputs::new()
+        });
+        let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
+
+        let mut newest = SavedOutputs::new();
+        for (name, saved) in durable.clone().into_iter().chain(live.outputs) {
+            let name = renamed.get(&name).cloned().unwrap_or(name);
+            if newest.get(&name).is_none_or(|other| other.version <= saved.version) {
+                newest.insert(name, saved);
+            }
+        }
+        RestoredOutputs { newest, durable, left_on: Marker::all_left_on(&self.data_dir) }
+    }
+
+    fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {
+        let path = self.data_dir.join(DURABLE_FILE);
+        let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else {
+            return Ok(SavedOutputs::new());
+        };
+
+        let durable: DurableFile = toml::from_str(&text).map_err(|error| {
+            StateFileError::Damaged { path: path.clone(), message: error.message().to_owned() }
+        })?;
+        if durable.format != FORMAT_VERSION {
+            return Err(StateFileError::NewerFormat { path });
+        }
+        Ok(durable.outputs)
+    }
+
+    /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
+    pub(super) fn read_live(&self) -> Option<LiveFile> {
+        let text = fs::read_to_string(&self.live_path).ok()?;
+        let first_line = text.lines().next()?;
+        let live: LiveFile = serde_json::from_str(first_line).ok()?;
+
+        if live.boot.is_empty() || live.boot != self.boot {
+            return None;
+        }
+        Some(live)
+    }
+
+    /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty
+    /// `durable` deletes that file. Only errors of `devices.toml` are returned.
+    pub(super) fn write(
+        &self,
+        all: SavedOutputs,
+        durable: Option<SavedOutputs>,
+        left_on: &LeftOnOutputs,
+    ) -> Result<(), StateFileError> {
+        let live = LiveFile { outputs: all, ..self.empty_live() };
+        self.write_live(&live, !live.outputs.is_empty());
+        self.mark_left_on(left_on);
+        self.mark_timed_outputs(&live.outputs);
+
+        let Some(outputs) = durable else { return Ok(()) };
+        let path = self.data_dir.join(DURABLE_FILE);
+        write_durable(&path, outputs).map_err(|error| StateFileError::Write { path, error })
+    }
+
+    /// Records that a server controls the outputs, so that they are not safe if it crashes.
+    pub(super) fn mark_running(&self) {
+        if let Some(live) = self.read_live() {
+            self.write_live(&LiveFile { is_safe: false, ..live }, true);
+        }
+    }
+
+    /// Creates `devices.live` unless it exists, before a reload adds the first output.
+    pub(super) fn create_live(&self) {
+        // Appending cannot overwrite the first line of a concurrent `write`.
+        let file =
+            OpenOptions::new().append(true).create_new(true).mode(0o600).open(&self.live_path);
+
+        // If this fails, so does the next `write`, which logs the error.
+        if let Ok(mut file) = file {
+            let _ = file.write_all(self.empty_live().to_line().as_bytes());
+        }
+    }
+
+    /// Records the outputs that have failed. If there are none, `solder fail-safe` has nothing to
+    /// do.
+    pub(super) fn mark_stopped(&self, failed: Vec<String>) {
+        if let Some(live) = self.read_live() {
+            self.write_live(&LiveFile { is_safe: failed.is_empty(), failed, ..live }, true);
+        }
+    }
+
+    /// Records that all outputs are safe, even if no server has written the file since the boot.
+    pub(super) fn mark_safe(&self) {
+        // The server could not write to a file that `sudo solder fail-safe` has created.
+        let dir = self.live_path.parent().and_then(|dir| fs::metadata(dir).ok());
+        let owns_dir = dir.is_some_and(|dir| dir.uid() == geteuid().as_raw());
+        if !owns_dir {
+            return;
+        }
+
+        let live = self.read_live().unwrap_or_else(|| self.empty_live());
+        self.write_live(&LiveFile { is_safe: true, ..live }, true);
+    }
+
+    /// Updates the markers (durable empty files) that tell after a power cut which outputs were
+    /// `timed`: a deadline or an automation was going to switch them off.
+    fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
+        for (name, saved) in outputs {
+            // An output that is off keeps the marker of its last run.
+            if !saved.timed && !saved.level().is_on() {
+                continue;
+            }
+
+            if let Err(error) = Marker::timed(&self.data_dir, name).set(saved.timed) {
+                static LOGGED: Once = Once::new();
+                LOGGED
+                    .call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+            }
+        }
+    }
+
+    /// Updates the markers of the outputs whose programs have not confirmed "off".
+    fn mark_left_on(&self, outputs: &LeftOnOutputs) {
+        for (name, &is_left_on) in outputs {
+            if let Err(error) = Marker::left_on(&self.data_dir, name).set(is_left_on) {
+                static LOGGED: Once = Once::new();
+                LOGGED.call_once(|| log::warn!("cannot record whether {name} may be on: {error}"));
+            }
+        }
+    }
+
+    fn empty_live(&self) -> LiveFile {
+        LiveFile { boot: self.boot.clone(), member: self.member.clone(), ..LiveFile::default() }
+    }
+
+    /// Writes `devices.live`. Creates the file only if it `is_needed`.
+    fn write_live(&self, live: &LiveFile, is_needed: bool) {
+        let line = live.to_line();
+
+        // Truncating or renaming would make ext4 flush the file. Bytes after the first line are
+        // ignored.
+        let file = OpenOptions::new()
+            .write(true)
+            .create(is_needed)
+            .truncate(false)
+            .mode(0o600)
+            .open(&self.live_path);
+        let result = file.and_then(|mut file| file.write_all(line.as_bytes()));
+
+        if is_needed && let Err(error) = result {
+            static LOGGED: Once = Once::new();
+            let path = self.live_path.display();
+            LOGGED.call_once(|| {
+                log::warn!("cannot write {path}: {error}. After a crash, timed outputs may stay on")
+            });
+
+            // An outdated file would hide a running deadline.
+            let _ = fs::remove_file(&self.live_path);
+        }
+    }
+}
+
+/// Replaces `devices.toml`, or deletes it if there are no outputs.
+fn write_durable(path: &Path, outputs: SavedOutputs) -> io::Result<()> {
+    if outputs.is_empty() {
+        if path.exists() {
+            fs::remove_file(path)?;
+        }
+        return Ok(());
+    }
+
+    let file = DurableFile { format: FORMAT_VERSION, outputs };
+    let text = toml::to_string(&file).map_err(io::Error::other)?;
+    write_atomic(path, &text)
+}
+
+#[cfg(test)]
+mod tests {
+    use solder_device_logic::controller::SavedState;
+
+    use super::*;
+
+    fn lamp(version: u64) -> SavedOutputs {
+        let wires = [("hall/switch".to_owned(), true)].into();
+        let state = SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() };
+        [("lamp".to_owned(), state)].into()
+    }
+
+    fn read_durable_text(text: &str) -> Result<SavedOutputs, StateFileError> {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
+        StateFiles::new(dir.path(), "a").read_durable()
+    }
+
+    #[test]
+    fn reads_the_newest_valid_state() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let files = StateFiles::new(dir.path(), "a");
+        let no_renames = BTreeMap::new();
+
+        files.write(lamp(1000), Some(lamp(3)), &LeftOnOutputs::new()).expect("free space");
+        files.write(lamp(4), None, &LeftOnOutputs::new()).expect("free space");
+
+        let restored = files.read(&no_renames);
+        assert_eq!(restored.newest, lamp(4));
+        assert_eq!(restored.durable, lamp(3));
+
+        let rebooted = StateFiles { boot: "after a reboot".into(), ..files.clone() };
+        assert_eq!(rebooted.read(&no_renames).newest, lamp(3));
+
+        let other_member = StateFiles::new(dir.path(), "another member");
+        assert_eq!(other_member.read(&no_renames).newest, lamp(3));
+
+        files.write(lamp(4), Some(SavedOutputs::new()), &LeftOnOutputs::new()).expect("free space");
+        assert!(!dir.path().join(DURABLE_FILE).exists());
+    }
+
+    #[test]
+    fn reads_the_file_of_an_older_version() {
+        let text = "format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n";
+
+        let outputs = read_durable_text(text).expect("format 1");
+
+        let expected = SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() };
+        assert_eq!(outputs["lamp"], expected);
+    }
+
+    #[test]
+    fn errors_name_the_file() {
+        for (text, expected) in
+            [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
+        {
+            let error = read_durable_text(text).unwrap_err().to_string();
+            assert!(error.contains(DURABLE_FILE) && error.contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Reads the keys that the controller needs, and starts a watch at the same revision.
+//!
+//! The *controller* is the state machine that decides what this board's devices do. It needs the
+//! keys of those devices, and the *reports* (the key `info`) of the other boards' devices that
+//! switch them. A board's *list* is the key `devices/<board>`, which also identifies its author.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::logging::RateLimit;
+use solder_base::types::{Backoff, Error, KeyRange, scaled_timeout};
+use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
+use solder_cluster::member::{Cluster, StartedMember};
+use solder_device_logic::controller::{is_relevant, remote_inputs_of};
+use solder_device_logic::{BoardList, KeyPart, KeyRow};
+use solder_raft_store::store::RevRecord;
+
+use super::key_migration::KeyMigration;
+use super::key_reader::{KeyReader, KeyWatch};
+
+/// Failures are normal during an election, or while a board copies the store. They are logged once
+/// they last this long.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// The keys at one revision, and a watch for all later changes.
+pub(super) struct KeySnapshot {
+    pub(super) rows: Vec<KeyRow>,
+    pub(super) watch: KeyWatch,
+}
+
+/// Converts a record of the store for the controller and the registry.
+pub(super) fn key_row(record: RevRecord) -> KeyRow {
+    let RevRecord { rev, key, value, lease, tombstone, .. } = record;
+    KeyRow { rev, key, value, lease, tombstone }
+}
+
+/// Reads a snapshot. Retries until it succeeds.
+pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+    let mut warnings =
+        RateLimit::backing_off().not_before(Instant::now() + scaled_timeout(WARN_AFTER));
+
+    loop {
+        // Wait until this board receives the cluster's changes.
+        cluster.wait_current(true).await;
+        let was_stuck = migration.is_stuck();
+        let error = match read(&cluster, &migration).await {
+            Ok(snapshot) => {
+                cluster.clear(DEVICES_NOT_RUNNING);
+                return snapshot;
+            }
+            Err(error) => error,
+        };
+
+        // A rename is stuck if it moves a limit and is too large for one transaction. That does not
+        // resolve itself, so its first warning is not delayed.
+        let became_stuck = migration.is_stuck() && !was_stuck;
+        let warning_permit = warnings.try_acquire_for(error.clone(), Instant::now());
+        if warning_permit.is_some() || became_stuck {
+            let details = format!(
+                "remote commands and wires do not work, because Solder cannot read their keys: \
+                 {error}"
+            );
+            let fix = if migration.is_stuck() {
+                "undo the rename of this board or its devices. Their keys include a limit, and are \
+                 too many or too long to move"
+            } else {
+                "Solder keeps retrying. Check this board's other conditions"
+            };
+            cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
+        }
+
+        Timer::after(backoff.next_pause()).await;
+    }
+}
+
+/// Reads this board's keys at the latest revision, and at the same revision the reports of the
+/// other boards' devices that its automations read. Keys of renamed devices are moved first.
+async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
+    // Until this member is listed as started, other boards would take its reports for reports from
+    // a backup (see `has_orphaned_reports`).
+    cluster.wait_listed_as_started().await;
+    migration.finish(cluster).await?;
+    cluster.read_barrier().await?;
+
+    let board = cluster.name();
+    let mut reader = KeyReader::for_devices(cluster, migration.device_names());
+    let records = reader.read_all(|key| is_relevant(&board, key)).await?;
+    let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
+
+    for input in remote_inputs_of(&board, &rows) {
+        if has_orphaned_reports(cluster, &input.board, &mut reader).await? {
+            continue;
+        }
+        let report = KeyRange::single(input.key(&KeyPart::Info));
+        let records = reader.read(report, |_| true).await?;
+        rows.extend(records.into_iter().map(key_row));
+    }
+
+    let watch = reader.watch()?;
+    Ok(KeySnapshot { rows, watch })
+}
+
+/// Returns whether no current member wrote the reports of `board`. A restore brings back the
+/// reports of all boards until their leases expire, and those old readings must not switch an
+/// output.
+async fn has_orphaned_reports(
+    cluster: &Cluster,
+    board: &str,
+    reader: &mut KeyReader,
+) -> Result<bool, Error> {
+    let list_key = KeyRange::single(BoardList::key(board));
+    let rows = reader.read(list_key, |_| true).await?;
+    let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else {
+        return Ok(false);
+    };
+
+    let has_author = cluster.started_members().iter().any(|member| is_author(member, board, &list));
+    Ok(!has_author)
+}
+
+/// Returns whether `member` wrote the list of `board`. An incarnation is the random ID of a data
+/// directory. Older versions identify themselves less precisely.
+fn is_author(member: &StartedMember, board: &str, list: &BoardList) -> bool {
+    if !list.incarnation.is_empty() {
+        list.incarnation == format!("{:x}", member.incarnation)
+    } else if !list.member.is_empty() {
+        list.member == member.id.to_string()
+    } else {
+        member.name == board
+    }
+}

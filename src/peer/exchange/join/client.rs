@@ -1,0 +1,230 @@
+//! The client side of the join protocol, run by the board that wants to join.
+//!
+//! 1. Connect with TLS, and check the member's CA against the fingerprint in the invite URL.
+//! 2. Exchange *greetings*, the first message of every peer connection.
+//! 3. Exchange *proofs* that both sides know the URL's secret (see `join_proof`).
+//! 4. Send the request, and receive the member's decision.
+
+use std::io;
+use std::net::{IpAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_io::Async;
+use futures_lite::future;
+use futures_lite::io::AsyncWriteExt;
+use smol::lock::Semaphore;
+use solder_base::input::Url;
+use solder_base::tls::sha256;
+
+use super::error::Cause;
+use super::{JoinCredentials, JoinError};
+use crate::link::{greet_anonymously, read_frame, tcp, write_frame};
+use crate::protocol::join_proof::{self, JoinVerifier, Role};
+use crate::protocol::{
+    Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX,
+    MEMBER_LIST_BYTES_MAX, ProofRejection, Purpose, compat, with_timeout,
+};
+use crate::tls::handshake::HandshakeThread;
+use crate::tls::{PeerStream, PeerTlsError, verifier};
+
+/// The connect timeout, excluding name resolution.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout for the TLS handshake, including verification of the member's certificate.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Text from an unauthenticated peer is cut to this length, so that it cannot flood the log.
+const UNTRUSTED_CHARS_MAX: usize = 300;
+
+/// Connects to members and sends join requests. It owns a thread, and is usually short-lived.
+pub struct JoinClient {
+    thread: HandshakeThread,
+    /// Limits the number of concurrent host name lookups.
+    lookups: Arc<Semaphore>,
+}
+
+/// A connection on which nothing was sent yet.
+pub struct JoinConnection {
+    url: Url,
+    socket: Async<TcpStream>,
+}
+
+impl JoinConnection {
+    /// The local address from which this board reaches the member.
+    pub fn local_ip(&self) -> Option<IpAddr> {
+        let address = self.socket.get_ref().local_addr().ok()?;
+        Some(address.ip().to_canonical())
+    }
+}
+
+impl JoinClient {
+    /// Fails if the handshake thread cannot be started.
+    pub fn new() -> Result<JoinClient, PeerTlsError> {
+        // The argument is the thread's background task, which this client does not need.
+        let thread = HandshakeThread::start(future::pending())?;
+        Ok(JoinClient { thread, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
+    }
+
+    /// Opens a TCP connection. This can take a few seconds, or longer if name resolution is slow.
+    pub async fn connect(&self, url: &Url) -> Result<JoinConnection, JoinError> {
+        if !url.is_tls {
+            return Err(JoinError { url: url.clone(), cause: Cause::NeedsHttps });
+        }
+
+        let unreachable = |error| JoinError { url: url.clone(), cause: Cause::Connect(error) };
+        let addresses = tcp::resolve(&self.lookups, url).await.map_err(unreachable)?;
+        // Here `HANDSHAKE_TIMEOUT` limits how long sent data may stay unacknowledged.
+        let connecting = tcp::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
+        let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
+        Ok(JoinConnection { url: url.clone(), socket })
+    }
+
+    /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout`
+    /// should be at least that.
+    pub async fn join(
+        &self,
+        connection: JoinConnection,
+        credentials: &JoinCredentials,
+        request: &JoinRequest,
+        timeout: Duration,
+    ) -> Result<JoinResponse, JoinError> {
+        let JoinConnection { url, socket } = connection;
+        let attempt = JoinAttempt { url: &url, credentials };
+
+        match with_timeout(timeout, attempt.run(self, socket, request)).await {
+            Some(Ok(response)) => Ok(response),
+            Some(Err(cause)) => Err(JoinError { url, cause }),
+            None => Err(JoinError { url, cause: Cause::NoResponse(timeout) }),
+        }
+    }
+}
+
+/// Runs a step of connecting, and reports a timeout as an I/O error.
+async fn connect_within<T>(
+    timeout: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    match with_timeout(timeout, work).await {
+        Some(result) => result,
+        None => {
+            let message = format!("connection timed out after {timeout:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, message))
+        }
+    }
+}
+
+/// One join attempt: the member's URL and the credentials.
+struct JoinAttempt<'a> {
+    url: &'a Url,
+    credentials: &'a JoinCredentials,
+}
+
+impl JoinAttempt<'_> {
+    async fn run(
+        &self,
+        client: &JoinClient,
+        socket: Async<TcpStream>,
+        request: &JoinRequest,
+    ) -> Result<JoinResponse, Cause> {
+        let mut stream = self.handshake(client, socket).await?;
+        greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
+        if let Some(response) = self.exchange_proofs(&mut stream).await? {
+            return Ok(response);
+        }
+
+        self.send(&mut stream, JoinFrame::Request(request.clone())).await?;
+        let response = match self.receive(&mut stream, MEMBER_LIST_BYTES_MAX).await? {
+            JoinFrame::Answer(response) => response,
+            other => return Err(self.unexpected_frame(&other)),
+        };
+
+        // The CA must match the URL's fingerprint, even though the member has proven that it knows
+        // the secret.
+        if let JoinResponse::Welcome { ca, .. } = &response
+            && let Some(fingerprint) = &self.credentials.ca_fingerprint
+            && **fingerprint != sha256(ca)
+        {
+            return Err(Cause::WrongCa);
+        }
+
+        // The response has arrived, so errors while closing do not matter.
+        let _ = stream.close().await;
+        Ok(response)
+    }
+
+    /// Starts TLS without a certificate, because this board has none yet.
+    async fn handshake(
+        &self,
+        client: &JoinClient,
+        socket: Async<TcpStream>,
+    ) -> Result<PeerStream, Cause> {
+        let config = verifier::anonymous_client_config(self.credentials.ca_fingerprint.clone());
+        let handshake = client.thread.connect(socket, Arc::new(config));
+
+        match connect_within(HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(stream) => Ok(stream),
+            Err(error) if verifier::is_certificate_error(&error) => Err(Cause::WrongCa),
+            Err(error) => Err(Cause::Io(error)),
+        }
+    }
+
+    /// Exchanges proofs of the secret. Returns `Some` if the member cannot admit boards right now.
+    async fn exchange_proofs(
+        &self,
+        stream: &mut PeerStream,
+    ) -> Result<Option<JoinResponse>, Cause> {
+        let JoinCredentials { token, secret, .. } = self.credentials;
+        let secret = secret.expose();
+        // Keying material of this TLS session. It makes a proof useless on any other connection.
+        let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
+
+        // `key` is the HMAC key for the member's proof. A member that did not agree to signatures
+        // in the TLS handshake expects an HMAC from this board too.
+        let (our_proof, key) = if stream.joins_by_signature() {
+            let signature = join_proof::sign(secret, token, &exporter);
+            let public_key = JoinVerifier::Secret(*secret).public_key();
+            (signature, public_key.to_vec())
+        } else {
+            compat::hmac_join_proof(secret, token, &exporter)
+        };
+        self.send(stream, JoinFrame::Proof { token: token.clone(), mac: our_proof }).await?;
+
+        match self.receive(stream, JOIN_BYTES_MAX).await? {
+            JoinFrame::Proof { mac, .. } => {
+                let is_valid = join_proof::verify_mac(&key, Role::Member, token, &exporter, &mac);
+                if is_valid { Ok(None) } else { Err(Cause::InvalidMemberProof) }
+            }
+            JoinFrame::Refused { reason, why } => {
+                let why = sanitize(&why);
+                match reason {
+                    ProofRejection::Later => Ok(Some(JoinResponse::Later { why })),
+                    ProofRejection::Token => Err(Cause::TokenRejected(why)),
+                    ProofRejection::Secret => Err(Cause::SecretRejected(why)),
+                }
+            }
+            other => Err(self.unexpected_frame(&other)),
+        }
+    }
+
+    async fn send(&self, stream: &mut PeerStream, frame: JoinFrame) -> io::Result<()> {
+        write_frame(stream, &Frame::Join(Box::new(frame)), JOIN_BYTES_MAX).await
+    }
+
+    async fn receive(&self, stream: &mut PeerStream, bytes_max: u32) -> Result<JoinFrame, Cause> {
+        match read_frame(stream, bytes_max).await? {
+            Frame::Join(frame) => Ok(*frame),
+            _ => Err(Cause::NotJoinMessage),
+        }
+    }
+
+    fn unexpected_frame(&self, frame: &JoinFrame) -> Cause {
+        log::debug!("{}: unexpected frame: {frame:?}", self.url);
+        Cause::UnexpectedMessage
+    }
+}
+
+/// Makes text from an unauthenticated peer safe to print.
+fn sanitize(text: &str) -> String {
+    text.chars().take(UNTRUSTED_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

@@ -1,0 +1,130 @@
+//! Requests the member list from a board. The requester does not have to be a member.
+//!
+//! ```text
+//!   client  greeting with purpose member list; cluster, from and to are 0
+//!   server  greeting, which may be a refusal
+//!   server  frame: MemberList
+//!   both close
+//! ```
+//!
+//! The client needs no cluster or member ID. With TLS it needs a certificate that the server
+//! trusts, like any connection. The response is the server's local view, which may be stale, or
+//! empty if the server is still joining.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use smol::lock::Semaphore;
+use solder_base::input::Url;
+use solder_base::tls::Clock;
+
+use super::error::{AttemptError, ExchangeError};
+use crate::link::{Shared, greet_anonymously, read_frame, tcp};
+use crate::protocol::{
+    Frame, Greeting, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
+    greeting_check, with_timeout,
+};
+use crate::tls::{Handshaker, PeerStream, PeerTlsError, Tls, handshake, stream};
+
+/// A client that requests member lists. It owns a thread if peers use TLS, and is usually
+/// short-lived.
+pub struct MemberListClient {
+    tls: Option<Handshaker>,
+    lookups: Arc<Semaphore>,
+}
+
+impl MemberListClient {
+    pub fn new(
+        tls: Option<Tls>,
+        wall_clock: fn() -> SystemTime,
+    ) -> Result<MemberListClient, PeerTlsError> {
+        let tls = tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()?;
+        Ok(MemberListClient { tls, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) })
+    }
+
+    /// Tries a board's URLs in turn until one responds. `timeout` applies to each URL and excludes
+    /// name resolution. The error lists the failure of each URL.
+    pub async fn fetch(
+        &self,
+        urls: &[Url],
+        timeout: Duration,
+    ) -> Result<MemberList, ExchangeError> {
+        let (_greeting, members) = self.probe(urls, timeout).await?;
+        Ok(members)
+    }
+
+    /// Like `fetch`, but also returns the board's greeting, which has its last log entry and
+    /// whether it has a leader.
+    pub async fn probe(
+        &self,
+        urls: &[Url],
+        timeout: Duration,
+    ) -> Result<(Greeting, MemberList), ExchangeError> {
+        let mut errors = Vec::new();
+        for url in urls {
+            let addresses = tcp::resolve(&self.lookups, url).await;
+            match with_timeout(timeout, self.fetch_from(url, addresses, timeout)).await {
+                Some(Ok(response)) => return Ok(response),
+                Some(Err(error)) => errors.push(error),
+                None => errors.push(AttemptError::NoResponse { url: url.clone(), timeout }),
+            }
+        }
+
+        Err(ExchangeError(errors))
+    }
+
+    /// Resolves the URL's host.
+    pub async fn resolve(&self, url: &Url) -> Result<Vec<SocketAddr>, ExchangeError> {
+        tcp::resolve(&self.lookups, url)
+            .await
+            .map_err(|error| ExchangeError(vec![AttemptError::io(url, error)]))
+    }
+
+    async fn fetch_from(
+        &self,
+        url: &Url,
+        addresses: io::Result<Vec<SocketAddr>>,
+        timeout: Duration,
+    ) -> Result<(Greeting, MemberList), AttemptError> {
+        let failed = |error| AttemptError::io(url, error);
+        let addresses = addresses.map_err(failed)?;
+        let socket = tcp::connect_tcp(&addresses, timeout).await.map_err(failed)?;
+        let mut stream =
+            handshake::upgrade(self.tls.as_ref(), socket, url).await.map_err(failed)?;
+
+        let response = greet_anonymously(&mut stream, Purpose::MemberList).await.map_err(failed)?;
+        let greeting =
+            response.map_err(|refusal| AttemptError::Refused { url: url.clone(), refusal })?;
+
+        match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(failed)? {
+            Frame::MemberList(members) => Ok((greeting, members)),
+            _ => Err(AttemptError::NotMemberList { url: url.clone() }),
+        }
+    }
+}
+
+/// Serves a request for the member list. The client may read arbitrarily slowly, so the caller must
+/// apply a timeout.
+pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
+    let mut ours = shared.greeting(theirs.from, Purpose::MemberList, None);
+    ours.refusal = if shared.has_certificate(&stream) {
+        greeting_check::check_anonymous(&ours, theirs)
+    } else {
+        Some(PeerRejection::NoCertificate)
+    };
+
+    let mut response = ours.encode().to_vec();
+    if ours.refusal.is_none() {
+        let frame = Frame::MemberList(shared.member_list());
+        let bytes_max = theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX);
+        if let Err(error) = frame.encode(&mut response, bytes_max) {
+            let message = format!("cannot send the member list to another board: {error}");
+            shared.warn_throttled(&message);
+            return;
+        }
+    }
+
+    stream::send_and_close(stream, &response).await;
+}

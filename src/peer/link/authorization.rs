@@ -1,0 +1,96 @@
+//! Authenticates the board at the other end of a connection, and decides what it may do.
+//!
+//! These methods compare the board's certificate and its *greeting*, the first message on the
+//! connection, with the member table. A *guest* is a caller from this cluster that the table does
+//! not list, such as a new leader that this board has not learned of yet.
+//!
+//! Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no
+//! configured certificate files. The member table then lists the hash of each member's key.
+
+use std::rc::Rc;
+
+use solder_base::types::NodeId;
+
+use super::{Peer, Shared};
+use crate::protocol::greeting_check::{self, CallerInfo};
+use crate::protocol::{Greeting, PeerRejection, Purpose};
+use crate::tls::PeerStream;
+
+impl Shared {
+    /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept
+    /// it.
+    pub(crate) fn check_caller(
+        &self,
+        theirs: &Greeting,
+        stream: &PeerStream,
+    ) -> Option<PeerRejection> {
+        let peers = self.peers.borrow();
+        let peer = peers.get(&theirs.from);
+        let guests = peers.values().filter(|peer| peer.is_guest.get()).count();
+        let caller = CallerInfo {
+            is_known: peer.is_some(),
+            incarnation: peer.map_or(0, |peer| peer.incarnation.get()),
+            key_matches: self.key_matches(theirs.from, stream),
+            has_certificate: self.has_certificate(stream),
+            removed: &self.table.removed.borrow(),
+            accepts_guests: self.table.accepts_guests.get(),
+            has_guest_slot: guests < self.limits.guests_max,
+        };
+
+        let ours = self.greeting(theirs.from, theirs.purpose, None);
+        greeting_check::check_incoming(&ours, theirs, &caller)
+    }
+
+    /// Authorizes a request for a certificate or for the CA key. The member must have presented the
+    /// key that the member table lists for it. Only voters get the CA key. Returns the reason for a
+    /// rejection, or `None` to allow the request. `has_ca_key` says whether this board holds the CA
+    /// key.
+    pub(crate) fn authorize_ca_request(
+        &self,
+        theirs: &Greeting,
+        stream: &PeerStream,
+        has_ca_key: bool,
+    ) -> Option<PeerRejection> {
+        if let Some(refusal) = self.check_caller(theirs, stream) {
+            return Some(refusal);
+        }
+        let Some(member) = self.listed_member(theirs.from) else {
+            return Some(PeerRejection::NotMember);
+        };
+
+        if !member.has_key() {
+            Some(PeerRejection::WrongKey)
+        } else if theirs.purpose == Purpose::CaKey && !member.is_voter.get() {
+            Some(PeerRejection::NotVoter)
+        } else if !has_ca_key {
+            Some(PeerRejection::NoCaKey)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the stream presented the key that the member table lists for `id`. If no key is
+    /// listed and boards are identified by keys, the certificate must have been issued for `id`.
+    pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
+        match self.listed_member(id) {
+            Some(member) if member.has_key() => member.key_matches(stream.peer_keys()),
+            _ => self.key_dir().is_none() || stream.has_certificate_for(id),
+        }
+    }
+
+    /// Whether the stream is authenticated as member `id`, as far as this board can check.
+    pub(crate) fn is_authenticated_as(&self, id: NodeId, stream: &PeerStream) -> bool {
+        self.has_certificate(stream) && self.key_matches(id, stream)
+    }
+
+    /// Whether the stream presented a certificate or needs none. If boards are identified by keys,
+    /// a connection without a certificate may only join.
+    pub(crate) fn has_certificate(&self, stream: &PeerStream) -> bool {
+        stream.peer_keys().is_some() || self.key_dir().is_none()
+    }
+
+    /// Returns the peer with this ID, unless it is a guest.
+    fn listed_member(&self, id: NodeId) -> Option<Rc<Peer>> {
+        self.peer(id).filter(|peer| !peer.is_guest.get())
+    }
+}

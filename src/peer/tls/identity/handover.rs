@@ -1,0 +1,193 @@
+//! Key handovers, which let a member with a renewed key authenticate to peers that know only an
+//! older key.
+//!
+//! ```text
+//!   member.crt   signed by the CA:  key 3 belongs to member 7
+//!                signed by key 2:   my successor is key 3
+//!                signed by key 1:   my successor is key 2
+//! ```
+//!
+//! A handover is a certificate that is self-signed by the older key. Its only name is the hash of
+//! the newer key in hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. In each handshake,
+//! the handovers follow the member's certificate, newest first.
+//!
+//! - A peer whose table lists an older key accepts the newer key. Once its table lists the newer
+//!   key, it rejects the older one. So a member can connect to all peers after a renewal, whether
+//!   or not they have learned of it.
+//! - Only the older key can sign a handover. If the CA signed handovers, a removed member that held
+//!   the CA key could impersonate any member.
+//! - A stolen older key can impersonate the member only to peers that have not learned of the
+//!   renewal.
+
+use std::sync::Arc;
+
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+use rustls::pki_types::CertificateDer;
+use solder_base::types::hex;
+
+use super::certificates::{params, subject_key_hash};
+use super::{IdentityError, KeyHash};
+use crate::tls::verifier;
+
+/// The most handovers in a chain. A peer that has missed more renewals cannot verify the member
+/// until it learns the newest key from a third member. Each handover adds about 400 bytes to a
+/// handshake.
+pub(super) const HANDOVERS_MAX: usize = 16;
+
+/// The subject of a handover, in place of a name.
+const SUBJECT: &str = "solder handover";
+
+/// The key that the other side of a connection has proven to hold, then its predecessors, the
+/// newest first.
+#[derive(Clone, Debug)]
+pub(crate) struct PresentedKeys(Arc<[KeyHash]>);
+
+impl PresentedKeys {
+    /// Reads the certificates as received. The first is known to be signed by the CA; the rest are
+    /// not checked yet. Each valid handover that names the oldest key so far adds its signer to the
+    /// list. Other certificates are skipped. Returns `None` for an empty chain.
+    pub(crate) fn from_chain(
+        chain: &[CertificateDer<'_>],
+    ) -> Result<Option<PresentedKeys>, rustls::Error> {
+        let Some((first, rest)) = chain.split_first() else { return Ok(None) };
+        let mut oldest = subject_key_hash(first)?;
+        let mut keys = vec![oldest];
+
+        // Allow one extra certificate: the CA's. Files from an administrator may add several.
+        for certificate in rest.iter().take(HANDOVERS_MAX + 1) {
+            if let Some(predecessor) = verify_handover(certificate, &oldest) {
+                keys.push(predecessor);
+                oldest = predecessor;
+            }
+        }
+
+        Ok(Some(PresentedKeys(keys.into())))
+    }
+
+    /// Whether `listed`, a key hash from the member table, is the presented key or one of its
+    /// predecessors.
+    pub(crate) fn contains(&self, listed: &[u8]) -> bool {
+        self.0.iter().any(|key| key[..] == *listed)
+    }
+}
+
+/// A certificate by which the key `old` names `next` as its successor.
+pub(super) fn sign_handover(
+    old: &KeyPair,
+    next: &KeyHash,
+) -> Result<CertificateDer<'static>, IdentityError> {
+    let mut params = params(SUBJECT)?;
+    params.subject_alt_names =
+        CertificateParams::new(vec![successor_name(next)])?.subject_alt_names;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
+    Ok(params.self_signed(old)?.into())
+}
+
+/// The key that has signed this handover, if it names `next` as its successor.
+fn verify_handover(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
+    // A handover is self-signed, so it serves as its own CA.
+    verifier::check_server(certificate, certificate, &successor_name(next)).ok()?;
+    subject_key_hash(certificate).ok()
+}
+
+fn successor_name(next: &KeyHash) -> String {
+    // A DNS label has at most 63 characters, so the 64 digits need two labels.
+    let digits = hex(next);
+    let (first, second) = digits.split_at(digits.len() / 2);
+    format!("{first}.{second}.next.solder.internal")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tls::identity::certificates::{generate_key, public_key};
+    use crate::tls::identity::key_hash;
+
+    struct TestKey {
+        pair: KeyPair,
+        hash: KeyHash,
+    }
+
+    fn key() -> TestKey {
+        let pair = generate_key().expect("generate a key");
+        let hash = key_hash(&public_key(&pair));
+        TestKey { pair, hash }
+    }
+
+    fn handover(old: &TestKey, next: &TestKey) -> CertificateDer<'static> {
+        sign_handover(&old.pair, &next.hash).expect("sign a handover")
+    }
+
+    /// Returns the keys of a chain that has a certificate for `current`, followed by `handovers`.
+    fn presented(current: &TestKey, handovers: &[CertificateDer<'static>]) -> Vec<KeyHash> {
+        // Only the key of the first certificate is read, so any certificate for that key will do.
+        let mut chain = vec![handover(current, &key())];
+        chain.extend_from_slice(handovers);
+
+        let keys = PresentedKeys::from_chain(&chain).expect("parse the chain");
+        keys.expect("the chain is not empty").0.to_vec()
+    }
+
+    #[test]
+    fn only_the_older_key_can_name_its_successor() {
+        let first = key();
+        let second = key();
+        let third = key();
+
+        let to_second = handover(&first, &second);
+        assert_eq!(verify_handover(&to_second, &second.hash), Some(first.hash));
+        assert_eq!(verify_handover(&to_second, &third.hash), None);
+        assert_eq!(verify_handover(&to_second, &first.hash), None);
+
+        let to_third = handover(&second, &third);
+        assert_eq!(verify_handover(&to_third, &third.hash), Some(second.hash));
+    }
+
+    #[test]
+    fn rejects_a_handover_with_any_changed_byte() {
+        let next = key();
+        let valid = handover(&key(), &next);
+
+        for offset in 0..valid.len() {
+            let mut forged = valid.to_vec();
+            forged[offset] ^= 1;
+
+            let signer = verify_handover(&CertificateDer::from(forged), &next.hash);
+            assert_eq!(signer, None, "byte {offset} is changed");
+        }
+    }
+
+    #[test]
+    fn follows_the_chain_only_up_to_a_gap() {
+        let first = key();
+        let second = key();
+        let third = key();
+        let fourth = key();
+        assert_eq!(presented(&fourth, &[]), [fourth.hash]);
+
+        let all = [handover(&third, &fourth), handover(&second, &third), handover(&first, &second)];
+        assert_eq!(presented(&fourth, &all), [fourth.hash, third.hash, second.hash, first.hash]);
+
+        let with_gap = [handover(&third, &fourth), handover(&first, &second)];
+        assert_eq!(presented(&fourth, &with_gap), [fourth.hash, third.hash]);
+
+        let out_of_order = [handover(&second, &third), handover(&third, &fourth)];
+        assert_eq!(presented(&fourth, &out_of_order), [fourth.hash, third.hash]);
+    }
+
+    #[test]
+    fn ignores_certificates_beyond_the_limit() {
+        let old = key();
+        let current = key();
+        let unrelated = handover(&key(), &key());
+
+        let mut handovers = vec![unrelated.clone(); HANDOVERS_MAX];
+        handovers.push(handover(&old, &current));
+        assert_eq!(presented(&current, &handovers), [current.hash, old.hash]);
+
+        handovers.insert(0, unrelated);
+        assert_eq!(presented(&current, &handovers), [current.hash]);
+    }
+}

@@ -1,0 +1,115 @@
+//! One instance on this board: combines the health of its checks into the value that clients see.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::health::CheckHealth;
+use crate::definition::Check;
+use crate::{CheckState, Instance, Service, Status};
+
+const NO_REASON: &str = "the check has not passed";
+
+/// How much an `Instance` says about its checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Only what rarely changes, and the checks only if `healthy` and `error` are not enough.
+    Published,
+    /// All checks, with their latest output.
+    Latest,
+}
+
+pub(super) struct LocalInstance {
+    pub(super) service: Arc<Service>,
+    /// The health of each of the service's checks, in the same order.
+    pub(super) health: Vec<CheckHealth>,
+}
+
+impl LocalInstance {
+    /// A check that is unchanged from `previous` keeps its health.
+    pub(super) fn new(
+        service: Arc<Service>,
+        previous: Option<&LocalInstance>,
+        now: Duration,
+    ) -> LocalInstance {
+        let previous = previous.filter(|previous| {
+            let old = &previous.service;
+            old.address == service.address && old.port == service.port
+        });
+
+        let mut health = Vec::with_capacity(service.checks.len());
+        for check in &service.checks {
+            let same =
+                previous.and_then(|previous| previous.checks().find(|(old, _)| *old == check));
+            health.push(match same {
+                Some((_, health)) => health.clone(),
+                None => CheckHealth::new(check, now),
+            });
+        }
+        LocalInstance { service, health }
+    }
+
+    fn checks(&self) -> impl Iterator<Item = (&Check, &CheckHealth)> {
+        self.service.checks.iter().zip(&self.health)
+    }
+
+    /// Returns the health of the check that has been critical the longest.
+    pub(super) fn failure(&self) -> Option<&CheckHealth> {
+        self.health.iter().filter(|health| health.is_critical()).min_by_key(|health| health.since)
+    }
+
+    /// Returns false until there are enough results to say whether the instance is healthy.
+    pub(super) fn is_health_known(&self) -> bool {
+        self.failure().is_some() || self.health.iter().all(|health| health.status.is_some())
+    }
+
+    /// Returns why the instance is unhealthy, or `None` if it is healthy.
+    pub(super) fn error(&self) -> Option<&str> {
+        match self.failure() {
+            Some(failure) if !failure.first_output.is_empty() => Some(&failure.first_output),
+            None if self.is_health_known() => None,
+            _ => Some(NO_REASON),
+        }
+    }
+
+    pub(super) fn deregisters_at(&self) -> Option<Duration> {
+        self.checks().filter_map(|(check, health)| health.deregisters_at(check)).min()
+    }
+
+    /// Returns when a heartbeat is overdue or the instance must be removed.
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
+        let heartbeats = self.health.iter().filter_map(|health| health.expires_at);
+        heartbeats.chain(self.deregisters_at()).min()
+    }
+
+    /// Returns the instance with its health, but without this board's addresses or a drain.
+    pub(super) fn instance(&self, detail: Detail) -> Instance {
+        let mut instance = self.service.instance();
+        if let Some(error) = self.error() {
+            instance.healthy = false;
+            instance.error = error.to_owned();
+        }
+
+        if detail == Detail::Latest || self.publishes_checks() {
+            instance.checks = self.check_states(detail);
+        }
+        instance
+    }
+
+    fn publishes_checks(&self) -> bool {
+        self.health.len() > 1
+            || self.health.iter().any(|health| health.status == Some(Status::Warning))
+            || self.service.has_named_checks
+    }
+
+    fn check_states(&self, detail: Detail) -> Vec<CheckState> {
+        let mut states = Vec::with_capacity(self.health.len());
+        for (check, health) in self.checks() {
+            let output = match detail {
+                Detail::Published => &health.first_output,
+                Detail::Latest => &health.latest_output,
+            };
+            states.push(check.state(health.status.unwrap_or(Status::Critical), output));
+        }
+        states
+    }
+}

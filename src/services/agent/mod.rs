@@ -1,0 +1,151 @@
+//! The *agent* is the task that manages this board's service instances.
+//!
+//! ```text
+//!   config files --+--> monitor --> publication --+--> publisher      keys on a lease
+//!   requests ------+    (checks)    (drains)      '--> HealthyNames   web.local
+//!       '--> persistence (services.toml)
+//! ```
+//!
+//! An instance comes from a config file or from a client's request. The config file takes
+//! precedence: requests cannot replace or remove its instances. A requested instance is saved,
+//! unless it is temporary. No request needs a quorum.
+
+mod board;
+mod drains;
+mod health;
+mod local;
+mod monitor;
+mod persistence;
+mod publication;
+mod requests;
+mod schedule;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_lite::future::{or, pending, yield_now};
+use solder_base::signal::returning;
+use solder_cluster::member::Cluster;
+
+use self::monitor::Monitor;
+use self::persistence::Persistence;
+use self::publication::Publication;
+use super::definition::Origin;
+use super::handle::Operation;
+use super::probe::Reach;
+use super::{HealthyNames, ServiceRequests, ServiceSettings};
+
+/// More instances would use up a small board's memory.
+const INSTANCES_MAX: usize = 1000;
+
+enum AgentEvent {
+    Request(Operation),
+    /// A timer has expired, or a probe, a save or a write has finished.
+    Progress,
+    Stopped,
+}
+
+struct ServiceAgent {
+    cluster: Cluster,
+    monitor: Monitor,
+    persistence: Persistence,
+    publication: Publication,
+}
+
+/// Runs the agent until the member stops. Without services, it only waits for requests.
+pub async fn run(
+    cluster: Cluster,
+    settings: ServiceSettings,
+    data_dir: PathBuf,
+    requests: ServiceRequests,
+    names: Rc<HealthyNames>,
+) {
+    cluster.wait_replayed().await;
+
+    let names = settings.mdns_enabled.then_some(names);
+    let mut agent = ServiceAgent {
+        publication: Publication::new(cluster.clone(), names).await,
+        monitor: Monitor::new(&settings),
+        persistence: Persistence::open(cluster.clone(), data_dir),
+        cluster,
+    };
+    agent.configure(settings).await;
+
+    let executor = agent.monitor.executor.clone();
+    executor.run(agent.serve(requests)).await;
+}
+
+impl ServiceAgent {
+    async fn serve(&mut self, requests: ServiceRequests) {
+        loop {
+            for id in self.monitor.expire() {
+                log::warn!("removing the service {id}, because it has been unhealthy for too long");
+                self.monitor.remove(&id);
+                self.persistence.remove(&id);
+            }
+            self.publication.update(&mut self.monitor);
+            self.monitor.start_probes(self.publication.board.primary);
+
+            match self.next_event(&requests).await {
+                AgentEvent::Request(operation) => Box::pin(self.execute(operation)).await,
+                AgentEvent::Progress => {}
+                AgentEvent::Stopped => return,
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Requests come last, so that no number of them can delay the renewal of the lease.
+    async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
+        let is_backlogged = self.persistence.is_backlogged();
+        let request = async {
+            if is_backlogged {
+                return pending().await;
+            }
+            requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request)
+        };
+
+        let progress =
+            or(self.publication.wait(), or(self.persistence.save(), self.monitor.wait()));
+        or(returning(progress, AgentEvent::Progress), request).await
+    }
+
+    /// Applies the config files, at the start or for a reload.
+    async fn configure(&mut self, settings: ServiceSettings) {
+        self.monitor.set_request_reach(Reach::ThisBoardAnd(settings.check_networks.into()));
+
+        let mut removed = Vec::new();
+        for service in self.monitor.services() {
+            let id = &service.id.id;
+            if service.origin == Origin::ConfigFile && !settings.services.contains_key(id) {
+                removed.push(id.clone());
+            }
+        }
+        for id in removed {
+            self.monitor.remove(&id);
+            self.publication.drains.forget(&id);
+        }
+
+        for (id, service) in settings.services {
+            if self.monitor.instances().get(&*id).is_none_or(|local| local.service != service) {
+                self.monitor.insert(service);
+            }
+        }
+
+        // A removed instance may have hidden a saved instance.
+        self.add_saved().await;
+    }
+
+    /// Adds the instances from `services.toml`, unless their IDs are in use.
+    async fn add_saved(&mut self) {
+        for id in self.persistence.ids() {
+            if !self.monitor.instances().contains_key(&*id)
+                && let Some(service) = self.persistence.load(&id)
+            {
+                self.monitor.insert(Arc::new(service));
+                yield_now().await;
+            }
+        }
+    }
+}

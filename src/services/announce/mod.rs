@@ -1,0 +1,109 @@
+//! Announces this board's usable services by multicast DNS: `web.local` resolves to every instance
+//! of `web`, and service browsers list each instance (DNS-SD).
+//!
+//! ```text
+//!   agent --> HealthyNames --> plan --> conflicts --> mdns::Announcer
+//! ```
+//!
+//! `plan` derives the records. `conflicts` holds back a `.local` name that another machine uses.
+//! Each board announces its own instances, so this works without a leader.
+
+mod conflicts;
+mod plan;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use futures_lite::future::or;
+use solder_base::signal::{Signal, sleep_until};
+use solder_cluster::board::{self, source_address_for};
+use solder_cluster::member::Cluster;
+use solder_mdns::{Announcer, Network, ServiceHost};
+
+use self::conflicts::NameConflicts;
+use self::plan::{AnnouncementPlan, LISTED_MAX, NAMES_MAX};
+use super::{Catalog, Instance, InstanceId};
+
+/// Passes this board's usable instances from the agent to [announce].
+#[derive(Default)]
+pub struct HealthyNames {
+    /// The latest update, until [announce] takes it.
+    update: RefCell<Option<UsableInstances>>,
+    changed: Signal,
+}
+
+struct UsableInstances {
+    instances: Vec<(InstanceId, Instance)>,
+    networks: Vec<Network>,
+}
+
+impl HealthyNames {
+    /// Replaces the instances. An instance without an address or host name runs on this board.
+    pub fn set(&self, instances: Vec<(InstanceId, Instance)>, networks: Vec<Network>) {
+        self.update.replace(Some(UsableInstances { instances, networks }));
+        self.changed.notify();
+    }
+}
+
+/// Keeps the announcer's records up to date for as long as the future is polled.
+pub async fn announce(
+    cluster: &Cluster,
+    catalog: &Catalog,
+    healthy: &HealthyNames,
+    announcer: &Announcer,
+) {
+    let mut plan = AnnouncementPlan::default();
+    let mut conflicts = NameConflicts::new(cluster, catalog);
+
+    loop {
+        if let Some(usable) = healthy.update.take() {
+            let was_limited = plan.is_limited;
+            plan = make_plan(cluster, usable);
+            conflicts.track(&plan.names);
+
+            if plan.is_limited && !was_limited {
+                log::warn!(
+                    "mDNS announces at most {LISTED_MAX} instances and {NAMES_MAX} .local names of \
+                     this board. Use DNS to find the others"
+                );
+            }
+        }
+        announcer.set_records(plan.records(|label| conflicts.is_free(label)));
+
+        let has_checked = Box::pin(conflicts.check_due(&plan.names)).await;
+        if !has_checked {
+            or(healthy.changed.notified(), sleep_until(conflicts.next_check())).await;
+        }
+    }
+}
+
+fn make_plan(cluster: &Cluster, usable: UsableInstances) -> AnnouncementPlan {
+    if usable.instances.is_empty() || usable.networks.is_empty() {
+        return AnnouncementPlan::default();
+    }
+
+    let board = cluster.name();
+    let own_host = ServiceHost::this_board(&cluster.id().to_string());
+    let own_addresses = board::addresses();
+    let mut internal = BTreeMap::new();
+
+    let mut plan = AnnouncementPlan::new(usable.networks);
+    for (id, instance) in &usable.instances {
+        let is_hidden = instance.addresses.first().is_some_and(|&address| {
+            *internal.entry(address).or_insert_with(|| is_internal(address, &own_addresses))
+        });
+        if !is_hidden {
+            plan.add(id, instance, &board, &own_host);
+        }
+    }
+    plan
+}
+
+/// Returns whether an address is useless on the local network: it is loopback, or behind a virtual
+/// interface such as a container bridge.
+fn is_internal(address: IpAddr, own_addresses: &[IpAddr]) -> bool {
+    // An IPv6 source may be a temporary address, which says nothing about its interface.
+    let source = source_address_for(address).filter(IpAddr::is_ipv4);
+    address.is_loopback() || source.is_some_and(|source| !own_addresses.contains(&source))
+}

@@ -1,0 +1,226 @@
+//! Derives the mDNS records of this board's instances. It does no I/O.
+//!
+//! An instance adds its address to the service's *name*, such as `web.local`. If it has a port, it
+//! is also *listed* for browsers as `web on kitchen`, under the type `_web._tcp`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use solder_mdns::{MdnsService, Network, ServiceHost, ServiceRecords, ServiceType, SharedName};
+
+use crate::{Instance, InstanceId, dns_label};
+
+/// The limits for listed instances, the types of each, and the addresses of all names. Multicast is
+/// slow on Wi-Fi, and avahi allows a client only 1024 groups of records.
+pub(super) const LISTED_MAX: usize = 100;
+const TYPES_MAX: usize = 2;
+pub(super) const NAMES_MAX: usize = 200;
+
+/// The limit of DNS for one string in a TXT record.
+const ATTRIBUTE_BYTES_MAX: usize = 255;
+
+/// With a longer TXT record, a probe might not fit in one Ethernet frame.
+const TXT_BYTES_MAX: usize = 900;
+
+/// The metadata key that replaces an instance's service types.
+const TYPES_KEY: &str = "dns-sd";
+
+/// The wanted `.local` names, by their first label.
+pub(super) type LocalNames = BTreeMap<String, LocalName>;
+
+pub(super) struct LocalName {
+    pub(super) service: String,
+    /// `None` stands for this board.
+    pub(super) addresses: BTreeSet<Option<IpAddr>>,
+}
+
+#[derive(Default)]
+pub(super) struct AnnouncementPlan {
+    pub(super) names: LocalNames,
+    /// Something was left out because of a limit.
+    pub(super) is_limited: bool,
+    listings: ServiceRecords,
+    listed_count: usize,
+    address_count: usize,
+}
+
+impl AnnouncementPlan {
+    pub(super) fn new(networks: Vec<Network>) -> AnnouncementPlan {
+        let listings = ServiceRecords { networks, ..ServiceRecords::default() };
+        AnnouncementPlan { listings, ..AnnouncementPlan::default() }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        id: &InstanceId,
+        instance: &Instance,
+        board: &str,
+        own_host: &ServiceHost,
+    ) {
+        let address = instance.addresses.first().copied();
+        if address.is_some() || instance.host.is_empty() {
+            self.add_name(&id.service, address);
+        }
+
+        let host = match address {
+            Some(address) => ServiceHost::Named(host_name(address)),
+            None if instance.host.is_empty() => own_host.clone(),
+            None if instance.host.contains('.') => ServiceHost::Named(instance.host.clone()),
+            // A name such as `localhost` means something else on other machines.
+            None => return,
+        };
+        self.add_listing(id, instance, board, &host);
+    }
+
+    /// Returns all records, but only those `.local` names whose label is free.
+    pub(super) fn records(&self, is_free: impl Fn(&str) -> bool) -> ServiceRecords {
+        let mut records = self.listings.clone();
+        for (label, name) in self.names.iter().filter(|(label, _)| is_free(label)) {
+            for &address in &name.addresses {
+                records.names.insert(SharedName { name: format!("{label}.local"), address });
+            }
+        }
+        records
+    }
+
+    fn add_name(&mut self, service: &str, address: Option<IpAddr>) {
+        if self.address_count == NAMES_MAX {
+            self.is_limited = true;
+            return;
+        }
+
+        let create = || LocalName { service: service.to_owned(), addresses: BTreeSet::new() };
+        let name = self.names.entry(dns_label(service)).or_insert_with(create);
+
+        // `a-b` and `a_b` have the same label, but are different services.
+        if name.service == service && name.addresses.insert(address) {
+            self.address_count += 1;
+        }
+    }
+
+    fn add_listing(
+        &mut self,
+        id: &InstanceId,
+        instance: &Instance,
+        board: &str,
+        host: &ServiceHost,
+    ) {
+        let types = service_types(&id.service, instance);
+        if instance.port == 0 || types.is_empty() {
+            return;
+        }
+        if self.listed_count == LISTED_MAX {
+            self.is_limited = true;
+            return;
+        }
+        self.listed_count += 1;
+
+        let has_spelling = id.is_default() && !instance.name.is_empty();
+        let title = if has_spelling { &instance.name } else { &id.id };
+        for service_type in types {
+            self.listings.add_service(MdnsService {
+                name: format!("{title} on {board}"),
+                service_type,
+                host: host.clone(),
+                port: instance.port,
+                attributes: attributes(&instance.meta),
+            });
+        }
+
+        if let Some(&address) = instance.addresses.first() {
+            self.listings
+                .names
+                .insert(SharedName { name: host_name(address), address: Some(address) });
+        }
+    }
+}
+
+/// A name for exactly one address. The service's own name also resolves to its other instances.
+fn host_name(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => format!("solder-{:08x}.local", address.to_bits()),
+        IpAddr::V6(address) => format!("solder-{:032x}.local", address.to_bits()),
+    }
+}
+
+fn service_types(service: &str, instance: &Instance) -> BTreeSet<ServiceType> {
+    if let Some(types) = instance.meta.get(TYPES_KEY) {
+        return types.split([',', ' ']).filter_map(ServiceType::parse).take(TYPES_MAX).collect();
+    }
+
+    let protocol = if instance.udp { "_udp" } else { "_tcp" };
+    let mut types = vec![format!("_{}.{protocol}", dns_label(service))];
+    if instance.web && !instance.udp {
+        types.push("_http._tcp".to_owned());
+    }
+    types.iter().filter_map(|text| ServiceType::parse(text)).collect()
+}
+
+/// Converts metadata to `key=value` strings. Omits a pair that does not fit, because a shortened
+/// value would be wrong.
+fn attributes(meta: &BTreeMap<String, String>) -> Vec<String> {
+    let mut attributes = Vec::new();
+    let mut free_bytes = TXT_BYTES_MAX;
+
+    for (key, value) in meta {
+        let pair = format!("{key}={value}");
+        let encoded_bytes = 1 + pair.len();
+        if key != TYPES_KEY && pair.len() <= ATTRIBUTE_BYTES_MAX && encoded_bytes <= free_bytes {
+            free_bytes -= encoded_bytes;
+            attributes.push(pair);
+        }
+    }
+    attributes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(plan: &mut AnnouncementPlan, service: &str, id: &str, json: &str) {
+        let id = InstanceId { service: service.into(), id: id.into() };
+        let instance = Instance::parse(json.as_bytes()).expect("an instance");
+        plan.add(&id, &instance, "hall", &ServiceHost::this_board("1"));
+    }
+
+    #[test]
+    fn lists_an_instance_under_its_valid_types() {
+        for (service, json, expected) in [
+            ("node_exporter", r#"{"port": 1}"#, "_node-exporter._tcp"),
+            ("ntp", r#"{"port": 1, "udp": true}"#, "_ntp._udp"),
+            ("shop", r#"{"port": 1, "web": true}"#, "_http._tcp _shop._tcp"),
+            ("http", r#"{"port": 1, "web": true}"#, "_http._tcp"),
+            ("printer", r#"{"port": 1, "meta": {"dns-sd": "_ipp._tcp"}}"#, "_ipp._tcp"),
+            ("private", r#"{"port": 1, "meta": {"dns-sd": "off"}}"#, ""),
+            ("portless", "{}", ""),
+            ("solder", r#"{"port": 1}"#, ""),
+        ] {
+            let mut plan = AnnouncementPlan::default();
+            add(&mut plan, service, service, json);
+
+            let listed = &plan.listings.services;
+            let types: Vec<_> = listed.iter().map(|item| item.service_type.as_str()).collect();
+            assert_eq!(types.join(" "), expected, "{service}");
+        }
+    }
+
+    #[test]
+    fn many_instances_of_one_service_leave_other_services_their_names() {
+        let mut plan = AnnouncementPlan::default();
+        for index in 0..1000 {
+            add(&mut plan, "api", &index.to_string(), r#"{"port": 1}"#);
+        }
+        add(&mut plan, "web", "web", r#"{"port": 1}"#);
+
+        assert!(plan.is_limited);
+        assert_eq!(plan.listings.services.len(), LISTED_MAX);
+        assert!(plan.names.keys().eq(["api", "web"]));
+    }
+
+    #[test]
+    fn omits_only_the_metadata_that_is_too_long() {
+        let meta = [("long".into(), "x".repeat(251)), ("path".into(), "/shop".into())];
+
+        assert_eq!(attributes(&meta.into()), ["path=/shop"]);
+    }
+}
