@@ -37,13 +37,13 @@ use solder_config::Dialect;
 use self::commands::client;
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
 #[cfg(feature = "gpio")]
-use self::commands::edge::gpio::{fail_safe, run_device};
-use self::commands::edge::singleton;
+use self::commands::gpio::{fail_safe, run_device};
 use self::commands::keys::export::{ExportArgs, import::ImportArgs};
 pub use self::commands::keys::txn::{ParseTxnError, parse as parse_txn};
 use self::commands::server::{
     as_etcd, check_config, check_downgrade, copy_config, reload, serve, wal,
 };
+use self::commands::singleton;
 use self::commands::tools::demo;
 // The other modules import the most common of these items from here, as in
 // `use crate::{Output, Session, go}`.

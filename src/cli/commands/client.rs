@@ -4,10 +4,10 @@
 use clap::Subcommand;
 
 use super::cluster::{access, admin, check, endpoint, invite, member, snapshot, status, users};
-use super::edge::service;
 use super::keys::export::{self, import};
 use super::keys::trace::Traceable;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
+use super::service;
 use super::tools::{mirror, queue, render};
 use crate::{CliResult, GlobalArgs, Session};
 
@@ -162,7 +162,7 @@ pub(crate) enum ClientCommand {
     /// Read and switch lamps, relays and buttons on any board.
     #[cfg(feature = "gpio")]
     #[command(subcommand)]
-    Gpio(super::edge::gpio::GpioCommand),
+    Gpio(super::gpio::GpioCommand),
     /// Register services and find them by name.
     #[command(subcommand)]
     Service(service::ServiceCommand),
@@ -243,7 +243,7 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::User(command) => users::user(command, session).await.map_err(advise),
         ClientCommand::Role(command) => users::role(command, session).await.map_err(advise),
         #[cfg(feature = "gpio")]
-        ClientCommand::Gpio(command) => super::edge::gpio::run(command, session).await,
+        ClientCommand::Gpio(command) => super::gpio::run(command, session).await,
         ClientCommand::Service(command) => service::run(command, session).await,
         ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
         ClientCommand::Snapshot(command) => snapshot::run(command, session).await,

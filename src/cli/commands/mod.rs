@@ -2,7 +2,10 @@
 
 pub(crate) mod client;
 pub(crate) mod cluster;
-pub(crate) mod edge;
+#[cfg(feature = "gpio")]
+pub(crate) mod gpio;
 pub(crate) mod keys;
 pub(crate) mod server;
+pub(crate) mod service;
+pub(crate) mod singleton;
 pub(crate) mod tools;

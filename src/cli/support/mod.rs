@@ -3,6 +3,7 @@
 
 pub(crate) mod argument_file;
 pub(crate) mod backoff;
+pub(crate) mod board_order;
 pub(crate) mod child;
 pub(crate) mod data_dir;
 pub(crate) mod error;

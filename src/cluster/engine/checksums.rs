@@ -8,7 +8,7 @@
 //! member detects this itself, so it does not have to trust another member's verdict. If no
 //! majority agrees, some member is corrupt, but it is unknown which.
 //!
-//! `engine/core/corruption.rs` handles the consequences of a mismatch.
+//! `engine/state/corruption.rs` handles the consequences of a mismatch.
 
 use std::collections::{BTreeMap, BTreeSet};
 

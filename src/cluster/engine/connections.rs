@@ -56,6 +56,6 @@ impl Engine {
 
     /// Describes an unreachable peer: the address tried, the error and the duration.
     pub(crate) fn describe_unreachable(&self, link: &PeerReachability) -> String {
-        self.core().describe_unreachable(link)
+        self.state().describe_unreachable(link)
     }
 }

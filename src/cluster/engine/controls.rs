@@ -25,42 +25,42 @@ impl Engine {
 
     /// Changes this member's name and schedules its publication.
     pub(crate) fn publish_name(&self, name: String) {
-        self.with_core(|core| core.publish_name(name));
+        self.with_state(|state| state.publish_name(name));
     }
 
     /// Sets the client URLs at startup, without logging a change.
     pub(crate) fn init_client_urls(&self, urls: Vec<String>) {
-        self.with_core(|core| core.options.client_urls = urls);
+        self.with_state(|state| state.options.client_urls = urls);
     }
 
     /// Changes the client URLs and schedules their publication.
     pub(crate) fn publish_client_urls(&self, urls: Vec<String>) {
-        self.with_core(|core| core.publish_client_urls(urls));
+        self.with_state(|state| state.publish_client_urls(urls));
     }
 
     /// Autopilot waits for learners to have the CA key only if this board can send it.
     pub(crate) fn set_can_send_key(&self, can_send_key: bool) {
-        self.with_core(|core| core.set_can_send_key(can_send_key));
+        self.with_state(|state| state.set_can_send_key(can_send_key));
     }
 
     /// Tells autopilot whether the learner from `learner_awaiting_key` now has the CA key.
     pub(crate) fn record_key_result(&self, id: NodeId, has_key: bool) {
-        self.with_core(|core| core.record_key_result(id, has_key));
+        self.with_state(|state| state.record_key_result(id, has_key));
     }
 
     /// Tries to connect to all voters for a while. A learner does not do so otherwise.
     pub(crate) fn test_voters(&self) {
-        self.with_core(|core| core.test_voters());
+        self.with_state(|state| state.test_voters());
     }
 
     /// Stops this member with a fatal error, because member `by` lists it as removed.
     pub(crate) fn exit_as_removed(&self, by: NodeId) {
-        self.with_core(|core| core.on_removed(by));
+        self.with_state(|state| state.on_removed(by));
     }
 
     /// Records that a member was found at a URL other than the one in its row.
     pub(crate) fn add_url_hint(&self, id: NodeId, url: PeerUrl) {
-        let is_new = self.with_core(|core| core.add_url_hint(id, url.clone()));
+        let is_new = self.with_state(|state| state.add_url_hint(id, url.clone()));
         if is_new {
             log::info!("member {id} was found at {url}");
             self.schedule_turn();
@@ -70,7 +70,7 @@ impl Engine {
     /// Connects a board that knows no members yet to those in a list that it received from `url`.
     pub(crate) fn set_initial_members(&self, list: MemberList, url: PeerUrl) {
         let sender = list.member;
-        let has_changed = self.with_core(|core| core.set_initial_members(list, url.clone()));
+        let has_changed = self.with_state(|state| state.set_initial_members(list, url.clone()));
         if has_changed {
             log::info!("found member {sender} at {url}. Connecting to the members that it listed");
             self.schedule_turn();

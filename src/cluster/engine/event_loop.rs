@@ -1,4 +1,4 @@
-//! The main thread's event loop. It feeds input to `Core` and dispatches the output.
+//! The main thread's event loop. It feeds input to `EngineState` and dispatches the output.
 //!
 //! ```text
 //!   API ------ queue ---+                      +--> to_wal    one batch, one wakeup
@@ -28,7 +28,7 @@ use solder_raft_store::replica::{Event, PeerMessage};
 
 use super::block_on::SleepMode;
 use super::clock::TickClock;
-use super::{Core, Engine, EngineEvent, FatalError, Lifecycle};
+use super::{Engine, EngineEvent, EngineState, FatalError, Lifecycle};
 
 impl Engine {
     /// Runs the member until it stops or fails.
@@ -55,7 +55,7 @@ impl Engine {
 
     /// Passes the pending events to `on_event`, which may call the engine.
     pub(crate) fn deliver_events(&self, on_event: impl Fn(&EngineEvent)) {
-        while let Some(event) = self.with_core(|core| core.outbox.events.pop_front()) {
+        while let Some(event) = self.with_state(|state| state.outbox.events.pop_front()) {
             if matches!(event, EngineEvent::MembersChanged) {
                 self.record_large_level();
             }
@@ -63,32 +63,32 @@ impl Engine {
         }
     }
 
-    /// Collects the input, lets `Core` handle it, dispatches the output, and wakes waiting tasks.
+    /// Collects the input, lets `EngineState` handle it, dispatches the output, and wakes waiting tasks.
     fn turn(&self, context: &mut Context<'_>, timers: &mut EngineTimers) -> Result<(), FatalError> {
-        let mut core = self.core.borrow_mut();
+        let mut state = self.state.borrow_mut();
         let now = Instant::now();
 
-        // `Core::turn` delivers the last tick, and runs the periodic checks once.
-        let ticks = timers.clock.take_due(now, core.options.timing.heartbeat);
+        // `EngineState::turn` delivers the last tick, and runs the periodic checks once.
+        let ticks = timers.clock.take_due(now, state.options.timing.heartbeat);
         for _ in 1..ticks {
-            core.step(Event::Tick);
+            state.step(Event::Tick);
         }
         let ticked = ticks > 0;
 
-        self.workers.inbox.take(&mut core.inbox.reports, context.waker());
-        self.receive_from_peers(&mut core, context.waker());
-        let has_input = !core.inbox.reports.is_empty() || !core.inbox.peer_events.is_empty();
-        timers.record_input(&core, ticked);
+        self.workers.inbox.take(&mut state.inbox.reports, context.waker());
+        self.receive_from_peers(&mut state, context.waker());
+        let has_input = !state.inbox.reports.is_empty() || !state.inbox.peer_events.is_empty();
+        timers.record_input(&state, ticked);
 
-        core.turn(ticked, self.queue.take())?;
+        state.turn(ticked, self.queue.take())?;
         if ticked {
-            self.check_links(&mut core);
+            self.check_links(&mut state);
         }
-        self.dispatch_output(&mut core);
+        self.dispatch_output(&mut state);
 
-        let wake_at = timers.next_wake(&core, now);
+        let wake_at = timers.next_wake(&state, now);
         self.schedule_wake(wake_at, timers, context);
-        drop(core);
+        drop(state);
 
         if ticked || has_input {
             self.wakeups.on_input.wake_all();
@@ -116,66 +116,66 @@ impl Engine {
         }
     }
 
-    /// Shows the core the state of the peer connections, if it is time to check them.
-    fn check_links(&self, core: &mut Core) {
-        if core.is_link_check_due() {
-            core.record_connected(&self.reachable_peers());
+    /// Shows the state the state of the peer connections, if it is time to check them.
+    fn check_links(&self, state: &mut EngineState) {
+        if state.is_link_check_due() {
+            state.record_connected(&self.reachable_peers());
         }
-        if core.is_link_report_due() {
-            core.report_links(&self.peer_links());
+        if state.is_link_report_due() {
+            state.report_links(&self.peer_links());
         }
     }
 
-    fn dispatch_output(&self, core: &mut Core) {
-        self.send_to_peers(core);
+    fn dispatch_output(&self, state: &mut EngineState) {
+        self.send_to_peers(state);
 
         // Peers detect a disk that has lost writes by the list of process starts in `member.toml`.
         // After the repair, reset the list so that they do not detect the same loss again.
-        if core.storage.rollback_repaired {
-            core.storage.rollback_repaired = false;
+        if state.storage.rollback_repaired {
+            state.storage.rollback_repaired = false;
             self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
         }
         // After a compaction, wake the task that hashes the keys for comparison with other members.
-        if let Some(revision) = core.alarms.checksum_revision.take() {
+        if let Some(revision) = state.alarms.checksum_revision.take() {
             self.checksum_revision.put(revision);
         }
 
-        self.workers.threads.wal.send_all(&mut core.outbox.to_wal);
-        self.workers.threads.store.send_all(&mut core.outbox.to_store);
+        self.workers.threads.wal.send_all(&mut state.outbox.to_wal);
+        self.workers.threads.store.send_all(&mut state.outbox.to_store);
     }
 
-    /// Moves peer events into the core's inbox. Requests and responses outside Raft, such as lease
+    /// Moves peer events into the state's inbox. Requests and responses outside Raft, such as lease
     /// renewals, go to `rpcs` instead.
-    fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
+    fn receive_from_peers(&self, state: &mut EngineState, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
-            peers.take_events(&mut core.inbox.peer_events, waker);
+            peers.take_events(&mut state.inbox.peer_events, waker);
 
             let mut rpcs = self.rpcs.borrow_mut();
-            core.inbox.peer_events.retain_mut(|event| !rpcs.try_consume(event));
+            state.inbox.peer_events.retain_mut(|event| !rpcs.try_consume(event));
         }
     }
 
     /// Sends the queued messages, after giving the `peer` module the current Raft state and any new
     /// member table.
-    fn send_to_peers(&self, core: &mut Core) {
+    fn send_to_peers(&self, state: &mut EngineState) {
         let Some(peers) = &*self.peers.borrow() else {
             // Raft tolerates lost messages.
-            core.outbox.to_peers.clear();
+            state.outbox.to_peers.clear();
             return;
         };
 
         // Peers exchange this state in their handshakes, to detect a disk that has lost writes.
-        let node = core.replica.node();
+        let node = state.replica.node();
         peers.set_raft_status(node.last(), node.two_voters(), node.is_rolled_back());
         peers.set_last_candidacy(node.last_candidacy());
         if let Some(start) = node.term_start() {
             peers.set_term_start(start);
         }
-        if let Some(table) = core.take_peer_table() {
+        if let Some(table) = state.take_peer_table() {
             peers.set_members(table);
         }
 
-        for message in core.outbox.to_peers.drain(..) {
+        for message in state.outbox.to_peers.drain(..) {
             peers.send(message);
         }
     }
@@ -205,11 +205,11 @@ impl EngineTimers {
     }
 
     /// Updates `needs_tick` from the input of a turn. Raft messages alone need no tick.
-    fn record_input(&mut self, core: &Core, ticked: bool) {
+    fn record_input(&mut self, state: &EngineState, ticked: bool) {
         let is_raft =
             |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
         let has_other_input =
-            !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
+            !state.inbox.reports.is_empty() || !state.inbox.peer_events.iter().all(is_raft);
 
         if has_other_input {
             self.needs_tick = true;
@@ -219,12 +219,12 @@ impl EngineTimers {
     }
 
     /// Returns when the next turn is due, after a turn that began at `now`.
-    fn next_wake(&mut self, core: &Core, now: Instant) -> Instant {
-        let may_skip_ticks = core.is_idle() && !self.needs_tick;
-        let idle_ticks = if may_skip_ticks { core.replica.idle_ticks() } else { 0 };
-        let next_tick = self.clock.plan_sleep(idle_ticks, core.options.timing.heartbeat);
+    fn next_wake(&mut self, state: &EngineState, now: Instant) -> Instant {
+        let may_skip_ticks = state.is_idle() && !self.needs_tick;
+        let idle_ticks = if may_skip_ticks { state.replica.idle_ticks() } else { 0 };
+        let next_tick = self.clock.plan_sleep(idle_ticks, state.options.timing.heartbeat);
 
-        let previous_deadline = mem::replace(&mut self.deadline, core.deadline());
+        let previous_deadline = mem::replace(&mut self.deadline, state.deadline());
         let Some(deadline) = self.deadline else { return next_tick };
 
         // If the deadline was already due in this turn and has not moved, its work is blocked.

@@ -9,11 +9,11 @@ use solder_base::signal::within;
 use solder_peer::Peers;
 use solder_raft_store::store::Store;
 
-use super::core::begin_first_election;
 use super::member_table::MemberTable;
 use super::opened::OpenedMember;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
-use super::{Budgets, Core, Engine, EngineRequest, Wakeups, Workers};
+use super::state::begin_first_election;
+use super::{Budgets, Engine, EngineRequest, EngineState, Wakeups, Workers};
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
 use crate::threads::reports::ReportInbox;
@@ -46,12 +46,13 @@ impl Engine {
             member_table.users = MemberTable::new(&saved.user_rows).users;
         }
 
-        let mut core = Core::new(replica, &store, member_table, opened.leases, &identity, &options);
-        load_stored_state(&mut core, &store, saved_access);
+        let mut state =
+            EngineState::new(replica, &store, member_table, opened.leases, &identity, &options);
+        load_stored_state(&mut state, &store, saved_access);
 
         let store_options = store_thread::Options {
             origin: identity.member,
-            replay_until: core.storage.progress.replay_until,
+            replay_until: state.storage.progress.replay_until,
             chunk_bytes: TRANSFER_CHUNK_BYTES,
             flush_interval: options.storage.flush_interval,
             pending_bytes_max: options.storage.store.pending_bytes_max,
@@ -63,7 +64,7 @@ impl Engine {
         let threads = Threads::start(store_options, store, backend, wal, &inbox, &liveness);
 
         for effect in effects {
-            core.execute(effect);
+            state.execute(effect);
         }
 
         Rc::new(Engine {
@@ -71,7 +72,7 @@ impl Engine {
             options,
             saved_identity: RefCell::new(identity.clone()),
             identity,
-            core: RefCell::new(core),
+            state: RefCell::new(state),
             queue: RefCell::default(),
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
@@ -98,7 +99,7 @@ impl Engine {
 
         self.resign_leadership().await;
         self.stage.set(Lifecycle::Stopping);
-        self.wait_with_timeout(self.request_timeout(), || self.core().is_idle()).await;
+        self.wait_with_timeout(self.request_timeout(), || self.state().is_idle()).await;
         self.final_flush().await;
 
         let peers = self.peers.borrow_mut().take();
@@ -114,7 +115,7 @@ impl Engine {
 
     async fn final_flush(&self) {
         // The flush may time out, so first let the WAL record the latest commit index.
-        let mut wal_jobs = self.with_core(Core::final_wal_jobs);
+        let mut wal_jobs = self.with_state(EngineState::final_wal_jobs);
         self.workers.threads.wal.send_all(&mut wal_jobs);
 
         // Wait only for entries applied so far, so that later writes by other members cannot delay
@@ -122,7 +123,7 @@ impl Engine {
         let applied = self.applied_index();
         self.flush();
 
-        let is_flushed = || self.core().storage.progress.flushed >= applied;
+        let is_flushed = || self.state().storage.progress.flushed >= applied;
         let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
         if !has_finished {
             log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
@@ -152,22 +153,22 @@ impl Engine {
 
 /// Puts the stored access tokens, member table and alarms into effect, as if they had just been
 /// applied.
-fn load_stored_state(core: &mut Core, store: &Store, saved_access: Option<SavedAccess>) {
+fn load_stored_state(state: &mut EngineState, store: &Store, saved_access: Option<SavedAccess>) {
     let tokens = match saved_access {
         Some(saved) => Ok(saved.tokens),
         None => token_feed::read(store),
     };
     match tokens {
-        Ok(rows) => core.update_access_rows(rows),
+        Ok(rows) => state.update_access_rows(rows),
         // The store thread will hit the same error on its first entry and terminate the process.
         Err(error) => log::error!("cannot read the access tokens: {error}"),
     }
 
-    core.member_table_changed().expect("the feature level was checked when the store was opened");
+    state.member_table_changed().expect("the feature level was checked when the store was opened");
 
     // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a
     // new one.
-    core.apply_corrupt_alarm(&[]);
+    state.apply_corrupt_alarm(&[]);
     // If this member's stored NOSPACE alarm was for a full disk, clear it once there is free space.
-    core.adopt_alarm();
+    state.adopt_alarm();
 }

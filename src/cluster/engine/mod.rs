@@ -1,5 +1,5 @@
 //! The engine runs a member on the main thread. It connects the `replica` state machine to the WAL,
-//! the store, the peers and the clock. Start reading at `event_loop`, then continue with `core`.
+//! the store, the peers and the clock. Start reading at `event_loop`, then continue with `state`.
 //!
 //! The engine's state is private. The modules above it use these groups of `Engine` methods:
 //!
@@ -27,7 +27,6 @@ mod checksums;
 mod clock;
 mod connections;
 mod controls;
-mod core;
 mod event_loop;
 pub(crate) mod leases;
 mod lifecycle;
@@ -41,6 +40,7 @@ pub(crate) mod replica_options;
 mod requests;
 mod revision_times;
 pub(crate) mod role_times;
+mod state;
 mod view;
 mod waiting;
 mod watches;
@@ -55,13 +55,6 @@ use solder_peer::Peers;
 use solder_raft_store::store::HotKeys;
 
 pub(crate) use self::connections::NoPeers;
-use self::core::Core;
-pub use self::core::PING_INTERVAL;
-pub(crate) use self::core::autopilot::{LEVEL as AUTOPILOT_LEVEL, REPLACE_AFTER_S};
-#[cfg(test)]
-pub(crate) use self::core::names::describe_unreachable;
-use self::core::trace::SharedRecorder;
-pub use self::core::trace::Trace;
 use self::lifecycle::Lifecycle;
 pub use self::messages::{Applied, FatalError};
 pub(crate) use self::messages::{Departure, EngineEvent};
@@ -72,6 +65,13 @@ use self::requests::bulk_writes::BulkWrites;
 pub(crate) use self::requests::internal_keys;
 pub use self::requests::range::RangeReader;
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
+use self::state::EngineState;
+pub use self::state::PING_INTERVAL;
+pub(crate) use self::state::autopilot::{LEVEL as AUTOPILOT_LEVEL, REPLACE_AFTER_S};
+#[cfg(test)]
+pub(crate) use self::state::names::describe_unreachable;
+use self::state::trace::SharedRecorder;
+pub use self::state::trace::Trace;
 pub use self::waiting::Waiters;
 use self::waiting::Wakeups;
 pub use self::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
@@ -104,7 +104,7 @@ pub(crate) struct Engine {
     /// The current contents of `member.toml`.
     saved_identity: RefCell<Identity>,
     /// The Raft state machine, and the requests, leases and watches that depend on it.
-    core: RefCell<Core>,
+    state: RefCell<EngineState>,
     /// The requests for the next turn, which is one iteration of the event loop.
     queue: RefCell<Vec<EngineRequest>>,
     /// Set while the handler of a *traced* call, whose stages are being timed, is polled. `submit`
@@ -187,14 +187,14 @@ impl Engine {
         self.wakeups.event_loop.borrow().wake_by_ref();
     }
 
-    /// Borrows the core for reading.
-    fn core(&self) -> Ref<'_, Core> {
-        self.core.borrow()
+    /// Borrows the state for reading.
+    fn state(&self) -> Ref<'_, EngineState> {
+        self.state.borrow()
     }
 
-    /// Changes the core between two turns.
-    fn with_core<T>(&self, action: impl FnOnce(&mut Core) -> T) -> T {
-        action(&mut self.core.borrow_mut())
+    /// Changes the state between two turns.
+    fn with_state<T>(&self, action: impl FnOnce(&mut EngineState) -> T) -> T {
+        action(&mut self.state.borrow_mut())
     }
 }
 

@@ -43,7 +43,7 @@ impl Engine {
     /// The ids of this cluster and of the cluster that it was restored from. Tokens of both are
     /// valid here.
     pub(crate) fn own_cluster_ids(&self) -> [ClusterId; 2] {
-        self.core().own_cluster_ids()
+        self.state().own_cluster_ids()
     }
 
     /// The options at startup.
@@ -53,20 +53,20 @@ impl Engine {
 
     /// The options, updated with the current name, client URLs and timeouts.
     pub(crate) fn current_options(&self) -> Ref<'_, Options> {
-        Ref::map(self.core(), |core| &core.options)
+        Ref::map(self.state(), |state| &state.options)
     }
 
     pub(crate) fn heartbeat_interval(&self) -> Duration {
-        self.core().options.timing.heartbeat
+        self.state().options.timing.heartbeat
     }
 
     pub(crate) fn election_timeout(&self) -> Duration {
-        self.core().options.timing.election
+        self.state().options.timing.election
     }
 
     /// How long a request waits for its response.
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.core().options.timing.request_timeout
+        self.state().options.timing.request_timeout
     }
 
     pub(crate) fn tls_dir(&self) -> PathBuf {
@@ -81,7 +81,7 @@ impl Engine {
 /// The cluster's members and their roles.
 impl Engine {
     pub(crate) fn raft(&self) -> Ref<'_, Node> {
-        Ref::map(self.core(), |core| core.replica.node())
+        Ref::map(self.state(), |state| state.replica.node())
     }
 
     /// The membership according to the Raft log, including changes that are not committed yet.
@@ -91,7 +91,7 @@ impl Engine {
 
     /// The replicated record (*row*) of each member, and the cluster's settings.
     pub(crate) fn member_table(&self) -> Ref<'_, MemberTable> {
-        Ref::map(self.core(), |core| &core.member_table)
+        Ref::map(self.state(), |state| &state.member_table)
     }
 
     /// A copy of a member's record in the member table.
@@ -104,7 +104,7 @@ impl Engine {
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.core().leader()
+        self.state().leader()
     }
 
     pub(crate) fn has_leader(&self) -> bool {
@@ -112,123 +112,123 @@ impl Engine {
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        self.core().is_leader()
+        self.state().is_leader()
     }
 
     /// Returns whether this member has led so briefly that the others may not have responded yet.
     pub(crate) fn is_new_leader(&self) -> bool {
-        self.core().is_new_leader()
+        self.state().is_new_leader()
     }
 
     pub(crate) fn voters(&self) -> Vec<NodeId> {
-        self.core().voters()
+        self.state().voters()
     }
 
     pub(crate) fn is_voter(&self, id: NodeId) -> bool {
-        self.core().is_voter(id)
+        self.state().is_voter(id)
     }
 
     pub(crate) fn is_learner(&self, id: NodeId) -> bool {
-        self.core().is_learner(id)
+        self.state().is_learner(id)
     }
 
     /// Returns whether this is the cluster's only member.
     pub(crate) fn is_alone(&self) -> bool {
-        self.core().is_alone()
+        self.state().is_alone()
     }
 
     /// Unlike `!is_alone`, this is false on a new board that does not know the membership yet.
     pub(crate) fn has_others(&self) -> bool {
-        self.core().has_others()
+        self.state().has_others()
     }
 
     /// Returns whether all members are known to run a version that can apply `command`.
     pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
-        self.core().is_supported_by_all(command)
+        self.state().is_supported_by_all(command)
     }
 
     /// The number of missing founding boards and their total number, while the cluster is forming.
     pub(crate) fn missing_boards(&self) -> Option<(u32, u32)> {
-        self.core().missing_boards()
+        self.state().missing_boards()
     }
 
     /// Returns whether this member knows that all founding boards have joined.
     pub(crate) fn is_formed(&self) -> bool {
-        self.core().has_cluster_state() && self.missing_boards().is_none()
+        self.state().has_cluster_state() && self.missing_boards().is_none()
     }
 
     /// Returns whether this board has founded a cluster and has not stored its settings yet.
     pub(crate) fn has_pending_settings(&self) -> bool {
-        self.core().pending_autopilot().is_some()
+        self.state().pending_autopilot().is_some()
     }
 
     /// The command that would bring this member's row up to date, if it is out of date.
     pub(crate) fn next_member_update(&self) -> Option<Command> {
-        self.core().next_member_update()
+        self.state().next_member_update()
     }
 
     /// On the leader: a learner whose promotion waits until it has the CA key.
     pub(crate) fn learner_awaiting_key(&self) -> Option<NodeId> {
-        self.core().awaiting_key().first().copied()
+        self.state().awaiting_key().first().copied()
     }
 
     /// The corrected Unix times of role changes that were recorded while a board's clock was wrong,
     /// keyed by the timestamp in the member's row.
     pub(crate) fn role_time_corrections(&self) -> Ref<'_, BTreeMap<u64, u64>> {
-        Ref::map(self.core(), |core| &core.role_time_corrections)
+        Ref::map(self.state(), |state| &state.role_time_corrections)
     }
 }
 
 /// This member's storage.
 impl Engine {
     pub(crate) fn revision(&self) -> Revision {
-        self.core().metrics.revision
+        self.state().metrics.revision
     }
 
     pub(crate) fn compacted_revision(&self) -> Revision {
-        self.core().metrics.compacted
+        self.state().metrics.compacted
     }
 
     pub(crate) fn applied_index(&self) -> Index {
-        self.core().storage.progress.applied
+        self.state().storage.progress.applied
     }
 
     /// While the WAL is being replayed, the applied index and the index that reads wait for.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
-        self.core().replay_progress()
+        self.state().replay_progress()
     }
 
     /// The number of records so far, while this member is receiving a copy of the store.
     pub(crate) fn received_records(&self) -> Option<u64> {
-        self.core().received_records()
+        self.state().received_records()
     }
 
     pub(crate) fn has_disk_space(&self) -> bool {
-        self.core().storage.quota.has_disk_space()
+        self.state().storage.quota.has_disk_space()
     }
 
     /// Returns whether clients with a restricted access token may still write. They may fill only
     /// part of the quota.
     pub(crate) fn allows_restricted_writes(&self) -> bool {
-        self.core().storage.quota.allows_restricted_writes()
+        self.state().storage.quota.allows_restricted_writes()
     }
 
     /// Returns whether this member's data differs from the majority's.
     pub(crate) fn is_corrupt(&self) -> bool {
-        self.core().alarms.is_corrupt
+        self.state().alarms.is_corrupt
     }
 
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
-        self.core().active_alarms()
+        self.state().active_alarms()
     }
 
     /// The most severe alarm that this member has applied.
     pub(crate) fn worst_alarm(&self) -> Option<AlarmKind> {
-        self.core().worst_alarm()
+        self.state().worst_alarm()
     }
 
     pub(crate) fn metrics(&self) -> MemberMetrics {
-        self.core().metrics()
+        self.state().metrics()
     }
 
     /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
@@ -242,37 +242,37 @@ impl Engine {
 impl Engine {
     /// A member's name for display. Includes the id if the name is missing or not unique.
     pub(crate) fn display_name(&self, id: NodeId) -> String {
-        self.core().display_name(id)
+        self.state().display_name(id)
     }
 
     /// Describes a member as `member ID (NAME)`.
     pub(crate) fn describe_member(&self, id: NodeId) -> String {
-        self.core().describe_member(id)
+        self.state().describe_member(id)
     }
 
     /// Advice on how a board without data can rejoin.
     pub(crate) fn rejoin_advice(&self) -> &'static str {
-        self.core().rejoin_advice()
+        self.state().rejoin_advice()
     }
 
     pub(crate) fn alarm_condition(&self, alarm: (NodeId, AlarmKind)) -> Condition {
-        self.core().alarm_condition(alarm)
+        self.state().alarm_condition(alarm)
     }
 
     pub(crate) fn formation_condition(&self) -> Option<Condition> {
-        self.core().formation_condition()
+        self.state().formation_condition()
     }
 
     pub(crate) fn link_conditions(&self) -> Vec<Condition> {
-        self.core().link_conditions()
+        self.state().link_conditions()
     }
 
     pub(crate) fn transfer_conditions(&self) -> Vec<Condition> {
-        self.core().transfer_conditions()
+        self.state().transfer_conditions()
     }
 
     /// Reports that the cluster's timeouts are shorter than recommended for this kind of board.
     pub(crate) fn profile_timeouts_condition(&self) -> Option<Condition> {
-        self.core().profile_timeouts_condition()
+        self.state().profile_timeouts_condition()
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from
 //!   a seeded generator make a simulation.
-//! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
+//! - `state_machine`: passes events to Raft, and turns its `Ready` into effects in the required order.
 //! - `clients`, `requests`: the handling of client requests; their IDs and deadlines.
 //! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
 //! - `peer_request`: requests between members that bypass Raft.
@@ -31,7 +31,6 @@ mod catch_up;
 mod clients;
 mod codec;
 mod commit_marks;
-mod core;
 mod effect;
 mod event;
 pub mod jobs;
@@ -40,12 +39,13 @@ mod peer_request;
 mod pending_proposals;
 mod reads;
 mod requests;
+mod state_machine;
 mod transfer_receiver;
 mod transfer_sender;
 
 pub use self::catch_up::{TransferChunk, TransferDone, TransferMessage, TransferSession};
-pub use self::core::{Options, Replica};
 pub use self::effect::{Append, Effect, RequestResult, TransferJob};
 pub use self::event::{Event, RequestId};
 pub use self::peer_message::{DigestScope, PeerMessage};
 pub use self::peer_request::{BoardCallError, PeerRequest, PeerResponse, REQUEST_NUMBER_MIN};
+pub use self::state_machine::{Options, Replica};

@@ -85,7 +85,7 @@ impl Engine {
         let result = write.await;
 
         let writes = &self.budgets.bulk_writes;
-        let pause = writes.next_pause(bytes, started.elapsed(), self.core().storage.small_entries);
+        let pause = writes.next_pause(bytes, started.elapsed(), self.state().storage.small_entries);
         writes.extend_pause(pause);
         result
     }
@@ -97,7 +97,7 @@ impl Engine {
 
         let max_bytes = self.options.storage.store.pending_bytes_max;
         let has_space = || {
-            let pending_bytes = self.core().storage.quota.pending_bytes();
+            let pending_bytes = self.state().storage.quota.pending_bytes();
             has_space_for_bulk_write(max_bytes, pending_bytes, in_flight.used() as u64)
         };
         self.wait_until(has_space).await;

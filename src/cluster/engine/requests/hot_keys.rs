@@ -34,7 +34,7 @@ impl Engine {
         self.check_serving()?;
         let miss = HotKeyRead::Miss { needs_raft: !serializable };
         let Some(hit) = self.find_hot_key(request, build_cursor) else { return Ok(miss) };
-        if serializable || self.core().can_read_locally() {
+        if serializable || self.state().can_read_locally() {
             return Ok(hit);
         }
 

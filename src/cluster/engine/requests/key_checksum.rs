@@ -20,7 +20,7 @@ impl Engine {
             match self.hash_kv(revision).await {
                 Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
                     let subject = DigestScope::Keys { revision, compacted };
-                    self.with_core(|core| core.broadcast_checksum(subject, hash));
+                    self.with_state(|state| state.broadcast_checksum(subject, hash));
                     self.schedule_turn();
                 }
                 Err(error) => {

@@ -46,7 +46,7 @@ impl Engine {
         // This board may not know yet that a member has joined or was downgraded.
         self.read_barrier().await?;
 
-        let is_supported = || self.core().common_level() >= Command::LARGE_LEVEL;
+        let is_supported = || self.state().common_level() >= Command::LARGE_LEVEL;
         if !self.wait_with_timeout(LEVEL_TIMEOUT, is_supported).await {
             return Err(Error::LargeRequestUnsupported);
         }

@@ -66,7 +66,7 @@ impl Engine {
                 Ok(PeerResponse::Leases(self.lease_ids()))
             }
             PeerRequest::Roles => {
-                self.core().role_reasons().map(PeerResponse::Roles).ok_or(Error::NotLeader)
+                self.state().role_reasons().map(PeerResponse::Roles).ok_or(Error::NotLeader)
             }
             PeerRequest::Positions if self.is_leader() => {
                 Ok(PeerResponse::Positions(self.raft().replication_statuses()))

@@ -21,17 +21,17 @@ use crate::engine::{Engine, EngineRequest};
 impl Engine {
     /// The TTL that a lease gets if `ttl_s` is requested.
     pub(crate) fn granted_ttl_s(&self, ttl_s: i64) -> i64 {
-        self.core().leases.lessor.granted_ttl_s(ttl_s)
+        self.state().leases.lessor.granted_ttl_s(ttl_s)
     }
 
     /// All leases that this member knows.
     pub(crate) fn lease_ids(&self) -> Vec<LeaseId> {
-        self.core().leases.lessor.ids()
+        self.state().leases.lessor.ids()
     }
 
     /// The remaining time and the granted TTL of a lease, according to this member's lessor.
     pub(crate) fn local_time_to_live(&self, id: LeaseId) -> Option<(Duration, i64)> {
-        let leases = &self.core().leases;
+        let leases = &self.state().leases;
         leases.lessor.time_to_live(id, leases.now())
     }
 
@@ -109,9 +109,9 @@ impl Engine {
     pub(super) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         loop {
             self.confirm_leadership().await?;
-            let renewal = self.with_core(|core| {
-                let now = core.leases.now();
-                core.leases.lessor.keep_alive(id, now)
+            let renewal = self.with_state(|state| {
+                let now = state.leases.now();
+                state.leases.lessor.keep_alive(id, now)
             });
 
             match renewal {
@@ -145,12 +145,12 @@ impl Engine {
     }
 
     fn is_lease_expiring(&self, id: LeaseId) -> bool {
-        let leases = &self.core().leases;
+        let leases = &self.state().leases;
         leases.lessor.is_expiring(id, leases.now())
     }
 
     fn is_lessor_promoted(&self) -> bool {
-        self.core().leases.lessor.leader_term().is_some()
+        self.state().leases.lessor.leader_term().is_some()
     }
 }
 

@@ -15,7 +15,7 @@ use solder_base::types::{
 };
 use solder_raft_store::store;
 
-use crate::engine::core::command_name;
+use crate::engine::state::command_name;
 use crate::engine::{Applied, Engine, EngineRequest, Proposer};
 use crate::threads::flush_scheduler::BULK_WRITE_BYTES;
 
@@ -93,10 +93,10 @@ impl Engine {
         let data = self.encode(&command, auth_revision);
         let bytes = data.len() as u64;
 
-        let is_allowed = self.with_core(|core| {
-            let reserve = &mut core.storage.quota.reserve;
-            reserve.refill(core.metrics.compacted);
-            reserve.try_spend(purpose, bytes, core.metrics.revision)
+        let is_allowed = self.with_state(|state| {
+            let reserve = &mut state.storage.quota.reserve;
+            reserve.refill(state.metrics.compacted);
+            reserve.try_spend(purpose, bytes, state.metrics.revision)
         });
         if !is_allowed {
             return Err(Error::NoSpace);
@@ -107,7 +107,7 @@ impl Engine {
             Ok(applied) => Ok(applied.map(unnest)),
             Err(error) => {
                 if is_refundable(&error) {
-                    self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
+                    self.with_state(|state| state.storage.quota.reserve.refund(purpose, bytes));
                 }
                 Err(error)
             }
@@ -156,9 +156,9 @@ impl Engine {
     /// still missing.
     async fn wait_formed(&self) -> Result<(), Error> {
         // A board that has just joined may not know yet that the cluster is still forming.
-        if !self.core().has_cluster_state() {
+        if !self.state().has_cluster_state() {
             self.read_barrier().await?;
-            self.with_core(|core| core.set_has_cluster_state());
+            self.with_state(|state| state.set_has_cluster_state());
         }
         if self.missing_boards().is_none() {
             return Ok(());
@@ -177,19 +177,19 @@ impl Engine {
     /// disk is full, or if `bytes` would exceed the quota. Exceeding the quota also raises the
     /// alarm.
     fn check_quota(&self, command: &Command, bytes: u64) -> Result<(), Error> {
-        self.with_core(|core| {
+        self.with_state(|state| {
             // The store enforces the alarm when it applies a command, but overlooks nested puts. So
             // transactions must be rejected here.
-            if matches!(command, Command::Txn(_)) && core.has_alarm(AlarmKind::NoSpace) {
+            if matches!(command, Command::Txn(_)) && state.has_alarm(AlarmKind::NoSpace) {
                 return Err(Error::NoSpace);
             }
 
-            if !core.storage.quota.allows(bytes) {
-                core.raise_quota_alarm();
+            if !state.storage.quota.allows(bytes) {
+                state.raise_quota_alarm();
                 return Err(Error::NoSpace);
             }
 
-            if !core.storage.quota.has_disk_space() {
+            if !state.storage.quota.has_disk_space() {
                 return Err(Error::NoSpace);
             }
             Ok(())

@@ -83,7 +83,7 @@ impl Engine {
 
     /// How long ago a revision was created, or `None` if this member did not observe it.
     pub(crate) fn revision_age(&self, revision: Revision) -> Option<Duration> {
-        let created_at = self.with_core(|core| core.revision_time(revision))?;
+        let created_at = self.with_state(|state| state.revision_time(revision))?;
         Some(created_at.elapsed())
     }
 

@@ -129,7 +129,7 @@ impl RangeReader {
         let query = || first_slice_query(unreserved_limit(engine));
         let initial = match cached {
             Ok(HotKeyRead::Hit { range, slice }) => {
-                engine.with_core(|core| core.metrics.cached_reads += 1);
+                engine.with_state(|state| state.metrics.cached_reads += 1);
                 Ok(SliceRead::cached(range, slice))
             }
             Ok(HotKeyRead::Miss { needs_raft: true }) => engine.query_linearizable(query()).await,
@@ -361,9 +361,9 @@ fn revision_to_pin(at: KeyRev) -> Revision {
 
 fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
     let took = started_at.elapsed();
-    let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) else { return };
+    let Some(suppressed) = engine.with_state(|state| state.record_if_slow(took)) else { return };
 
-    let stage = engine.core().slowest_read_stage(started_at);
+    let stage = engine.state().slowest_read_stage(started_at);
     log::warn!(
         "slow request: range {:?} to {:?} took {} ms to return its first results. \
          {stage}{suppressed}",

@@ -51,7 +51,7 @@ pub struct WatchStream {
 
 impl WatchStream {
     pub(crate) fn open(engine: &Rc<Engine>) -> WatchStream {
-        let stream = engine.with_core(|core| core.watches.hub.open_stream());
+        let stream = engine.with_state(|state| state.watches.hub.open_stream());
         WatchStream { engine: engine.clone(), stream }
     }
 
@@ -69,11 +69,11 @@ impl WatchStream {
         if request.progress_notify.is_some() {
             // Update the hub's clock, so that the first interval starts now and not at the last
             // iteration (*turn*) of the engine's event loop.
-            self.engine.with_core(|core| core.watches.hub.advance(core.leases.now()));
+            self.engine.with_state(|state| state.watches.hub.advance(state.leases.now()));
             self.engine.schedule_turn();
         }
 
-        self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
+        self.engine.with_state(|state| state.watches.hub.create(self.stream, id, request));
     }
 
     /// Cancels a watch. Returns whether it existed.
@@ -84,13 +84,13 @@ impl WatchStream {
     /// Requests a progress notification, which arrives once all watches on the stream have received
     /// all events. The notification has the id `watch`, which must not be in use on this stream.
     pub fn request_progress(&mut self, watch: WatchId) {
-        self.engine.with_core(|core| core.watches.hub.request_progress(self.stream, watch));
+        self.engine.with_state(|state| state.watches.hub.request_progress(self.stream, watch));
     }
 
     /// Returns the current revision if all watches have received all events up to it. Returns
     /// `None` while messages are waiting, so call it again after taking each message.
     pub fn synced(&self) -> Option<Revision> {
-        self.engine.with_core(|core| core.watches.hub.synced_revision(self.stream))
+        self.engine.with_state(|state| state.watches.hub.synced_revision(self.stream))
     }
 
     /// Returns once there may be a message. Cancel-safe. History is read only for streams that are
@@ -99,7 +99,7 @@ impl WatchStream {
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
         let _guard =
-            OnDrop(|| self.engine.with_core(|core| core.watches.stop_waiting(self.stream)));
+            OnDrop(|| self.engine.with_state(|state| state.watches.stop_waiting(self.stream)));
 
         poll_fn(|context| {
             if self.engine.is_corrupt() {
@@ -134,7 +134,7 @@ impl WatchStream {
     /// Returns whether the next message is large enough that it should wait while clients have a
     /// backlog to read.
     pub fn is_next_large(&self) -> bool {
-        let events = self.engine.with_core(|core| core.watches.hub.peek(self.stream));
+        let events = self.engine.with_state(|state| state.watches.hub.peek(self.stream));
         let bytes: u64 = events.iter().map(HubEvent::weight_bytes).sum();
         bytes > LARGE_MESSAGE_BYTES
     }
@@ -171,8 +171,8 @@ impl WatchStream {
     /// The memory to reserve for the next message. Excludes events that another watcher has already
     /// reserved memory for.
     fn needed_bytes(&self) -> usize {
-        let bytes = self.engine.with_core(|core| {
-            let hub = &mut core.watches.hub;
+        let bytes = self.engine.with_state(|state| {
+            let hub = &mut state.watches.hub;
             if hub.held_bytes() < UNRESERVED_BYTES {
                 return 0;
             }
@@ -212,9 +212,9 @@ impl WatchStream {
 
     /// Calls `action`, and wakes the engine if the hub now needs to read history.
     fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> T {
-        let result = self.engine.with_core(|core| action(&mut core.watches));
+        let result = self.engine.with_state(|state| action(&mut state.watches));
 
-        let has_scan = self.engine.core().watches.hub.has_scan();
+        let has_scan = self.engine.state().watches.hub.has_scan();
         if has_scan {
             self.engine.schedule_turn();
         }

@@ -10,7 +10,7 @@ use solder_config::Sources;
 use solder_services::newer_instance_ids;
 
 use super::version::Version;
-use crate::commands::edge::singleton;
+use crate::commands::singleton;
 
 /// Removing a limit, or one of several combined rules, can switch the output on. Hence the order.
 const OUTPUT_FIX: &str = "Make each output safe, in this order, while the server is running:

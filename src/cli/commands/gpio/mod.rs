@@ -1,0 +1,345 @@
+//! `solder gpio`: reads and switches the devices and GPIO lines of any board.
+//!
+//! This folder also has the other commands that need the `gpio` feature: `fail-safe` and
+//! `run-device`.
+//!
+//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO
+//! line that is not configured as a device. A *wire* lets an input switch an output. A board is
+//! *away* while it is offline. The `Overview` is the server's report on all devices and boards.
+//!
+//! Most subcommands have a module of their own. They switch outputs through `requests`, and edit
+//! rules and limits through `output_key`.
+
+mod automations;
+mod combine;
+mod compat;
+mod conditions;
+mod define;
+pub(crate) mod fail_safe;
+mod get;
+mod guards;
+mod history;
+mod limit;
+mod list;
+mod output_key;
+mod own_board;
+mod requests;
+mod response;
+mod rule;
+pub(crate) mod run_device;
+mod schedule;
+mod server_settings;
+mod set;
+mod short_names;
+mod why;
+mod wire;
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Level, Overview, WiringError};
+use solder_devices::{parse_device_name, resolve_device};
+
+use self::automations::{ListArgs, RulesCommand, WiresCommand};
+use self::response::{CancelReport, PressReport};
+use crate::{CliError, CliResult, ErrorCode, Session, values};
+
+#[derive(Subcommand)]
+pub(crate) enum GpioCommand {
+    /// List the devices and GPIO lines of all boards
+    ///
+    /// Shows each device's name, state, direction and line, the program that uses the line, and the
+    /// time and cause of the last change. The free lines, which no device uses, follow the devices.
+    /// On a terminal, the command only counts the free lines unless you pass --all. In a pipe, or
+    /// if there are no devices, it lists everything.
+    ///
+    /// For other boards, the list has the sensors that were present when Solder last started or
+    /// reloaded there. It omits a waiting command for a line that is not a device yet.
+    List {
+        /// List only this board's devices and lines.
+        board: Option<String>,
+        /// List the free lines instead of only counting them.
+        #[arg(long, short)]
+        all: bool,
+    },
+    /// Add a device to this board
+    ///
+    /// Writes /etc/solder/conf.d/NAME.toml, reloads the service, and prints the device's state.
+    /// Other devices keep running. Each device setting of the config file is a flag. Run this
+    /// command with sudo, on the board that has the device.
+    ///
+    /// The reload also applies any other edits of the config files. If the server rejects the
+    /// reload, the command undoes its change. If the service is stopped, the command only writes
+    /// the file.
+    Add(define::add::AddArgs),
+    /// Remove a device from this board
+    ///
+    /// Deletes the device's file in /etc/solder/conf.d, and reloads the service. An output first
+    /// goes to its safe level. Run this command with sudo, on the board that has the device.
+    Remove {
+        /// The device's name, for example lamp.
+        name: String,
+    },
+    /// Print a device's state
+    ///
+    /// The command fails if the current state is unknown.
+    Get {
+        /// The device, as BOARD/NAME, for example kitchen/lamp.
+        device: String,
+    },
+    /// Print a device's recent changes or measurements
+    ///
+    /// A sensor has a value with its minimum and maximum for every 15 minutes of the last week. Any
+    /// other device has its latest 20 changes. Times are in UTC. The device's board must be online.
+    History {
+        /// The device, as BOARD/NAME.
+        device: String,
+    },
+    /// Switch one or more outputs on any board
+    ///
+    /// If the command overrides the output's rules, it prints when the override ends. It fails if a
+    /// limit keeps the output off. A plain command for the level that the rules already want is not
+    /// an override.
+    ///
+    /// If a board does not respond within 5 seconds, the command is withdrawn. The outcome is
+    /// unknown if the board or the quorum is lost during the command, or after 60 seconds of
+    /// waiting for a program or an interlock. A command that was stored while the board was offline
+    /// or cut off does not end 'off --for' or 'off --keep'.
+    ///
+    /// The output's own board runs the timer of --for, so the timer needs no network. A later
+    /// command, or a press on a toggle wire, replaces the timer. The setting longest-on still
+    /// applies.
+    ///
+    /// If you list several outputs and a name is wrong, nothing is switched. If one output fails,
+    /// the others are still switched, and the exit status is 1.
+    ///
+    /// In JSON output, `pending` means that the command waits for an offline board, so there is no
+    /// `state`. `until` is the event that ends an override. `until_time` is its latest time, or
+    /// null until the board has checked its clock.
+    #[command(override_usage = "solder gpio set [OPTIONS] <DEVICE>... <VALUE>")]
+    Set(set::SetArgs),
+    /// Explain why an output has its level
+    ///
+    /// Shows what the safety settings, the limit, an override, the rules and the last command each
+    /// want, which of them decides, and until when. On the output's own board, the command also
+    /// works without a quorum.
+    Why {
+        /// The output, as BOARD/NAME.
+        output: String,
+    },
+    /// Trigger a momentary output once
+    ///
+    /// The output's settings in the config file determine the length of the pulse. The command
+    /// returns when the pulse has ended. If the pulse is longer than five seconds, the command
+    /// returns when the pulse starts.
+    ///
+    /// A pulse happens at most once per command, and never at startup. The command does not wait
+    /// for an offline board, and fails if another pulse is still running.
+    Pulse {
+        /// The output, as BOARD/NAME, for example garage/door.
+        device: String,
+    },
+    /// Cancel a command that is waiting for an offline board.
+    Cancel {
+        /// The device, as BOARD/NAME.
+        device: String,
+    },
+    /// Let an input, a sensor or another output switch an output on any board
+    ///
+    /// By default, the wire is a follow wire: the output has the level of the input. An output
+    /// with several --hold wires stays on until all their times have expired. Repeating the command
+    /// replaces the wire, and resumes it if it was paused.
+    ///
+    /// A long press lasts 0.8 seconds. In a double press, the second press starts within 0.4
+    /// seconds of the first one's end. A short press is neither, so its wire acts 0.4 seconds after
+    /// the release. Use short-press if the button also has a long-press or double-press wire.
+    ///
+    /// Between its two values, a threshold keeps requesting the same level, even after a restart.
+    /// A new threshold requests off there. --min-off also applies after a restart, a failsafe or a
+    /// limit. A condition or an unknown sensor switches the output off without waiting for
+    /// --min-on.
+    ///
+    /// Pausing or removing a follow wire leaves the level alone. That does not apply if the
+    /// wire has --if-unknown or --while, or if the output has safety settings, a limit, or the mode
+    /// 'any' or 'all'.
+    ///
+    /// The command rejects a cycle of wires, and a cycle of conditions in which an output undoes
+    /// its own change. Outputs may exclude each other: give each of them --while 'OTHER off'.
+    Wire(wire::WireArgs),
+    /// Switch an output on during a daily time window
+    ///
+    /// Run the command again to add more windows. An output can have 24 windows, and its conditions
+    /// apply to all of them. A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset.
+    /// Sunrise and sunset can have an offset of up to 6 hours.
+    ///
+    /// A window such as '22:00 to 06:00', 'sunset to 02:00', '23:00 to sunrise' or 'sunset to
+    /// sunrise' ends on the next day. So does a window from sunrise to a time before 04:00, unless
+    /// that time is still ahead when the window starts. Other windows with sunrise or sunset end on
+    /// the same day. For example, 'sunset to 21:00' does not open if the sun sets after 21:00.
+    ///
+    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change. A
+    /// window that lies wholly in that hour does not open. When the clocks go back, a time that
+    /// occurs twice counts only the first time.
+    ///
+    /// Under the midnight sun, windows from sunset or to sunrise do not open, and 'sunrise to
+    /// sunset' is always open. In the polar night, windows from sunrise or to sunset do not open.
+    /// In other windows, both events then mean solar noon, so 'sunset to sunrise' is always open.
+    Schedule(schedule::ScheduleArgs),
+    /// Keep an output off unless conditions are true
+    ///
+    /// A limit beats all rules and commands. A condition that is unknown counts as false. A new
+    /// condition replaces a stored condition of the same kind on the same device, and a new time
+    /// window replaces the stored windows. Without flags, lists limits.
+    ///
+    /// When you add 'below 28 until 30', and after a restart, the limit keeps the output off until
+    /// the value is less than 28. Any new condition keeps the output off for a moment, until the
+    /// board has read its device. An output whose program has failed satisfies no condition.
+    #[command(alias = "limits")]
+    Limit(limit::LimitArgs),
+    /// Choose how an output combines its rules
+    ///
+    /// Without a mode, prints the current mode.
+    ///
+    /// With 'latest', a wire or a schedule takes over from a threshold for one hour at most. When
+    /// the timer of a --hold wire expires, the output stays on if a threshold or the schedule wants
+    /// it on. Changing from 'latest' to another mode ends the override of a plain 'on'.
+    Combine(combine::CombineArgs),
+    /// List, add or remove wires, thresholds and schedules
+    ///
+    /// Without a command, lists all automations with their next change, and all limits and combine
+    /// modes.
+    Automations {
+        #[command(subcommand)]
+        command: Option<RulesCommand>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// List, add or remove wires and thresholds
+    ///
+    /// Without a command, lists them.
+    Wires {
+        #[command(subcommand)]
+        command: Option<WiresCommand>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Press a simulated button
+    ///
+    /// A press gives the line the opposite of its idle voltage. So a line with a pull-up goes low,
+    /// and its input goes off unless it is active-low. For a free line, first run
+    /// `solder gpio set BOARD/GPIO5 input`.
+    Press {
+        /// The input, as BOARD/NAME.
+        device: String,
+        /// Hold the button down for this time.
+        #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::duration)]
+        held: Duration,
+    },
+}
+
+pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResult {
+    short_names::expand(&mut command, session).await?;
+
+    match command {
+        GpioCommand::List { board, all } => {
+            list::print(&requests::overview(session).await?, board.as_deref(), all, session)
+        }
+        GpioCommand::Get { device } => get::run(&device, session).await,
+        GpioCommand::History { device } => history::run(&device, session).await,
+        GpioCommand::Add(args) => define::add::run(&args, session).await,
+        GpioCommand::Remove { name } => define::remove::run(&name, session).await,
+        GpioCommand::Set(args) => set::run(args, session).await,
+        GpioCommand::Why { output } => why::run(&output, session).await,
+        GpioCommand::Pulse { device } => set::pulse(&device, session).await,
+        GpioCommand::Press { device, held } => {
+            let device = requests::press(session, &device, held).await?;
+            session.printer().print(&PressReport { device, duration_ms: held.as_millis() })
+        }
+        GpioCommand::Cancel { device } => {
+            let device = requests::cancel(session, &device).await?;
+            session.printer().print(&CancelReport::new(device))
+        }
+        GpioCommand::Wire(args) => wire::run(args, session).await,
+        GpioCommand::Schedule(args) => schedule::run(args, session).await,
+        GpioCommand::Limit(args) => limit::run(args, session).await,
+        GpioCommand::Combine(args) => combine::run(args, session).await,
+        GpioCommand::Wires { command, list } => {
+            automations::run_wires(command.unwrap_or(WiresCommand::List(list)), session).await
+        }
+        GpioCommand::Automations { command, list } => {
+            automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
+        }
+    }
+}
+
+/// Servers before version 0.3 report no protocol. They also omit limits and overrides.
+fn is_current_server(overview: &Overview) -> bool {
+    overview.protocol != 0
+}
+
+fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
+    if is_current_server(overview) {
+        return Ok(());
+    }
+    Err(CliError::other(format!(
+        "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
+         or use another board"
+    ))
+    .with_code(ErrorCode::Unsupported))
+}
+
+/// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,
+/// because its board may not have joined yet.
+fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
+    parse_device_name(name).map_err(CliError::usage)?;
+    resolve_device(name, overview)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::NotFound))
+}
+
+/// Resolves a device name in a stored rule or limit. Unlike `lookup`, accepts a removed device.
+fn lookup_stored(name: &str, overview: &Overview) -> CliResult<DeviceName> {
+    // `lookup` ignores case, so it could mistake a removed output for an existing one.
+    if is_orphan(name, overview) {
+        return parse_device_name(name).map_err(CliError::usage);
+    }
+    if let Ok(device) = lookup(name, overview) {
+        return Ok(device);
+    }
+
+    let mut removed_outputs = overview.orphans.iter().map(|orphan| orphan.output.as_str());
+    let stored_name = removed_outputs.find(|output| output.to_lowercase() == name.to_lowercase());
+    parse_device_name(stored_name.unwrap_or(name)).map_err(CliError::usage)
+}
+
+/// Whether `name` is a removed output that still has rules or a limit.
+fn is_orphan(name: &str, overview: &Overview) -> bool {
+    overview.orphans.iter().any(|orphan| orphan.output == name)
+}
+
+/// The error for a rule, limit or mode that does not suit its devices.
+fn rejected(error: WiringError) -> CliError {
+    CliError::other(error).with_code(ErrorCode::Rejected)
+}
+
+fn output_state<'a>(device: &DeviceName, overview: &'a Overview) -> CliResult<&'a DeviceState> {
+    match overview.devices.get(&device.to_string()) {
+        Some(state) if state.kind == DeviceKind::Output => Ok(state),
+        _ => {
+            Err(CliError::other(format!("{device} is not an output"))
+                .with_code(ErrorCode::Rejected))
+        }
+    }
+}
+
+/// A state as a number: a sensor's reading, or a level from 0 (off) to 1 (on).
+fn numeric_value(state: &str) -> Option<f64> {
+    Level::parse(state).map(Level::fraction).or_else(|| state.parse().ok())
+}
+
+fn with_unit(state: &DeviceState) -> String {
+    if state.unit.is_empty() || !state.is_known() {
+        state.state.clone()
+    } else {
+        format!("{} {}", state.state, state.unit)
+    }
+}

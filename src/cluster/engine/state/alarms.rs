@@ -1,0 +1,178 @@
+//! Raises and clears alarms. `alarm_conditions` explains them to operators.
+//!
+//! - If a needed member has no space to flush, the leader or that member raises NOSPACE
+//!   (`Node::needed_despite_full`).
+//! - Once the member has free space again, it clears the alarm itself, since only it knows.
+//! - If the member is no longer needed, or was removed, the leader clears the alarm.
+//!
+//! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
+//!
+//! A member is *needed* if there is no quorum without it. A member with a full disk that is not
+//! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
+//! store reaches its quota, and CORRUPT when the members' checksums differ.
+
+use std::mem;
+
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, Revision};
+
+use super::EngineState;
+use crate::engine::checksums::Checksums;
+use crate::engine::quota::Reserve;
+use crate::threads::reports::AppliedReport;
+
+/// Takes the place of a member in a CORRUPT alarm if no majority agrees on the data.
+pub(super) const WHOLE_CLUSTER: NodeId = NodeId(0);
+
+/// The cluster's alarms, and the checks that make this member raise or clear one.
+#[derive(Default)]
+pub(crate) struct AlarmState {
+    pub(super) active: Vec<(NodeId, AlarmKind)>,
+    /// A change of an alarm has been proposed and is not applied yet.
+    pub(super) is_proposed: bool,
+    /// This member's alarm was caused by a full disk, not by its quota.
+    pub(super) is_for_full_disk: bool,
+    pub(super) checksums: Checksums,
+    /// This member's data differs from the majority's, so it refuses all requests.
+    pub(crate) is_corrupt: bool,
+    /// The revision at which the members' keys are to be compared, after a compaction.
+    pub(crate) checksum_revision: Option<Revision>,
+}
+
+impl AlarmState {
+    pub(super) fn new(active: Vec<(NodeId, AlarmKind)>) -> AlarmState {
+        AlarmState { active, ..AlarmState::default() }
+    }
+}
+
+impl EngineState {
+    /// Proposes the next alarm change, if one is due. Further changes wait until that one is
+    /// applied.
+    pub(super) fn maybe_propose_alarm(&mut self) {
+        if self.alarms.is_proposed {
+            return;
+        }
+
+        if let Some(change) = self.next_alarm_change() {
+            self.alarms.is_proposed = true;
+            self.propose_internal(&Command::Alarm(change));
+        }
+    }
+
+    fn next_alarm_change(&self) -> Option<AlarmRequest> {
+        let change = |action, member, kind| AlarmRequest { action, member, kind };
+
+        // Clear this member's alarm if a full disk caused it, and the disk has space again.
+        let has_recovered = self.alarms.is_for_full_disk && self.storage.quota.has_disk_space();
+        if has_recovered && self.has_no_space_alarm(self.id()) {
+            return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
+        }
+
+        for id in self.replica.node().needed_despite_full() {
+            if !self.has_no_space_alarm(id) {
+                return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
+            }
+        }
+
+        if self.is_leader() {
+            for &(id, kind) in &self.alarms.active {
+                if self.is_alarm_obsolete(id, kind) {
+                    return Some(change(AlarmAction::Deactivate, id, kind));
+                }
+            }
+        }
+        None
+    }
+
+    /// Any alarm of a removed member is obsolete, and so is the NOSPACE alarm of a paused member.
+    fn is_alarm_obsolete(&self, id: NodeId, kind: AlarmKind) -> bool {
+        // Until the removal is applied, its entry may still be replaced.
+        let is_removed =
+            self.membership().removed.contains(&id) && self.member_table.row(id).is_none();
+        is_removed || (kind == AlarmKind::NoSpace && self.replica.node().is_peer_paused(id))
+    }
+
+    /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
+    pub(crate) fn raise_quota_alarm(&mut self) {
+        if self.alarms.is_proposed || self.has_no_space_alarm(self.id()) {
+            return;
+        }
+
+        log::error!(
+            "the store has reached its quota of {} bytes, so puts are rejected (NOSPACE). Run \
+             `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`, or raise \
+             --quota-backend-bytes",
+            self.metrics.quota_bytes
+        );
+
+        self.alarms.is_proposed = true;
+        self.alarms.is_for_full_disk = false;
+        self.raise_alarm(self.id(), AlarmKind::NoSpace);
+    }
+
+    pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
+        let request = AlarmRequest { action: AlarmAction::Activate, member, kind };
+        self.propose_internal(&Command::Alarm(request));
+    }
+
+    /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk)
+    /// is not stored. If the store is well below its quota, the cause was a full disk, and this
+    /// member clears the alarm once it has free space.
+    pub(crate) fn adopt_alarm(&mut self) {
+        if self.has_no_space_alarm(self.id()) && !self.storage.quota.is_nearly_full() {
+            self.alarms.is_for_full_disk = true;
+        }
+    }
+
+    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes.
+    pub(super) fn apply_alarms(&mut self, report: &mut AppliedReport) {
+        let Some(alarms) = report.alarms.take() else { return };
+
+        let before = mem::replace(&mut self.alarms.active, alarms);
+        self.apply_corrupt_alarm(&before);
+        self.log_alarm_changes(&before);
+
+        // The reserve is an allowance for device commands beyond the quota. Refill it once the
+        // store accepts ordinary writes again.
+        if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
+            self.storage.quota.reserve = Reserve::default();
+        }
+
+        // An alarm that arrives by log replay or with a copy of the store may predate this process.
+        let is_replaying = self.storage.progress.applied < self.storage.progress.replay_until;
+        let is_store_replaced = report.all_leases.is_some();
+        if is_replaying || is_store_replaced {
+            self.adopt_alarm();
+        }
+
+        self.alarms.is_proposed = false;
+        self.maybe_propose_alarm();
+    }
+
+    /// The active alarms, including those that the leader cannot commit because full disks block
+    /// all writes.
+    pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
+        let mut alarms = self.alarms.active.clone();
+
+        let node = self.replica.node();
+        if node.is_blocked_by_full_disk() {
+            for id in node.needed_despite_full() {
+                if !self.has_no_space_alarm(id) {
+                    alarms.push((id, AlarmKind::NoSpace));
+                }
+            }
+        }
+        alarms
+    }
+
+    pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.alarms.active.iter().any(|(_, raised)| *raised == kind)
+    }
+
+    pub(crate) fn worst_alarm(&self) -> Option<AlarmKind> {
+        [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter().find(|kind| self.has_alarm(*kind))
+    }
+
+    fn has_no_space_alarm(&self, member: NodeId) -> bool {
+        self.alarms.active.contains(&(member, AlarmKind::NoSpace))
+    }
+}

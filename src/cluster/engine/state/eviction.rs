@@ -1,0 +1,123 @@
+//! Stops this member when a peer shows that it must no longer take part in the cluster:
+//!
+//! - The member was removed. It exits after a short delay.
+//! - The member has lost its data, and with it the record of its votes. It exits immediately,
+//!   because it could otherwise vote twice in one term. Peers notice the loss by the member's
+//!   *incarnation*, the random ID of its data directory.
+//!
+//! Each error tells the operator how to bring the board back.
+
+use std::time::{Duration, Instant};
+
+use solder_base::types::{NodeId, Revision};
+
+use super::EngineState;
+use crate::engine::FatalError;
+
+/// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100
+/// ms.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct Removal {
+    noticed_at: Instant,
+    /// The error that this member will exit with.
+    error: FatalError,
+}
+
+impl EngineState {
+    /// Called when a member's table lists this one as removed.
+    pub(crate) fn on_removed(&mut self, peer: NodeId) {
+        if self.peers.removal.is_some() {
+            return;
+        }
+
+        // `solder join` (also in released versions) matches "was removed from the cluster".
+        let me = self.id();
+        let error = FatalError::permanent(format!(
+            "member {me} was removed from the cluster, according to member {peer}. To bring this \
+             board back, empty its data directory (including tls/), and {}",
+            self.rejoin_advice()
+        ));
+        self.peers.removal = Some(Removal { noticed_at: Instant::now(), error });
+    }
+
+    /// Stops a removed member after a delay, so that the client that requested the removal receives
+    /// its response.
+    pub(super) fn exit_if_removed(&self) -> Result<(), FatalError> {
+        match &self.peers.removal {
+            Some(removal) if removal.noticed_at.elapsed() >= EXIT_DELAY => {
+                Err(removal.error.clone())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Handles a peer's claim that it knows this member's ID with another incarnation.
+    ///
+    /// This happens when a board founds a cluster alone, others join, and the board then loses its
+    /// disk and starts with its original settings. It founds a new cluster with the same ids and
+    /// does not know the other members. It never contacts them, so they have to tell it. It must
+    /// exit before it accepts writes in their cluster's name.
+    ///
+    /// The claim is not proof, because boards founded with the same settings have the same ids. The
+    /// sender may have connected to the wrong address, or may belong to an abandoned cluster from
+    /// whose snapshot this one was restored. So a board exits only if it is the sole member and one
+    /// of these holds:
+    ///
+    /// - No client has ever written here, so exiting loses nothing.
+    /// - The sender has a leader. A majority is then running without this board, and would never
+    ///   see the writes that this board accepts.
+    ///
+    /// A member of a larger cluster trusts only its own peers, which reject it when it connects.
+    /// The claim gives an attacker nothing new: without TLS, an attacker can already pose as the
+    /// leader, and with TLS, the sender needs a certificate from the cluster's CA.
+    pub(super) fn on_incarnation_mismatch(
+        &mut self,
+        peer: NodeId,
+        sender_has_leader: bool,
+    ) -> Result<(), FatalError> {
+        // A new store starts at revision 1.
+        let is_empty = self.metrics.revision <= Revision(1);
+        if !self.has_others() && (sender_has_leader || is_empty) {
+            return Err(self.lost_data_error(peer));
+        }
+
+        log::warn!(
+            "ignoring member {peer}, which knows this board's ID as a member with different data. \
+             Check its peer URL for member {}, and whether this board was meant to replace that \
+             member",
+            self.id()
+        );
+        Ok(())
+    }
+
+    pub(super) fn lost_data_error(&self, peer: NodeId) -> FatalError {
+        let me = self.id();
+
+        // `solder join` (also in released versions) matches "has already been bootstrapped" and
+        // "--fresh".
+        FatalError::permanent(format!(
+            "member {me} has already been bootstrapped with different data, according to member \
+             {peer}. This board has lost the record of its votes, so it must not rejoin under its \
+             old ID. Run `solder member remove {me}`. Then empty this board's data directory \
+             (including tls/), and {}",
+            self.rejoin_advice()
+        ))
+    }
+
+    /// Advice on how a board without data can rejoin, for error messages.
+    pub(crate) fn rejoin_advice(&self) -> &'static str {
+        // A cluster whose boards have their own TLS keys admits them only by invitation. The member
+        // table normally shows that. A board that never reached the others has only its options to
+        // go by.
+        let is_newly_invited =
+            !self.member_table.has_other_rows(self.id()) && self.options.membership.uses_board_keys;
+
+        if is_newly_invited || self.member_table.uses_board_keys() {
+            "start it with a URL from `solder invite` (if Solder runs as a service, \
+             `sudo solder join --fresh` does both)"
+        } else {
+            "add it with `solder member add` and start it with --initial-cluster-state existing"
+        }
+    }
+}
