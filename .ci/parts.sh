@@ -235,13 +235,13 @@ arm_test() (
 )
 
 part_arm_build() {
-    step arm_test --no-run --lib --test core --test simulation --test control --test settings --test server --test integration
+    step arm_test --no-run --lib --test raft_store --test simulation --test device_logic --test config --test server --test integration
 }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
 # The last two filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
 part_arm_core() {
-    step arm_test --test core --test simulation --test control -- \
+    step arm_test --test raft_store --test simulation --test device_logic -- \
         --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip year:: \
         --skip finds_bug_ --skip _all_cases
 }
@@ -251,7 +251,7 @@ part_arm_core() {
 part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
     step arm_test --lib -- --test-threads=1
-    step arm_test --test settings
+    step arm_test --test config
     step arm_test --test server -- join_simulation::
     step arm_test --test integration -- config:: project::fuzz:: storage::wal_files::
 }

@@ -7,9 +7,8 @@
 mod api;
 mod cli;
 mod cluster;
-mod config;
+mod daemon;
 mod devices;
-mod joining;
 mod project;
-mod storage;
+mod services;
 mod web_ui;

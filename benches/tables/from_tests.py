@@ -32,7 +32,7 @@ def find(pattern: str, output: str) -> list[str]:
 
 
 def cluster_rows(solder: str, clusters: list[str], settling_s: int) -> list[list[str]]:
-    """Returns the cells of tests/joining/scale/table.rs for each cluster."""
+    """Returns the cells of tests/cluster/joining/scale/table.rs for each cluster."""
     variables = {"CLUSTERS": ",".join(clusters), "SECONDS_SETTLING": str(settling_s), "SECONDS_IDLE": "30"}
     output = run_tests(solder, "what_a_cluster_costs", **variables)
     lines = [find(rf"\| ({re.escape(cluster)} \|.*) \|", output)[0] for cluster in clusters]

@@ -1,10 +1,8 @@
-//! The client API of running servers: compatibility with etcd and Consul, the OpenAPI description,
-//! TLS and tokens, and behaviour under overload.
+//! The client API of running servers: compatibility with etcd, the OpenAPI description, TLS and
+//! tokens, and behaviour under overload. `handlers` is a separate test program.
 
 mod conformance;
-mod consul;
 mod differential;
 mod openapi;
 mod overload;
 mod security;
-mod singletons;

@@ -8,6 +8,7 @@ mod aliases;
 mod arguments;
 mod backup;
 mod check_config;
+mod check_config_files;
 mod check_perf;
 mod demo;
 mod disk_space;

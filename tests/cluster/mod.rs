@@ -1,18 +1,15 @@
-//! Clusters with a static member list: startup, membership, the service catalog, and faults.
+//! Real servers as members of a cluster: startup, membership, storage and faults.
 //!
-//! As in etcd, these members get their peers from `--initial-cluster` and `member add`. Each member
-//! is a real server process. Clusters that form from a URL are tested in `tests/joining`.
+//! In `joining`, clusters form from a URL. Elsewhere, members get their peers from
+//! `--initial-cluster` and `member add`, as in etcd. `engine` is a separate test program.
 
 mod auto_compaction;
 mod faults;
-mod helpers;
+pub(crate) mod helpers;
+mod joining;
+mod storage;
 mod idle;
 mod large_requests;
 mod members;
 mod real_time;
-mod service_catalog;
-mod service_checks;
-mod service_lease;
-mod service_load;
-mod service_views;
 mod startup;

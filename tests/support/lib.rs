@@ -25,7 +25,8 @@
 //! | Choose the seeds and the length of a random test | [`random`] |
 //! | Check a recorded run | [`checkers`] |
 //! | Skip a test that cannot run here | [`skip`] |
-//! | Create TLS certificates | `certificates` |
+//! | Create TLS certificates | `certificates`, `tls_setup` |
+//! | Run an async test | `runtime` |
 //! | Find the path of a program to run | `program` |
 //! | Validate a response, or parse metrics | `openapi`, `prometheus` |
 //! | Measure a process's resource usage | `usage` |
@@ -54,12 +55,14 @@ pub mod process;
 pub mod program;
 pub mod prometheus;
 pub mod random;
+pub mod runtime;
 pub mod server;
 pub mod service;
 mod setup;
 pub mod sim_disk;
 pub mod skip;
 pub mod stop_flag;
+pub mod tls_setup;
 pub mod usage;
 pub mod wait;
 pub mod wal;

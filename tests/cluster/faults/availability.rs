@@ -13,7 +13,7 @@ use test_support::wait::TIMEOUT;
 use test_support::{Client, Cluster, StopFlag};
 
 use super::starting_at;
-use crate::storage::history::failover::FailoverClient;
+use crate::cluster::storage::history::failover::FailoverClient;
 
 const WRITERS: usize = 4;
 

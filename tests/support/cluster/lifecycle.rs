@@ -9,9 +9,8 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::wait::until;
-
 use super::{Cluster, Member, id};
+use crate::wait::until;
 
 impl Cluster {
     /// Starts a member with its current flags, and does not wait for it.

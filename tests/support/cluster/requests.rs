@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::{Cluster, Member, STATUS_TIMEOUT, Status, id, u64_or_zero};
 use crate::cli::Cli;
 use crate::client::{CallError, Client, number};
 use crate::wait::{TIMEOUT, until, until_ok};
-
-use super::{Cluster, Member, STATUS_TIMEOUT, Status, id, u64_or_zero};
 
 impl Cluster {
     pub fn client(&self, member: impl Member) -> Client {

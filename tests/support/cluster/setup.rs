@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use super::{Cluster, Member, name};
 use crate::certificates::create_certificates;
 use crate::fault::Network;
 use crate::http::{Connection, Request};
 use crate::program::server_binary;
 use crate::server::{Server, free_address};
 use crate::wait::{TIMEOUT, until, until_ok};
-
-use super::{Cluster, Member, name};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;

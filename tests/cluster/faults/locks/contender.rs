@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use test_support::StopFlag;
 use test_support::client::{CallError, Client, b64, number, revision, unb64};
 
-use crate::storage::history::failover::FailoverClient;
+use crate::cluster::storage::history::failover::FailoverClient;
 
 pub(super) const LOCK_NAME: &str = "door";
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use test_support::StopFlag;
 use test_support::client::{b64, prefix_end};
 
-use crate::storage::history::failover::FailoverClient;
+use crate::cluster::storage::history::failover::FailoverClient;
 
 const KEY_PREFIX: &str = "b/";
 const KEY_COUNT: usize = 100;

@@ -14,7 +14,7 @@ use test_support::StopFlag;
 use test_support::client::{CallError, Client, b64, number};
 use test_support::wait::{self, TIMEOUT};
 
-use crate::storage::history::failover::FailoverClient;
+use crate::cluster::storage::history::failover::FailoverClient;
 
 const KEY_PREFIX: &str = "l/";
 

@@ -29,7 +29,7 @@ use test_support::{Cluster, StopFlag};
 
 use self::leases::LeaseClient;
 use super::starting_at;
-use crate::storage::history::client::{HistoryClient, KEYS, Recorder};
+use crate::cluster::storage::history::client::{HistoryClient, KEYS, Recorder};
 
 /// Parts of the etcd error messages that a lagging, leaderless, overloaded or full member may send.
 const ALLOWED_ERRORS: &[&str] =

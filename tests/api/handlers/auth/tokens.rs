@@ -1,0 +1,158 @@
+//! The life cycle of access tokens: how clients present them, and what happens when they end.
+//!
+//! An access token is Solder's own credential, of the form `NAME.SECRET`. It may be read-only, or
+//! limited to a key prefix. The fixture's server requires a token over HTTPS. `call` and `put` use
+//! plain HTTP from this machine, which needs none.
+
+use std::io::Read;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use test_support::client::b64;
+use test_support::tls_setup::connect_tls;
+use test_support::{assert_contains, golden, wait};
+
+use super::setup::{authorization, basic};
+use crate::client::JsonResponse;
+use crate::fixture::ApiFixture;
+use crate::https_client::send_over;
+
+fn server_with_lamp() -> ApiFixture {
+    let server = ApiFixture::with_https();
+    server.put("hall/lamp", "on");
+    server
+}
+
+/// Reads the lamp over HTTPS, and returns the status.
+fn read_lamp(server: &ApiFixture, credential: &str) -> u16 {
+    server.send_https_as(credential, "GET", "/kv/hall/lamp", "").status
+}
+
+#[test]
+fn accepts_a_token_alone_as_bearer_and_as_basic_login() {
+    let server = server_with_lamp();
+    let token = server.create_access_token(json!({"name": "app"}));
+    let (name, secret) = token.split_once('.').unwrap();
+
+    for credential in [&token, &format!("Bearer {token}"), &basic(name, secret)] {
+        assert_eq!(read_lamp(&server, credential), 200, "{credential}");
+    }
+
+    let anonymous = server.send_https("GET", "/kv/hall/lamp", &[], "");
+    assert!(anonymous.header("WWW-Authenticate").unwrap().starts_with("Basic"));
+    assert_contains(&anonymous.body, "solder access new");
+}
+
+#[test]
+fn plain_http_needs_no_token_but_rejects_a_wrong_password() {
+    let server = server_with_lamp();
+    let token = server.create_access_token(json!({"name": "app"}));
+    let (name, secret) = token.split_once('.').unwrap();
+    let status = |credential: &str| server.send_as(credential, "GET", "/kv/hall/lamp", "").status;
+
+    assert_eq!(status(&basic(name, secret)), 200);
+    assert_eq!(status(&basic("a", "b")), 401);
+    // While etcd's authentication is disabled, the server ignores a value that is no access token.
+    assert_eq!(status("Bearer x"), 200);
+}
+
+#[test]
+fn revoking_a_token_aborts_its_watch_and_leaves_other_tokens_valid() {
+    let server = server_with_lamp();
+    let token = server.create_access_token(json!({"name": "app"}));
+    let other_token = server.create_access_token(json!({"name": "other", "readOnly": true}));
+    let mut stream = connect_tls(server.address);
+    let watch = json!({"create_request": {"key": b64(b"hall/lamp")}}).to_string();
+    let response = send_over(&mut stream, "POST", "/v3/watch", &[&authorization(&token)], &watch);
+    assert_eq!(response.status, 200);
+
+    server.call("/v3/cluster/access/revoke", json!({"name": "app"}));
+
+    // The server must not wait for the next event, and the response must not look complete.
+    // `0\r\n\r\n` is the last chunk of a complete HTTP response.
+    let start = Instant::now();
+    let mut rest = response.body.into_bytes();
+    let result = stream.read_to_end(&mut rest);
+    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
+    assert!(!rest.ends_with(b"0\r\n\r\n"), "{result:?}: {}", rest.escape_ascii());
+
+    assert_eq!(read_lamp(&server, &token), 401);
+    assert_eq!(read_lamp(&server, &other_token), 200);
+}
+
+/// A token's lease is hidden from clients, but a leaked lease without a token would be visible.
+#[test]
+fn rejects_a_duplicate_name_without_leaking_a_lease() {
+    let server = ApiFixture::with_https();
+    let request = json!({"name": "phone", "TTL": "1000"});
+    server.call("/v3/cluster/access", &request);
+    assert!(server.lease_ids().is_empty());
+
+    let response = server.try_call("/v3/cluster/access", &request);
+
+    assert_eq!(response.status, 400);
+    golden::assert_message("error", response.body["message"].as_str().unwrap());
+    assert!(server.lease_ids().is_empty());
+}
+
+#[test]
+fn a_token_expires_after_its_ttl() {
+    let server = server_with_lamp();
+    let start = Instant::now();
+    let token = server.create_access_token(json!({"name": "guest", "TTL": "2"}));
+
+    // On a busy machine, the token may expire before its first use.
+    let status = read_lamp(&server, &token);
+    assert!(status == 200 || start.elapsed() >= Duration::from_secs(2), "{status}");
+
+    wait::until("the token expires", || read_lamp(&server, &token) == 401);
+}
+
+/// Creates the token `guest` for a prefix, and revokes it with `revoke_request`.
+fn create_and_revoke_guest(
+    server: &ApiFixture,
+    prefix: &str,
+    revoke_request: &Value,
+) -> JsonResponse {
+    server.create_access_token(json!({"name": "guest", "prefix": b64(prefix.as_bytes())}));
+    server.try_call("/v3/cluster/access/revoke", revoke_request)
+}
+
+/// A wire makes an output device follow an input. The wires and schedules that a guest has created
+/// would keep opening the door after the guest's token is revoked.
+#[test]
+fn revoking_a_token_lists_or_deletes_the_wires_that_it_could_have_created() {
+    let server = ApiFixture::with_https();
+    // A wire is the key `devices/OUTPUT/wire/INPUT`, and each device is named `BOARD/NAME`. The
+    // response lists a schedule as a wire with the input `schedule`.
+    server.put("devices/kitchen/lock/wire/hall/motion", "follow");
+    server.put("devices/kitchen/lamp/wire/kitchen/button", "follow");
+    server.put("devices/kitchen/lock/schedule", "follow");
+    server.put("devices/hall/lamp/wire/a/b", "follow");
+    let kitchen_wires = json!([
+        {"input": "kitchen/button", "output": "kitchen/lamp"},
+        {"input": "schedule", "output": "kitchen/lock"},
+        {"input": "hall/motion", "output": "kitchen/lock"},
+    ]);
+    let keep_wires = json!({"name": "guest"});
+    let delete_wires = json!({"name": "guest", "wires": true});
+
+    let response = create_and_revoke_guest(&server, "devices/kitchen/", &keep_wires);
+    assert_eq!(response.status, 200);
+    assert_eq!(response.body["wires"], kitchen_wires);
+    assert_eq!(server.keys_with_prefix("devices/").len(), 4);
+
+    // This prefix is outside of `devices/`, so the token cannot have created any wire.
+    let response = create_and_revoke_guest(&server, "hall/", &keep_wires);
+    assert_eq!(response.body.get("wires"), None);
+
+    let response = create_and_revoke_guest(&server, "devices/kitchen/", &delete_wires);
+    assert_eq!(response.body["wires"], kitchen_wires);
+    assert_eq!(server.keys_with_prefix("devices/"), ["devices/hall/lamp/wire/a/b"]);
+
+    // For a token without a prefix, this would delete every wire. The token stays valid.
+    let response = create_and_revoke_guest(&server, "", &delete_wires);
+    assert_eq!(response.status, 400);
+    golden::assert_message("token without a prefix", response.body["message"].as_str().unwrap());
+    server.call("/v3/cluster/access/revoke", keep_wires);
+}

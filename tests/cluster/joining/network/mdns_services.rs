@@ -1,0 +1,169 @@
+//! A board publishes each service from `solder service add NAME` with mDNS, as `NAME.local`. It
+//! does that through avahi, the system's mDNS daemon, if avahi is running. Otherwise it responds to
+//! queries itself.
+//!
+//! Each board is a real server on a simulated LAN. Board 0 is `n1` at 10.77.0.1, board 1 is `n2`,
+//! and so on. `mdns::wait_for_record` repeats a query from the last machine until the given board
+//! responds with the expected record.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use domain::base::Rtype;
+
+use crate::cluster::joining::fixture::mdns;
+use crate::cluster::joining::fixture::{Avahi, LanFixture};
+
+const LOG_SERVICE_PUBLISHED: &str = "on this network as";
+const LOG_NAME_USED_BY_NEIGHBOUR: &str = "shop.local for the service shop: 10.77.0.2 already has";
+const LOG_NAME_USED_BY_HOST: &str = "n1.local already resolves";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Responder {
+    BuiltIn,
+    Avahi,
+}
+
+/// Keeps avahi running, if the responder needs it.
+struct RunningResponder {
+    _avahi: Option<Avahi>,
+}
+
+impl Responder {
+    /// Prepares board 0, which has not started yet. Returns `None` if the test must be skipped.
+    fn start(self, lan: &mut LanFixture) -> Option<RunningResponder> {
+        match self {
+            Responder::BuiltIn => Some(RunningResponder { _avahi: None }),
+            Responder::Avahi => Some(RunningResponder { _avahi: Some(Avahi::start(lan, 0)?) }),
+        }
+    }
+}
+
+fn add_service(lan: &LanFixture, board: usize, name: &str) {
+    lan.cli(board).ok(format!("service add {name} --port 80 --check off"));
+}
+
+/// Waits until `board` responds that `name` has this IPv4 address. Returns all of its records.
+#[track_caller]
+fn wait_for_address(lan: &LanFixture, board: usize, name: &str, address: &str) -> Vec<String> {
+    mdns::wait_for_record(lan, board, &[(name, Rtype::A)], &format!("{name} A {address}")).records
+}
+
+#[test]
+fn avahi_publishes_service_names_that_are_not_taken() {
+    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
+    lan.start_with(0, &[]);
+    lan.start_with(1, &[]);
+
+    add_service(&lan, 0, "web");
+    wait_for_address(&lan, 0, "web.local", "10.77.0.1");
+    avahi.restart();
+    wait_for_address(&lan, 0, "web.local", "10.77.0.1");
+
+    // Board 1 is another cluster.
+    add_service(&lan, 1, "shop");
+    wait_for_address(&lan, 1, "shop.local", "10.77.0.2");
+    add_service(&lan, 0, "shop");
+    lan.wait_for_log(0, LOG_NAME_USED_BY_NEIGHBOUR);
+
+    // A service cannot take the board's own host name either.
+    add_service(&lan, 0, "n1");
+    lan.wait_for_log(0, LOG_NAME_USED_BY_HOST);
+}
+
+#[test]
+fn the_built_in_responder_publishes_a_service_of_another_machine() {
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    check_external_service(&mut lan);
+}
+
+#[test]
+fn avahi_publishes_a_service_of_another_machine() {
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
+    check_external_service(&mut lan);
+}
+
+fn check_external_service(lan: &mut LanFixture) {
+    lan.start_with(0, &["--dns", "127.0.0.1:8600"]);
+    lan.cli(0).ok("service add nas --address 10.77.0.9 --port 445 --check off");
+
+    // The host name is the machine's address in hexadecimal.
+    let host = "solder-0a4d0009.local";
+    let srv = format!("nas on n1._nas._tcp.local SRV {host} 445");
+    mdns::wait_for_record(lan, 0, &[("_nas._tcp.local", Rtype::PTR)], &srv);
+    wait_for_address(lan, 0, host, "10.77.0.9");
+    wait_for_address(lan, 0, "nas.local", "10.77.0.9");
+}
+
+#[test]
+fn the_built_in_responder_publishes_a_service_over_ipv6() {
+    check_ipv6_service(Responder::BuiltIn);
+}
+
+#[test]
+fn avahi_publishes_a_service_over_ipv6() {
+    check_ipv6_service(Responder::Avahi);
+}
+
+fn check_ipv6_service(responder: Responder) {
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    if !lan.switch_to_ipv6() {
+        return;
+    }
+    let Some(_running) = responder.start(&mut lan) else { return };
+    lan.start_with(0, &[]);
+
+    add_service(&lan, 0, "web");
+
+    mdns::wait_for_record(&lan, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
+    lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web.local"));
+}
+
+#[test]
+fn the_built_in_responder_publishes_the_right_address_on_each_network() {
+    check_two_networks(Responder::BuiltIn);
+}
+
+#[test]
+fn avahi_publishes_the_right_address_on_each_network() {
+    check_two_networks(Responder::Avahi);
+}
+
+/// The board is on the LAN, and also runs a Wi-Fi access point. It has more services than fit into
+/// one of avahi's record groups.
+fn check_two_networks(responder: Responder) {
+    const BOARD_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
+    const CLIENT_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 9);
+
+    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    lan.net().link_directly([0, 1], "wlan0", [BOARD_ON_WIFI, CLIENT_ON_WIFI]);
+    lan.net().add_default_route(0);
+    let Some(_running) = responder.start(&mut lan) else { return };
+    // Test servers normally divide their long waits by three, which shortens a lease too. On a busy
+    // machine that lease can expire, so that the board loses all the names and starts over.
+    // `use_real_time` restores the normal durations.
+    lan.server_mut(0).use_real_time();
+    lan.start_with(0, &[]);
+
+    for number in 0..40 {
+        add_service(&lan, 0, &format!("web{number}"));
+        // Waiting makes the board publish each name in a separate update. That many updates are
+        // enough to trigger avahi's rate limit, which the board must cope with.
+        if responder == Responder::Avahi {
+            lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web{number}.local"));
+        }
+    }
+
+    for name in ["web0.local", "web39.local"] {
+        assert_eq!(wait_for_address(&lan, 0, name, "10.77.0.1"), [format!("{name} A 10.77.0.1")]);
+
+        let record = format!("{name} A {BOARD_ON_WIFI}");
+        let source = IpAddr::V4(CLIENT_ON_WIFI);
+        let board = IpAddr::V4(BOARD_ON_WIFI);
+        let response =
+            mdns::wait_for_record_between(&lan, source, board, &[(name, Rtype::A)], &record);
+        assert_eq!(response.records, [record]);
+    }
+    lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web39.local"));
+}

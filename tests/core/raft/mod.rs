@@ -1,9 +1,0 @@
-//! Tests of the Raft node. Start with the golden scripts in `tests/scripts/raft`, which `script`
-//! runs and documents.
-
-mod invalid_messages;
-mod random;
-mod relay;
-mod script;
-pub(crate) mod scripting;
-mod sim_node;

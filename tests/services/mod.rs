@@ -1,0 +1,10 @@
+//! Service discovery on running servers: the catalog, health checks, and its views in DNS, HTTP and
+//! Consul's API.
+
+mod catalog;
+mod checks;
+mod consul;
+mod lease;
+mod load;
+mod singletons;
+mod views;
