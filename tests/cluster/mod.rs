@@ -6,10 +6,10 @@
 mod auto_compaction;
 mod faults;
 pub(crate) mod helpers;
-mod joining;
-mod storage;
 mod idle;
+mod joining;
 mod large_requests;
 mod members;
 mod real_time;
 mod startup;
+mod storage;

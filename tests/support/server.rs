@@ -31,7 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// A server on a busy machine can take seconds to respond.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Servers divide their long waits by this factor: see `solder_base::types::scaled`.
+/// Servers divide their long waits by this factor: see `solder_base::types::scaled_timeout`.
 /// `tests/cluster/real_time.rs` tests the real durations.
 pub const SPEEDUP: u32 = 3;
 const SPEEDUP_VARIABLE: &str = "SOLDER_TEST_SPEEDUP";
@@ -87,7 +87,10 @@ impl Server {
             dir: dir.to_owned(),
             args: Vec::new(),
             config_file: None,
-            env: vec![(SPEEDUP_VARIABLE.to_owned(), SPEEDUP.to_string())],
+            env: vec![
+                (SPEEDUP_VARIABLE.to_owned(), SPEEDUP.to_string()),
+                ("SOLDER_TEST_BUSY".to_owned(), "1".to_owned()),
+            ],
             wrapper: Vec::new(),
             namespace: None,
             _temp_dir: None,

@@ -1,6 +1,6 @@
 //! Deliberate bugs, which prove that the simulator can find such bugs. Each is a line of code that
-//! a test can enable with the `testing` feature. Without that feature `Bugs` is empty, `has` is
-//! always false, and the compiler removes the line.
+//! a test can enable in a debug build. In a release build, `has` is always false, and the compiler
+//! removes the line.
 //!
 //! Terms used below:
 //!
@@ -10,6 +10,8 @@
 //! - The *autopilot* chooses the voters automatically.
 //! - A *wire* makes an output device follow an input device.
 //! - An *interlock* keeps two outputs from being on at the same time.
+
+use super::test_hooks::HAS_TEST_HOOKS;
 
 /// A deliberate bug, named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,24 +119,16 @@ pub enum Bug {
 /// The bugs that are switched on: none, except in tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs {
-    #[cfg(feature = "testing")]
     enabled: Option<Bug>,
 }
 
 impl Bugs {
-    #[cfg(feature = "testing")]
     pub fn only(bug: Bug) -> Bugs {
         Bugs { enabled: Some(bug) }
     }
 
-    #[cfg(feature = "testing")]
-    pub fn has(&self, bug: Bug) -> bool {
-        self.enabled == Some(bug)
-    }
-
-    #[cfg(not(feature = "testing"))]
     #[inline(always)]
-    pub const fn has(&self, _: Bug) -> bool {
-        false
+    pub fn has(&self, bug: Bug) -> bool {
+        HAS_TEST_HOOKS && self.enabled == Some(bug)
     }
 }

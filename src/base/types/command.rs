@@ -33,8 +33,11 @@
 //! A *level*, or *feature level*, is a protocol version. Each kind of command belongs to a level,
 //! and is only proposed once all members support that level.
 
+use std::sync::OnceLock;
+
 use serde::{Deserialize, Serialize};
 
+use super::test_hooks::{HAS_TEST_HOOKS, test_variable};
 use super::{
     AuthChange, AutopilotChange, Bytes, ClusterChange, DeleteRangeRequest, LeaseId, NodeId,
     PutRequest, Revision, Term, TxnRequest, codec, limits,
@@ -54,7 +57,8 @@ const MANY_OPS: u8 = 3;
 const LEVEL: u32 = 5;
 
 /// The number of `Command` variants. The variant index that follows the version byte must be lower.
-const VARIANT_COUNT: u32 = if cfg!(feature = "testing") { 16 } else { 15 };
+/// A release build does not decode `Probe`.
+const VARIANT_COUNT: u32 = if HAS_TEST_HOOKS { 16 } else { 15 };
 
 /// A command to the store. Every member that applies it at the same log index gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +122,6 @@ pub enum Command {
     /// Users, roles and their permissions. Since level 4.
     Auth(AuthChange),
     /// A no-op that belongs to the next level, so that tests can run mixed-version clusters.
-    #[cfg(feature = "testing")]
     Probe,
 }
 
@@ -162,22 +165,14 @@ impl Command {
 
     /// The highest level that this version supports. It is raised for each new kind of command.
     /// Commands above the cluster's level (`ClusterRow::level`) are not proposed.
-    #[cfg(not(feature = "testing"))]
+    ///
+    /// Tests can set `SOLDER_TEST_LEVEL` to 1 to imitate the previous level, or to 3 to imitate the
+    /// next level.
     pub fn supported_level() -> u32 {
-        LEVEL
-    }
-
-    /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to 1 to
-    /// imitate the previous level, or to 3 to imitate the next level.
-    #[cfg(feature = "testing")]
-    pub fn supported_level() -> u32 {
-        use std::env;
-        use std::sync::OnceLock;
-
         static SUPPORTED: OnceLock<u32> = OnceLock::new();
-        *SUPPORTED.get_or_init(|| match env::var("SOLDER_TEST_LEVEL").as_deref() {
-            Ok("1") => LEVEL - 1,
-            Ok("3") => LEVEL + 1,
+        *SUPPORTED.get_or_init(|| match test_variable("SOLDER_TEST_LEVEL").as_deref() {
+            Some("1") => LEVEL - 1,
+            Some("3") => LEVEL + 1,
             _ => LEVEL,
         })
     }
@@ -191,7 +186,6 @@ impl Command {
     /// The level that introduced this kind of command.
     pub fn level(&self) -> u32 {
         match self {
-            #[cfg(feature = "testing")]
             Command::Probe => LEVEL + 1,
             Command::Txn(txn) if txn.op_count() > limits::TXN_OPS_MAX => Command::LARGE_LEVEL,
             Command::Auth(_) => Command::AUTH_LEVEL,

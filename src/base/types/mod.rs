@@ -54,7 +54,7 @@ pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};
 pub use range::{KeyRange, RangeEnd};
 pub use reserve::ReservePurpose;
 pub use start::{ProcessStart, StartHistory};
-pub use test_hooks::{crash_point, pause_point, relaxed_deadline, scaled_timeout};
+pub use test_hooks::{crash_point, pause_point, relaxed_deadline, scaled_timeout, test_variable};
 pub use users::{
     AuthChange, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User, check_users_size,
 };

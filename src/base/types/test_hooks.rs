@@ -1,4 +1,7 @@
 //! Test hooks that crash the process as a power failure would, pause it, or change its timeouts.
+//!
+//! The tests run the same binary as `cargo run`, so that it is compiled only once. A hook therefore
+//! does nothing until a `SOLDER_TEST_` variable turns it on. Release builds ignore those variables.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,12 +10,15 @@ use std::{env, fs, process, thread};
 /// How often a paused process checks whether it may continue.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Reads an environment variable that only has an effect with the `testing` feature.
-fn test_variable(name: &str) -> Option<String> {
-    if cfg!(feature = "testing") { env::var(name).ok() } else { None }
+/// Whether this build has the test hooks and the deliberate bugs.
+pub(super) const HAS_TEST_HOOKS: bool = cfg!(debug_assertions);
+
+/// Reads an environment variable that only has an effect in a debug build.
+pub fn test_variable(name: &str) -> Option<String> {
+    if HAS_TEST_HOOKS { env::var(name).ok() } else { None }
 }
 
-/// Marks a crash point between two steps. With the `testing` feature, the process aborts here if
+/// Marks a crash point between two steps. In a debug build, the process aborts here if
 /// the environment variable `SOLDER_TEST_DIE_AT` equals `name`. Otherwise this does nothing.
 pub fn crash_point(name: &str) {
     if test_variable("SOLDER_TEST_DIE_AT").as_deref() == Some(name) {
@@ -21,7 +27,7 @@ pub fn crash_point(name: &str) {
     }
 }
 
-/// Marks a pause point. With the `testing` feature, the process waits here while
+/// Marks a pause point. In a debug build, the process waits here while
 /// `SOLDER_TEST_HOLD_AT` is `NAME=FILE` and that file exists. It first creates `FILE.reached` to
 /// notify the test.
 pub fn pause_point(name: &str) {
@@ -42,14 +48,18 @@ pub fn pause_point(name: &str) {
     }
 }
 
-/// Returns a short deadline unchanged. With the `testing` feature, extends it to outlast the stalls
-/// of a busy machine.
-pub const fn relaxed_deadline(deadline: Duration) -> Duration {
+/// Returns a short deadline unchanged. In a debug build, extends it to outlast the stalls of a busy
+/// machine if `SOLDER_TEST_BUSY` is set.
+pub fn relaxed_deadline(deadline: Duration) -> Duration {
     const FACTOR: u32 = 20;
-    if cfg!(feature = "testing") { deadline.saturating_mul(FACTOR) } else { deadline }
+    if test_variable("SOLDER_TEST_BUSY").is_some() {
+        deadline.saturating_mul(FACTOR)
+    } else {
+        deadline
+    }
 }
 
-/// Returns a long timeout unchanged. With the `testing` feature, divides it by
+/// Returns a long timeout unchanged. In a debug build, divides it by
 /// `SOLDER_TEST_SPEEDUP` if that is set.
 pub fn scaled_timeout(wait: Duration) -> Duration {
     if let Some(speedup) = test_variable("SOLDER_TEST_SPEEDUP")

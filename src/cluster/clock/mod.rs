@@ -16,6 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use solder_base::tls::sha256;
 use solder_base::types::hex;
+use solder_base::types::test_variable;
 
 pub use self::confirmation::{confirm, confirm_locally, is_confirmed};
 pub(crate) use self::confirmation::{confirm_with_backoff, earliest_now_s};
@@ -81,9 +82,5 @@ pub fn boot_id() -> &'static str {
 
 /// A directory that replaces `/`, so that a test can simulate reboots and NTP.
 fn test_root() -> Option<PathBuf> {
-    if cfg!(feature = "testing") {
-        std::env::var_os("SOLDER_TEST_CLOCK_ROOT").map(PathBuf::from)
-    } else {
-        None
-    }
+    test_variable("SOLDER_TEST_CLOCK_ROOT").map(PathBuf::from)
 }

@@ -63,7 +63,7 @@ impl Engine {
         }
     }
 
-    /// Collects the input, lets `EngineState` handle it, dispatches the output, and wakes waiting tasks.
+    /// Collects the input, handles it, dispatches the output, and wakes waiting tasks.
     fn turn(&self, context: &mut Context<'_>, timers: &mut EngineTimers) -> Result<(), FatalError> {
         let mut state = self.state.borrow_mut();
         let now = Instant::now();
@@ -116,7 +116,7 @@ impl Engine {
         }
     }
 
-    /// Shows the state the state of the peer connections, if it is time to check them.
+    /// Passes the status of the peer connections to `EngineState`, if it is time to check them.
     fn check_links(&self, state: &mut EngineState) {
         if state.is_link_check_due() {
             state.record_connected(&self.reachable_peers());
@@ -144,7 +144,7 @@ impl Engine {
         self.workers.threads.store.send_all(&mut state.outbox.to_store);
     }
 
-    /// Moves peer events into the state's inbox. Requests and responses outside Raft, such as lease
+    /// Moves peer events into the inbox. Requests and responses outside Raft, such as lease
     /// renewals, go to `rpcs` instead.
     fn receive_from_peers(&self, state: &mut EngineState, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {

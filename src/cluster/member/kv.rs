@@ -66,7 +66,6 @@ impl Member {
 
     /// Proposes as the cluster itself does, so that tests can write keys that are hidden from
     /// clients.
-    #[cfg(feature = "testing")]
     pub async fn propose_internal(&self, command: Command) -> Result<Applied, Error> {
         self.engine.propose(&command).await
     }

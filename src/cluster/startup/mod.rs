@@ -19,7 +19,6 @@ pub use self::defragment::defragment;
 pub use self::force_new_cluster::{RECOVERY_BUMP, recover};
 pub use self::inherited::{InheritedTokens, Predecessor};
 pub use self::lineage::BackupRelation;
-#[cfg(feature = "testing")]
 pub use self::open::open_on;
 pub use self::open::{MemberIds, open};
 pub use self::restore::{RestoreConfig, SnapshotOrigin, restore};

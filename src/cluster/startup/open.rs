@@ -74,7 +74,6 @@ fn load_identity(options: &Options, dir: &DataDir) -> Result<Identity, OpenError
 }
 
 /// Like `open`, but with the given database backend and WAL disk.
-#[cfg(feature = "testing")]
 pub fn open_on<D: Disk + Send + 'static>(
     options: Options,
     backend: Arc<dyn Backend>,

@@ -1,11 +1,11 @@
-//! One member of a cluster: a core without I/O that receives events and returns effects.
+//! One member of a cluster: a state machine without I/O that receives events and returns effects.
 //!
 //! ```text
 //!       Event                          Effect
 //!   ticks -------+                   +--> Send      to a peer
 //!   peers -------+    +-----------+  +--> Append    wal: write and sync, then Event::Persisted
 //!   clients -----+--> |  Replica  | -+--> Apply     store: in memory, then Event::Applied
-//!   wal, store --+    | raft core |  +--> Transfer  store: catching up, then Event::Transfer
+//!   wal, store --+    |   raft    |  +--> Transfer  store: catching up, then Event::Transfer
 //!                     +-----------+  +--> Respond   to a client
 //! ```
 //!

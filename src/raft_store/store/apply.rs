@@ -169,7 +169,6 @@ impl Applier<'_> {
                 self.amend(members, *since_s, board.as_ref())
             }
             Command::Auth(change) => self.change_auth(change),
-            #[cfg(feature = "testing")]
             Command::Probe => Ok(Outcome::None),
         }
     }

@@ -66,12 +66,10 @@ mod receive;
 mod record;
 mod row_cache;
 mod row_changes;
-#[cfg(feature = "testing")]
 mod sim_backend;
 mod slice_reader;
 mod sorted;
 mod state;
-#[cfg(feature = "testing")]
 mod test_access;
 mod transfer;
 mod txn;
@@ -98,7 +96,6 @@ pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
 pub use receive::{ReceiveMark, ReceiveResult};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
-#[cfg(feature = "testing")]
 pub use sim_backend::{Fault, SimBackend};
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Membership, NodeId, Revision,

@@ -27,7 +27,6 @@ pub fn check(command: &Command) -> Result<(), Error> {
         | Command::Autopilot(_)
         | Command::Amend { .. }
         | Command::Auth(_) => Ok(()),
-        #[cfg(feature = "testing")]
         Command::Probe => Ok(()),
     }
 }

@@ -518,7 +518,6 @@ impl<D: Disk> Wal<D> {
 
     /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
     /// use it to check that its WALs are still readable.
-    #[cfg(feature = "testing")]
     pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
         self.check_not_failed()?;
         assert!(!self.unsynced, "a mark is written before batch {} is durable", self.next_batch);

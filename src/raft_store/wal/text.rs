@@ -148,7 +148,6 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
             write_amend(f, members, *since_s, board.as_ref())
         }
         Command::Auth(change) => write_auth(f, change),
-        #[cfg(feature = "testing")]
         Command::Probe => f.write_str("probe"),
     }
 }

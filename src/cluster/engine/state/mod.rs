@@ -1,4 +1,4 @@
-//! `EngineState`: the engine's state, and the work of one turn of the event loop. It feeds events to the
+//! The engine's state, and the work of one turn of the event loop. It feeds events to the
 //! replica, queues the replica's effects for the threads, and delivers its results to the waiting
 //! requests.
 //!

@@ -104,7 +104,6 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::Autopilot(_) => "autopilot",
         Command::Amend { .. } => "member amendment",
         Command::Auth(_) => "user or role change",
-        #[cfg(feature = "testing")]
         Command::Probe => "probe",
     }
 }

@@ -36,7 +36,6 @@ pub(super) struct PublishState {
     proposed_at: Option<Instant>,
     /// The level that this process has adopted.
     level: u32,
-    #[cfg(feature = "testing")]
     probed: bool,
 }
 
@@ -52,9 +51,8 @@ impl EngineState {
         let command = self
             .next_member_update()
             .or_else(|| self.next_cluster_update())
-            .or_else(|| self.raise_timeouts());
-        #[cfg(feature = "testing")]
-        let command = command.or_else(|| self.probe());
+            .or_else(|| self.raise_timeouts())
+            .or_else(|| self.probe());
 
         if let Some(command) = command {
             self.peers.published.proposed_at = Some(now);
@@ -156,9 +154,9 @@ impl EngineState {
 
     /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry
     /// is used as soon as all members support it.
-    #[cfg(feature = "testing")]
     fn probe(&mut self) -> Option<Command> {
-        let is_due = self.is_leader()
+        let is_due = Command::supported_level() >= Command::Probe.level()
+            && self.is_leader()
             && !self.peers.published.probed
             && self.is_supported_by_all(&Command::Probe);
         if !is_due {

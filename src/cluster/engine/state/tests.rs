@@ -1,4 +1,4 @@
-//! Tests of the state's decisions, without threads.
+//! Tests of the engine's decisions, without threads.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -120,7 +120,7 @@ fn propose(key: &str) -> EngineRequest {
     EngineRequest::Propose(put.encode(), Proposer::new("put", Slot::new()))
 }
 
-/// The number of entries in each Append that the state has queued for `follower`.
+/// The number of entries in each Append that the engine has queued for `follower`.
 fn append_sizes(state: &EngineState, follower: NodeId) -> Vec<usize> {
     let mut sizes = Vec::new();
     for message in &state.outbox.to_peers {
@@ -183,7 +183,7 @@ fn the_store_is_not_woken_for_the_sync_of_entries_that_it_does_not_have() {
     assert!(is_store_told(&state));
 }
 
-/// Takes the link reports and test requests that the state has sent. Returns the recipient of each,
+/// Takes the link reports and test requests that the engine has sent. Returns the recipient of each,
 /// and the peers that it lists.
 fn sent_link_messages(state: &mut EngineState) -> Vec<(NodeId, Vec<NodeId>)> {
     let mut sent = Vec::new();

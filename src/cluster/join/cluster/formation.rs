@@ -8,7 +8,7 @@
 //!   NotReady --`start_formation` stores the token--> Boards(3) --3 boards have joined--> Done
 //! ```
 //!
-//! The engine takes the last step (`engine/core/formation`). The token expires with a lease, but
+//! The engine takes the last step (`engine/state/formation`). The token expires with a lease, but
 //! boards may be powered on weeks apart. So `wait_for_boards` renews that lease until all boards
 //! have joined, and logs how many are missing.
 

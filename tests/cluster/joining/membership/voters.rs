@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use test_support::server::scaled;
 use test_support::{skip, wait};
 
-use crate::cluster::joining::fixture::{LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, Voters, assert_golden};
+use crate::cluster::joining::fixture::{
+    LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, Voters, assert_golden,
+};
 
 /// How long a board must be a learner before it can be promoted.
 const STABILIZATION_TIME: Duration = Duration::from_secs(5);

@@ -6,17 +6,20 @@
 
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::ptr;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use solder_base::types::relaxed_deadline;
 
 const FRAMES_MAX: usize = 48;
-const DEADLINE: Duration = relaxed_deadline(Duration::from_secs(1));
 const HEADING: &[u8] =
     b"Solder crashed. Please report this backtrace and the output of `solder version`:\n";
 
-/// Makes glibc load its unwinder, which it cannot do safely inside a signal handler.
+static DEADLINE: LazyLock<Duration> = LazyLock::new(|| relaxed_deadline(Duration::from_secs(1)));
+
+/// Reads the deadline and makes glibc load its unwinder. Neither is safe inside a signal handler.
 pub(super) fn prepare() {
+    LazyLock::force(&DEADLINE);
     capture(&mut [ptr::null_mut()]);
 }
 
