@@ -4,7 +4,7 @@
 //! default. `resolve` returns the healthy instances, and a *drain* hides instances from it.
 
 use serde_json::{Value, json};
-use test_support::{Cli, Process, assert_fields};
+use test_support::{Cli, Cluster, Process, assert_fields};
 
 use super::start_hall_board;
 
@@ -67,6 +67,20 @@ fn undrain_reports_a_drain_that_remains() {
     let undrained = cli.json("service undrain --board hall");
     assert_fields(&undrained, &json!({ "drained": false, "reason": null }));
     assert_eq!(undrained["instances"][0]["healthy"], true);
+}
+
+#[test]
+fn undrain_is_confirmed_only_after_the_owner_has_applied_it() {
+    let cluster = Cluster::named(&["hall", "attic", "shed"]).bootstrap();
+    let (hall, attic) = (0, 1);
+    cluster.move_leader_to(attic);
+    cluster.cli(hall).ok("service add web --port 80 --check off");
+    cluster.cli(hall).ok("service drain web");
+
+    cluster.pause(hall);
+    let undrained = cluster.cli(attic).json("service undrain --board hall web");
+
+    assert_eq!(undrained["confirmed"], false);
 }
 
 /// Waits until the watch has printed an event that has all the fields of `expected`.

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use async_io::Timer;
 use clap::Args;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use solder_base::input::percent_encode;
 use solder_base::signal::within;
 use solder_services::{Instance, InstanceId, dns_label, validate_id, validate_name};
 
 use super::instance::InstanceEntry;
-use super::listing::{ServiceListing, from_keys, key_range, on_board};
+use super::listing::{ServiceListing, from_keys, key_range, on_board, parse_json};
 use super::local_board::LocalBoard;
 use crate::{CliError, CliResult, Format, Output, Report, Session, store};
 
@@ -60,6 +60,20 @@ impl DrainTarget {
             DrainTarget::Board | DrainTarget::Service(_) => None,
             DrainTarget::Instance(id) => Some(&id.id),
         }
+    }
+}
+
+/// An item of `GET /drains`.
+#[derive(Deserialize)]
+struct RecordedDrain {
+    board: String,
+    /// `None` for a whole board.
+    id: Option<String>,
+}
+
+impl RecordedDrain {
+    fn covers(&self, board: &str, instance: &InstanceId) -> bool {
+        self.board == board && self.id.as_ref().is_none_or(|id| *id == instance.id)
     }
 }
 
@@ -138,7 +152,7 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
 
     // The change is recorded, so nothing that follows may fail the command.
     let mut listed = BTreeMap::new();
-    let waiting = wait_for_owner(&board, target.service(), &mut listed, session);
+    let waiting = wait_for_owner(&board, &target, action, &mut listed, session);
     let outcome = within(CONFIRMATION_TIMEOUT, waiting).await;
 
     session.printer().print(&DrainReport {
@@ -219,27 +233,57 @@ async fn send(
 /// instances in `listed`, so that the caller has them even after a timeout.
 async fn wait_for_owner(
     board: &str,
-    service: Option<&str>,
+    target: &DrainTarget,
+    action: DrainAction<'_>,
     listed: &mut BTreeMap<InstanceId, Instance>,
     session: &Session,
 ) -> CliResult {
+    let service = target.service();
     let request = store::range_at(key_range(service)?, 0);
     loop {
         *listed = listed_on(board, service, session).await?;
         let stored = on_board(&from_keys(&session.client.range(&request).await?), board);
 
         // A singleton writes its own key, which does not show drains.
-        let is_confirmed =
+        let keys_agree =
             listed.iter().filter(|(_, listed)| !listed.singleton).all(|(id, listed)| {
                 stored
                     .get(id)
                     .is_some_and(|stored| stored.drained.is_some() == listed.drained.is_some())
             });
+        let is_confirmed = match action {
+            DrainAction::Start { .. } => keys_agree,
+            DrainAction::End => {
+                keys_agree && !shows_ended_drain(board, target, listed, session).await?
+            }
+        };
         if is_confirmed {
             return Ok(());
         }
         Timer::after(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether a selected instance is listed as drained although no drain covers it. The
+/// catalog repeats the drain in an instance's key until the owner has rewritten that key.
+async fn shows_ended_drain(
+    board: &str,
+    target: &DrainTarget,
+    listed: &BTreeMap<InstanceId, Instance>,
+    session: &Session,
+) -> CliResult<bool> {
+    let drains: Vec<RecordedDrain> = match session.client.page("GET", "/drains").await {
+        Ok(body) => parse_json(&body)?,
+        // A token for one service may not list the drains. Only an undrained instance is then
+        // known to be up to date.
+        Err(_) => Vec::new(),
+    };
+
+    let mut selected =
+        listed.iter().filter(|(known, _)| target.id().is_none_or(|id| id == known.id));
+    Ok(selected.any(|(id, instance)| {
+        instance.drained.is_some() && !drains.iter().any(|drain| drain.covers(board, id))
+    }))
 }
 
 async fn listed_on(
