@@ -18,11 +18,7 @@
 # archive.sh: "ok: DESCRIPTION"
 /^ok: / { passed++ }
 
-# "SKIPPED: TEST: REASON". Cargo has counted a skipped Rust test as passed.
-# The line can start with output from a concurrent test.
-sub(/^.*SKIPPED: /, "") && !seen[$1]++ {
-    skipped++
-    if ($1 !~ /\.sh:$/) passed--
-}
+# archive.sh: "SKIPPED: SCRIPT: REASON"
+/^SKIPPED: / { skipped++ }
 
-END { print (passed > 0 ? passed : 0), failed + 0, skipped + 0 }
+END { print passed + 0, failed + 0, skipped + 0 }

@@ -9,8 +9,8 @@ long_parts=(
 )
 
 arm_package_dir=target/arm-packages
-arm64_binary=target/aarch64-unknown-linux-gnu/release/solder.stripped
-armhf_binary=target/arm-unknown-linux-gnueabihf/release/solder.stripped
+arm64_binary=target/aarch64-unknown-linux-gnu/release-lto/solder.stripped
+armhf_binary=target/arm-unknown-linux-gnueabihf/release-lto/solder.stripped
 
 long_dependencies_of() {
     case $1 in

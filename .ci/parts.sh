@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
-release_binary=target/release/solder
+release_binary=target/release-lto/solder
 amd64_package_dir=target/amd64-package
 # Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
 release_bytes_max=18000000
@@ -13,13 +13,13 @@ arm_target=arm-unknown-linux-musleabihf
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        readme | bad-links | proxies | prometheus | render | archive) echo release ;;
+        bad-links | proxies | prometheus | render | archive) echo release ;;
         clients | stress) echo release client-install ;;
-        test | seeds) echo test-build ;;
+        readme | test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
         arm-core | arm-servers) echo arm-build ;;
-        # The package build locks target/release, which the README's `cargo run` needs.
-        package-build) echo arm-toolchain readme ;;
+        # The package build locks target/release-lto.
+        package-build) echo arm-toolchain release ;;
         packages) echo package-build debian-image ;;
         maintenance) echo amd64-package previous-package debian-image ;;
         amd64-package) echo release ;;
@@ -82,7 +82,6 @@ part_rust_lint() {
     own_target_dir lint
     step cargo fmt --all --check
     step cargo clippy --locked --all-targets -- -D warnings
-    # Every build that includes tests enables the feature `testing`, so also check a build without it.
     step cargo clippy --locked --no-default-features --lib --bins -- -D warnings
     # The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
     step cargo check --locked --manifest-path fuzz/Cargo.toml
@@ -107,19 +106,14 @@ readme_command() {
     echo "${commands[$1 - 1]}"
 }
 
-part_release() {
-    local bytes
-    step cargo build --locked --release
-    bytes=$(stat --format=%s "$release_binary")
-    echo "the binary has $bytes bytes"
-    [ "$bytes" -le "$release_bytes_max" ] ||
-        die "the binary exceeds $release_bytes_max bytes. Find out what has grown."
-}
-
 part_readme() {
-    local command
+    local command output
+    output=$(cargo run --locked -- version 2>&1)
+    [[ $output != *Compiling* ]] ||
+        die "cargo run does not share the build of the tests. Enable their features in [workspace.dependencies]: $output"
+
     command=$(readme_command 1)
-    step unshare --net .ci/start-server "$command" "$idle_anonymous_bytes_max"
+    step unshare --net .ci/start-server "$command"
 }
 
 part_test_build() { step cargo test --locked --no-run; }
@@ -130,7 +124,7 @@ part_test() {
     etcd=$(tests/tools/get-etcd)
     # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
     export ETCD=$etcd RUST_TEST_THREADS=8
-    step bash -c "$command"
+    step bash -c "$command --no-fail-fast -- --include-ignored"
     # `cargo test` has also built the Rust example of docs/use/clients.md.
     step tests/clients/examples/run.sh target/debug/solder rust
 }
@@ -146,16 +140,26 @@ part_seeds() {
     step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
     step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
     step run_seeds 0..1000 simulation random_configs_find_a_rare_bug
-    step run_seeds 600..3000 core wal::crash::nothing_synced_is_lost_and_nothing_is_invented
-    step run_seeds 0..1200 core store::model::store_matches_the_model
-    step run_seeds 0..1200 core store::model::lagging_store_catches_up_to_the_same_content
-    step run_seeds 0..1500 server join_simulation::one_token_creates_at_most_one_cluster
-    step run_seeds 500..4000 control invariants_hold_under_random_faults
-    step run_seeds 1500..4000 control priorities::hardware_matches_the_model
-    step run_seeds 300..2000 control stale_data::no_output_is_on_because_of_stale_data
+    step run_seeds 600..3000 raft_store wal::crash::nothing_synced_is_lost_and_nothing_is_invented
+    step run_seeds 0..1200 raft_store store::model::store_matches_the_model
+    step run_seeds 0..1200 raft_store store::model::lagging_store_catches_up_to_the_same_content
+    step run_seeds 0..1500 integration cluster::joining::simulation::one_token_creates_at_most_one_cluster
+    step run_seeds 500..4000 device_logic invariants_hold_under_random_faults
+    step run_seeds 1500..4000 device_logic priorities::hardware_matches_the_model
+    step run_seeds 300..2000 device_logic stale_data::no_output_is_on_because_of_stale_data
 }
 
 # System tests of the release binary
+
+part_release() {
+    local bytes
+    step cargo build --locked --profile release-lto
+    bytes=$(stat --format=%s "$release_binary")
+    echo "the binary has $bytes bytes"
+    [ "$bytes" -le "$release_bytes_max" ] ||
+        die "the binary exceeds $release_bytes_max bytes. Find out what has grown."
+    step unshare --net .ci/start-server "$release_binary serve" "$idle_anonymous_bytes_max"
+}
 
 part_clients() {
     step tests/system/clients.sh "$release_binary"
@@ -228,20 +232,18 @@ arm_test() (
     eval "$(tests/tools/arm-toolchain --env)"
     own_target_dir arm
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
-    # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes the crates that the simulators test.
-    export CARGO_PROFILE_TEST_OPT_LEVEL=0
     export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
     cargo test --locked --target "$arm_target" "$@"
 )
 
 part_arm_build() {
-    step arm_test --no-run --lib --test raft_store --test simulation --test device_logic --test config --test server --test integration
+    step arm_test --no-run --lib --test raft_store --test simulation --test device_logic --test config --test integration
 }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
 # The last two filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
 part_arm_core() {
-    step arm_test --test raft_store --test simulation --test device_logic -- \
+    step arm_test --test raft_store --test simulation --test device_logic -- --include-ignored \
         --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip year:: \
         --skip finds_bug_ --skip _all_cases
 }
@@ -250,8 +252,8 @@ part_arm_core() {
 # Tests in which servers and clients race are left out, because emulation changes the race.
 part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
-    step arm_test --lib -- --test-threads=1
-    step arm_test --test config
-    step arm_test --test server -- join_simulation::
-    step arm_test --test integration -- config:: project::fuzz:: storage::wal_files::
+    step arm_test --lib -- --include-ignored --test-threads=1
+    step arm_test --test config -- --include-ignored
+    step arm_test --test integration -- --include-ignored \
+        config:: check_config_files:: daemon:: joining::simulation:: project::fuzz:: storage::wal_files::
 }

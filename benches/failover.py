@@ -2,7 +2,7 @@
 """Measures the time from the failure of the leader of three voters until a put succeeds. Needs root.
 
 Example:
-    sudo benches/failover.py etcd="$(tests/tools/get-etcd)" solder=target/release/solder
+    sudo benches/failover.py etcd="$(tests/tools/get-etcd)" solder=target/release-lto/solder
 
 After `kill -9`, the kernel closes the leader's connections, so the followers know of the failure immediately. In a
 power cut, the leader's packets are dropped first, so the followers notice only its silence.

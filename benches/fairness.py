@@ -2,8 +2,8 @@
 """Measures how much one busy client delays the other clients of a board. Needs root.
 
 Examples:
-    sudo benches/fairness.py target/release/solder
-    sudo benches/fairness.py target/release/solder --only ranges,puts --seconds 10
+    sudo benches/fairness.py target/release-lto/solder
+    sudo benches/fairness.py target/release-lto/solder --only ranges,puts --seconds 10
 
 Each load in turn saturates the leader of three voters. Meanwhile, probes get a key from the leader and switch its
 lamps. The probes start at a fixed rate, whether or not earlier probes have finished, so a stall delays every probe that

@@ -2,8 +2,8 @@
 """Prints Solder's CPU time per request, relative to etcd over gRPC. Use it to compare binaries while tuning.
 
 Examples:
-    benches/ratios.py target/release/solder
-    benches/ratios.py old=/tmp/solder new=target/release/solder --only get,spread
+    benches/ratios.py target/release-lto/solder
+    benches/ratios.py old=/tmp/solder new=target/release-lto/solder --only get,spread
 
 The servers take turns in each round. A cell has the median of the rounds' ratios, their range, and the median CPU time.
 

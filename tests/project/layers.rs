@@ -31,7 +31,7 @@ const LAYERS: &[LayeredDir] = &[
     },
     LayeredDir { path: "client", bottom_up: &[&["types", "tls"], &["rpc"], &["client"]] },
     LayeredDir {
-        path: "core",
+        path: "raft_store",
         bottom_up: &[
             &["raft", "lease", "watch", "autopilot"],
             &["wal", "store"],
@@ -39,11 +39,10 @@ const LAYERS: &[LayeredDir] = &[
         ],
     },
     LayeredDir {
-        path: "node",
+        path: "cluster",
         bottom_up: &[
             &["clock"],
             &["auth"],
-            &["peer", "mdns"],
             &["board"],
             &["threads"],
             &["engine"],
@@ -57,21 +56,11 @@ const LAYERS: &[LayeredDir] = &[
         ],
     },
     LayeredDir {
-        path: "node/peer",
+        path: "peer",
         bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]],
     },
     LayeredDir {
-        path: "edge",
-        bottom_up: &[
-            &["programs", "key_limits"],
-            &["devices", "services"],
-            &["mqtt", "pigpio", "dns", "consul"],
-        ],
-    },
-    // `server/web` has only the files of the web UI, and no Rust code.
-    LayeredDir { path: "server", bottom_up: &[&["http"], &["api"]] },
-    LayeredDir {
-        path: "server/api",
+        path: "api",
         bottom_up: &[
             // What all handlers share.
             &[
