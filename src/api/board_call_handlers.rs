@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::board_calls::{BoardCall, RemoteError, unsupported};
 use super::codec::ApiResult;
@@ -27,7 +27,7 @@ async fn respond(api: &Api, body: &str) -> String {
 
 async fn handle(api: &Api, body: &str) -> ApiResult<Value> {
     match serde_json::from_str(body) {
-        Ok(BoardCall::OwnStatus) => Ok(overview::boards::own_status(api)),
+        Ok(BoardCall::OwnStatus) => Ok(json!(overview::boards::own_report(api))),
         Ok(BoardCall::DeviceHistory { name, hours }) => {
             devices::own_history(api, &name, hours).await
         }

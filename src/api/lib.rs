@@ -16,6 +16,7 @@
 //!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
 //!
 //!   codec: request decoding and response encoding, shared by all of the above
+//!   status: the model of the cluster's health, which `overview` fills in and the CLI reads
 //!   board_calls: requests to the other boards over the peer connections
 //!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
@@ -65,6 +66,7 @@ mod peers;
 mod request_class;
 mod rest;
 mod routes;
+pub mod status;
 mod trace;
 #[cfg(feature = "page")]
 mod web_ui;
@@ -101,7 +103,7 @@ pub use self::monitoring::{WaitingHandler, WearOptions, WriteSample, watch_wear}
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
 use self::no_web_ui as web_ui;
-pub use self::overview::{poll_after_scrapes, send_alerts, summarize};
+pub use self::overview::{poll_after_scrapes, send_alerts};
 use self::pacer::Pacer;
 use self::routes::Route;
 pub use self::routes::paths;

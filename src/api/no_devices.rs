@@ -10,6 +10,7 @@ use solder_device_logic::ChangeSet;
 use super::codec::HandlerResult;
 use super::codec::prometheus::MetricsWriter;
 use super::key_writes::DeviceWrites;
+use super::status::DeviceStatus;
 use super::{Api, ApiError, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
@@ -62,8 +63,11 @@ pub(super) async fn propose_commands(
     api.propose(Command::Txn(txn)).await
 }
 
-pub(super) async fn list_json(_: &Api, _: &Caller) -> Result<(Value, Vec<KeyProblem>), Error> {
-    Ok((Value::Null, Vec::new()))
+pub(super) async fn list_statuses(
+    _: &Api,
+    _: &Caller,
+) -> Result<(Option<Vec<DeviceStatus>>, Vec<KeyProblem>), Error> {
+    Ok((None, Vec::new()))
 }
 
 pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}

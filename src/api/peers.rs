@@ -1,4 +1,4 @@
-//! Polls the other boards for what only they know: their disk usage, version and problems.
+//! Polls the other boards for their [`BoardReport`]s.
 //!
 //! Polling runs only while a client is viewing the boards, and all clients share the responses.
 //! Requests go over the peer connections (see `board_calls`).
@@ -26,6 +26,7 @@ use solder_raft_store::replica::BoardCallError;
 
 use super::board_calls::{self, BoardCall, CallFailure};
 use super::codec::status;
+use super::status::BoardReport;
 
 /// The poll interval. It grows with the number of boards, because each request takes a small
 /// board milliseconds.
@@ -100,7 +101,7 @@ pub(crate) struct BoardResponse {
     pub(crate) json: Value,
 }
 
-type PollResult = Result<Value, PollError>;
+pub(super) type PollResult = Result<Rc<BoardReport>, PollError>;
 
 type PollResults = BTreeMap<NodeId, PollResult>;
 
@@ -154,7 +155,7 @@ impl BoardPoller {
         let poll = async |info: &MemberInfo| {
             let call = board_calls::send(member, info.id, &BoardCall::OwnStatus, STATUS_TIMEOUT);
             let result = match call.await {
-                Ok(status) => Ok(status),
+                Ok(json) => Ok(Rc::new(BoardReport::from_json(&json))),
                 Err(failure) if failure.is_unsupported() => {
                     let _slot = client_url_slots.acquire().await;
                     poll_client_urls(info, security.as_ref()).await
@@ -332,15 +333,15 @@ async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
         Err(error) => return Err(PollError::Unreachable(Rc::new(error))),
     };
 
-    let board = match serde_json::from_slice::<Value>(&response.body) {
-        Ok(board) if response.status == status::OK => board,
+    let report = match serde_json::from_slice::<Value>(&response.body) {
+        Ok(json) if response.status == status::OK => BoardReport::from_json(&json),
         _ => return Err(PollError::Unsupported { url: endpoint.to_string() }),
     };
-    if board["id"] != info.id.to_string() {
+    if report.id != info.id.to_string() {
         // A different board has responded at this address.
         return Err(PollError::LocalOnly);
     }
-    Ok(board)
+    Ok(Rc::new(report))
 }
 
 fn is_loopback_host(host: &str) -> bool {
@@ -365,13 +366,9 @@ mod tests {
         };
 
         assert!(matches!(status_after(Err(PollError::Timeout)), Err(PollError::NotPolled)));
-        assert!(status_after(Ok(Value::Null)).is_ok());
-        assert_eq!(
-            status_after(Err(PollError::Timeout)).ok(),
-            Some(Value::Null),
-            "the previous status"
-        );
+        assert!(status_after(Ok(Rc::default())).is_ok());
+        assert!(status_after(Err(PollError::Timeout)).is_ok(), "the previous status");
         assert!(is_timeout(&status_after(Err(PollError::Timeout))));
-        assert!(status_after(Ok(Value::Null)).is_ok());
+        assert!(status_after(Ok(Rc::default())).is_ok());
     }
 }

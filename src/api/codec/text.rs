@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use serde::Serialize;
 use serde_json::Value;
 use solder_http::{BodyError, Closed, Exchange, ResponseHead};
 
@@ -67,6 +68,11 @@ pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -
     let body = json.to_string();
     exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), body.as_bytes()).await?;
     Ok(())
+}
+
+/// Encodes `value` without building a [`Value`], which would take several times the memory.
+pub(crate) fn json_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("the maps of a response have string keys")
 }
 
 /// Sends JSON with a final line break, for users of curl.

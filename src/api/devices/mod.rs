@@ -26,7 +26,6 @@ mod web_ui;
 
 use std::time::Duration;
 
-use serde_json::Value;
 use solder_base::key_limits::KeyProblem;
 use solder_base::signal::within;
 use solder_base::time_slice::map_in_slices;
@@ -46,7 +45,7 @@ pub(super) use self::history::{handle_history, own_history};
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};
 pub(super) use self::rest::handle;
-use self::status::device_json;
+use self::status::device_status;
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_web_ui_post};
 use super::Api;
@@ -54,6 +53,7 @@ use super::auth::Caller;
 use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::key_rules::client_name;
+use super::status::DeviceStatus;
 
 /// How long the overview waits for the devices. Its other parts may explain why they are late.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,13 +134,13 @@ fn view(api: &Api) -> ApiResult<&View> {
 }
 
 /// Returns the devices that the client may read, for `/page/overview`, and the keys that cannot be
-/// used. The devices are null if the client may not read any.
-pub(super) async fn list_json(
+/// used. The devices are `None` if the client may not read any.
+pub(super) async fn list_statuses(
     api: &Api,
     caller: &Caller,
-) -> Result<(Value, Vec<KeyProblem>), Error> {
+) -> Result<(Option<Vec<DeviceStatus>>, Vec<KeyProblem>), Error> {
     let (Ok(readable), Ok(view)) = (ReadScope::for_caller(api, caller).await, view(api)) else {
-        return Ok((Value::Null, Vec::new()));
+        return Ok((None, Vec::new()));
     };
 
     // A subscription would start a watch, which each scrape would then count in its own metrics.
@@ -152,7 +152,8 @@ pub(super) async fn list_json(
     add_orphans(&mut all, &registry);
 
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
-    Ok((map_in_slices(devices, |device| device_json(device, &registry)).await.into(), problems))
+    let statuses = map_in_slices(devices, |device| device_status(device, &registry)).await;
+    Ok((Some(statuses), problems))
 }
 
 /// Adds the removed outputs that still have rules or a limit, so that their problem is reported.

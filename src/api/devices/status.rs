@@ -1,11 +1,6 @@
-//! Encodes a device for the overview and the web UI, with the conditions (problems and notices)
-//! that explain why an output does not follow its rules or its limit.
-//!
-//! A rule, such as a schedule or a thermostat, switches an output automatically. A limit forces the
-//! output off. An override is a command that holds a level against the rules. `DeviceRegistry`
-//! finds the problems, and this module gives each problem its code and its fix.
+//! Builds a [`DeviceStatus`]. [`DeviceRegistry`] finds each [`ControlProblem`] of an output, and
+//! this module gives the problem its code and its fix.
 
-use serde_json::{Value, json};
 use solder_client::rpc::{Condition, conditions};
 use solder_device_logic::{
     Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Limit,
@@ -13,9 +8,9 @@ use solder_device_logic::{
 };
 
 use crate::codec::text::shell_word;
+use crate::status::DeviceStatus;
 
-/// Encodes a device. The field `device` is its state, or null if the device was removed.
-pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
+pub(super) fn device_status(name: &DeviceName, registry: &DeviceRegistry) -> DeviceStatus {
     let state = registry.state(name);
     let limit = state.as_ref().and_then(|state| state.limit.as_deref());
 
@@ -30,15 +25,14 @@ pub(super) fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value
         condition.subject = name.to_string();
     }
 
-    // Clients of version 0.2 know the field `broken`, but not `conditions`.
     let broken = found.iter().find(|condition| condition.is(conditions::AUTOMATION_BROKEN));
-    json!({
-        "board": name.board,
-        "name": name.name,
-        "device": state,
-        "broken": broken.map(|condition| &condition.details),
-        "conditions": found,
-    })
+    DeviceStatus {
+        board: name.board.clone(),
+        name: name.name.clone(),
+        state,
+        broken: broken.map(|condition| condition.details.clone()),
+        conditions: found,
+    }
 }
 
 fn problem_condition(
@@ -141,7 +135,7 @@ fn blocked_fix(output: &str, blocked: Blocked) -> String {
     format!("{resume}. To let it resume automatically, set {setting} in the board's config file")
 }
 
-/// Reports an override that keeps the output off while its rules want it on.
+/// Reports a [`Priority::Override`] that keeps the output off while its rules want it on.
 fn override_condition(name: &DeviceName, control: &Control) -> Option<Condition> {
     if control.decided_by != Priority::Override {
         return None;

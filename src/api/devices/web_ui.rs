@@ -7,17 +7,20 @@
 
 use std::future;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use solder_device_logic::{
     Automation, ChangeSet, Combine, DeviceName, DeviceRegistry, Feature, KeyPart, Limit, Overview,
+    PendingLevel,
 };
 use solder_devices::{Command, IfOffline, Subscription};
 
 use super::{
     Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, add_orphans,
-    bad_request, client, device_json, overview, send_command, view, withdraw,
+    bad_request, client, device_status, overview, send_command, view, withdraw,
 };
 use crate::codec::text::{self, read_json, send_json};
+use crate::status::DeviceStatus;
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
@@ -151,6 +154,18 @@ fn parse_device(name: &str) -> ApiResult<DeviceName> {
 /// A server-sent event: its name and its JSON data.
 type SseEvent = (&'static str, String);
 
+/// A device in a `devices` event.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DeviceItem {
+    #[serde(flatten)]
+    status: DeviceStatus,
+    /// The web UI hides the controls that an older board would reject.
+    is_old_board: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<PendingLevel>,
+}
+
 /// Produces the device events for one web UI. It is idle until it is started.
 #[derive(Default)]
 pub(crate) struct DeviceFeed {
@@ -218,13 +233,11 @@ impl FeedSource {
         }
         for device in &changed.devices {
             if self.readable.contains(api, &device.to_string()) {
-                // The web UI hides the controls that an older board would reject.
-                let mut item = device_json(device, &registry);
-                item["isOldBoard"] = json!(!registry.supports(&device.board, Feature::Overrides));
-                if let Some(waiting) = registry.waiting_command(device) {
-                    item["waiting"] = json!(waiting);
-                }
-                items.push(item);
+                items.push(json!(DeviceItem {
+                    status: device_status(device, &registry),
+                    is_old_board: !registry.supports(&device.board, Feature::Overrides),
+                    waiting: registry.waiting_command(device),
+                }));
             }
         }
         items

@@ -1,23 +1,15 @@
-//! Builds the status of every board as JSON, with the wording of `solder member list` and
-//! `solder endpoint status`.
+//! Builds each [`BoardStatus`] from this board's view of the cluster and the [`BoardReport`] that
+//! `peers` has fetched. The wording is that of `solder member list` and `solder endpoint status`.
 //!
-//! Only a board itself knows its disk usage, version and problems. `peers` fetches them from the
-//! other boards.
-//!
-//! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status`
-//! reads it in `BoardStatus`, in `src/cli/commands/cluster/status.rs`.
-//!
-//! A condition is a problem or notice with a code and a fix. Its `member` is the ID of the board
-//! that it is about, and is empty if it is about the whole cluster.
+//! To report something new about a board, add it to [`BoardDetails`] and set it in [`own_report`].
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::env;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
-use serde_json::{Value, json};
 use solder_base::input::{SizeStyle, Url, format_size};
 use solder_base::logging;
 use solder_base::signal::within;
@@ -27,10 +19,12 @@ use solder_cluster::health::DiskUsage;
 use solder_cluster::member::{MemberInfo, MemberRole, Status};
 use solder_raft_store::autopilot::Contact;
 
-use super::Api;
-use super::summary::conditions_of;
+use crate::Api;
 use crate::monitoring::Wear;
-use crate::peers::PollError;
+use crate::peers::{PollError, PollResult};
+use crate::status::{
+    BoardDetails, BoardReport, BoardRole, BoardState, BoardStatus, ClusterInfo, to_notes,
+};
 
 /// The timeout for fetching roles from the leader, which may have just failed. After it, the local
 /// view is shown.
@@ -47,25 +41,24 @@ const DEMO_KEY: &str = "demo/cut-off";
 /// The status of the boards must not depend on the store.
 const DEMO_KEY_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The status of all boards at one point in time, as JSON text.
-#[derive(Default, PartialEq, Eq)]
-pub(crate) struct ClusterStatus {
-    /// The status of each board, by member ID.
-    pub(crate) boards: BTreeMap<String, String>,
-    pub(crate) cluster: String,
+/// The status of all boards at one point in time.
+#[derive(Default, PartialEq)]
+pub(crate) struct BoardsSnapshot {
+    /// Sorted by ID.
+    pub(crate) boards: Vec<BoardStatus>,
+    pub(crate) cluster: ClusterInfo,
 }
 
-/// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of
-/// them closes.
+/// A short-lived cache, shared by all open web UIs. It is freed when the last of them closes.
 #[derive(Default)]
 pub(super) struct StatusCache {
-    entry: RefCell<Option<(Instant, Weak<ClusterStatus>)>>,
+    entry: RefCell<Option<(Instant, Weak<BoardsSnapshot>)>>,
 }
 
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
 impl StatusCache {
-    fn get(&self) -> Option<Rc<ClusterStatus>> {
+    fn get(&self) -> Option<Rc<BoardsSnapshot>> {
         match &*self.entry.borrow() {
             Some((stored_at, status)) if stored_at.elapsed() < CACHE_TTL => status.upgrade(),
             _ => None,
@@ -76,7 +69,7 @@ impl StatusCache {
         self.entry.take();
     }
 
-    fn set(&self, status: &Rc<ClusterStatus>) {
+    fn set(&self, status: &Rc<BoardsSnapshot>) {
         self.entry.replace(Some((Instant::now(), Rc::downgrade(status))));
     }
 }
@@ -87,8 +80,7 @@ struct BoardFacts<'a> {
     /// Why the member is a voter or a learner, if the cluster chooses its voters automatically.
     role: Option<&'a MemberRole>,
     contact: Contact,
-    /// The board's `own_status`, or the reason why it is unavailable.
-    polled: Result<Value, PollError>,
+    polled: PollResult,
 }
 
 impl BoardFacts<'_> {
@@ -105,7 +97,6 @@ impl BoardFacts<'_> {
         }
     }
 
-    /// The hosts at which the other boards reach this board. Its client URL is often `localhost`.
     fn addresses(&self) -> Vec<String> {
         let mut hosts = Vec::new();
         for url in self.info.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
@@ -116,12 +107,9 @@ impl BoardFacts<'_> {
         hosts
     }
 
-    /// Returns the board's `own_status`, or null if the poll has failed or the board is offline.
-    fn reported(&self) -> &Value {
-        match &self.polled {
-            Ok(status) if !self.is_offline() => status,
-            _ => &Value::Null,
-        }
+    /// Returns `None` if the poll has failed or the board is offline.
+    fn report(&self) -> Option<&BoardReport> {
+        if self.is_offline() { None } else { self.polled.as_deref().ok() }
     }
 
     /// Explains a failed poll, unless a condition from `board_conditions` already does.
@@ -135,51 +123,47 @@ impl BoardFacts<'_> {
         }
     }
 
-    fn role_name(&self, leader: Option<NodeId>) -> &'static str {
+    fn current_role(&self, leader: Option<NodeId>) -> BoardRole {
         if leader == Some(self.info.id) {
-            "leader"
+            BoardRole::Leader
         } else if self.info.is_learner {
-            "learner"
+            BoardRole::Learner
         } else {
-            "voter"
+            BoardRole::Voter
         }
     }
 }
 
-/// Returns this board's own status. `written` is its rate of disk writes, and `card` the estimated
-/// lifetime of its SD card.
-pub(crate) fn own_status(api: &Api) -> Value {
+pub(crate) fn own_report(api: &Api) -> BoardReport {
     let status = api.member.maintenance().status();
     let all_conditions = api.member.health().conditions();
     let (cluster, own): (Vec<_>, Vec<_>) = all_conditions.into_iter().partition(is_about_cluster);
     let wear = api.wear.measure();
     let disk = api.member.health().disk_usage();
 
-    json!({
-        "id": api.member.id().to_string(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "arch": env::consts::ARCH,
-        "disk": describe_disk(&status, disk),
-        "diskFreeBytes": disk.map(|disk| disk.free_bytes),
-        "diskSizeBytes": disk.map(|disk| disk.size_bytes),
-        "dbUsedBytes": status.db_in_use_bytes,
-        "dbQuotaBytes": status.quota_bytes,
-        "written": wear.as_ref().map(Wear::describe_rate),
-        "card": wear.as_ref().and_then(Wear::describe_lifetime),
-        "conditions": own,
-        "notes": compat_notes(&own),
-        "cluster": compat_notes(&cluster),
-    })
+    let details = BoardDetails {
+        version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+        arch: Some(env::consts::ARCH.to_owned()),
+        disk: Some(describe_disk(&status, disk)),
+        disk_free_bytes: disk.map(|disk| disk.free_bytes),
+        disk_size_bytes: disk.map(|disk| disk.size_bytes),
+        db_used_bytes: Some(status.db_in_use_bytes),
+        db_quota_bytes: Some(status.quota_bytes),
+        write_rate: wear.as_ref().map(Wear::describe_rate),
+        card_lifetime: wear.as_ref().and_then(Wear::describe_lifetime),
+    };
+    BoardReport {
+        id: api.member.id().to_string(),
+        details,
+        notes: to_notes(&own),
+        cluster_notes: to_notes(&cluster),
+        conditions: own,
+        predates_conditions: false,
+    }
 }
 
 fn is_about_cluster(condition: &Condition) -> bool {
     condition.member.is_empty()
-}
-
-/// Formats conditions as text for `solder status` of early 0.2.0, which does not support
-/// conditions.
-fn compat_notes(conditions: &[Condition]) -> Vec<String> {
-    conditions.iter().map(Condition::to_string).collect()
 }
 
 fn describe_disk(status: &Status, disk: Option<DiskUsage>) -> String {
@@ -194,18 +178,18 @@ fn describe_disk(status: &Status, disk: Option<DiskUsage>) -> String {
 }
 
 /// Returns the status of all boards, from the cache if possible.
-pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error> {
+pub(crate) async fn snapshot(api: &Api) -> Result<Rc<BoardsSnapshot>, Error> {
     if let Some(status) = api.overview.cache.get() {
         return Ok(status);
     }
 
-    let status = Rc::new(collect_status(api).await?);
+    let status = Rc::new(take_snapshot(api).await?);
     api.overview.cache.set(&status);
     Ok(status)
 }
 
-async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
-    let local_status = own_status(api);
+async fn take_snapshot(api: &Api) -> Result<BoardsSnapshot, Error> {
+    let local_report = Rc::new(own_report(api));
     let leader = api.member.maintenance().status().leader;
     let (roles, all_conditions) = zip(fetch_roles(api), fetch_conditions(api)).await;
 
@@ -216,31 +200,28 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
     let linearizable = false;
     let members = api.member.membership().list(linearizable).await?;
 
-    let mut boards = BTreeMap::new();
+    let mut boards = Vec::with_capacity(members.len());
     for info in members {
         let role = if has_autopilot { roles.iter().find(|role| role.id == info.id) } else { None };
         let contact = contact_of(info.id, &unreachable, &undecided);
         let polled = if info.id == api.member.id() {
-            Ok(local_status.clone())
+            Ok(local_report.clone())
         } else {
             api.overview.peers.status(info.id)
         };
         let board = BoardFacts { info: &info, role, contact, polled };
-
-        let status = board_status(api, &board, leader, &all_conditions);
-        boards.insert(info.id.to_string(), status.to_string());
+        boards.push(board_status(api, &board, leader, &all_conditions));
     }
+    boards.sort_by(|left, right| left.id.cmp(&right.id));
 
-    let cut_off_board = demo_cut_off_board(api).await;
-    let cluster_conditions: Vec<_> = all_conditions.into_iter().filter(is_about_cluster).collect();
-    let cluster = json!({
-        "conditions": cluster_conditions,
-        "notes": local_status["cluster"],
-        "hasLeader": leader.is_some(),
-        "asked": api.member.name(),
-        "demo": cut_off_board,
-    });
-    Ok(ClusterStatus { boards, cluster: cluster.to_string() })
+    let cluster = ClusterInfo {
+        demo_cut_off_board: demo_cut_off_board(api).await,
+        has_leader: leader.is_some(),
+        responding_board: api.member.name(),
+        conditions: all_conditions.into_iter().filter(is_about_cluster).collect(),
+        notes: local_report.cluster_notes.clone(),
+    };
+    Ok(BoardsSnapshot { boards, cluster })
 }
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
@@ -287,60 +268,47 @@ async fn demo_cut_off_board(api: &Api) -> Option<String> {
     rows.first().map(|row| String::from_utf8_lossy(&row.value).into_owned())
 }
 
-/// Builds the JSON of one board. Its `state` is "away" for an offline board, "awaited" while its
-/// reachability is not known yet, and otherwise "warning" or "good".
-///
-/// `why` and `since` describe the role. `isStale` means that the board misses changes although it
-/// is online. `unreached` has details about an offline board, and `unknown` explains a failed poll.
-/// A field that the board has not reported is null.
 fn board_status(
     api: &Api,
     board: &BoardFacts<'_>,
     leader: Option<NodeId>,
     all_conditions: &[Condition],
-) -> Value {
+) -> BoardStatus {
     let id = board.info.id;
-    let offline_details =
+    let offline_reason =
         if board.is_offline() { api.member.health().describe_unreachable(id) } else { None };
     let conditions =
-        board_conditions(api, board, offline_details.as_deref(), leader.is_some(), all_conditions);
+        board_conditions(api, board, offline_reason.as_deref(), leader.is_some(), all_conditions);
 
     let state = match board.contact {
-        Contact::Unreachable => "away",
-        Contact::Pending => "awaited",
-        Contact::Reachable if conditions.iter().any(Condition::needs_attention) => "warning",
-        Contact::Reachable => "good",
+        Contact::Unreachable => BoardState::Offline,
+        Contact::Pending => BoardState::Unknown,
+        Contact::Reachable if conditions.iter().any(Condition::needs_attention) => {
+            BoardState::Warning
+        }
+        Contact::Reachable => BoardState::Good,
     };
     let role_since_s = board.role.map(|role| role.since_s).filter(|&since_s| since_s > 0);
-    let notes = if board.is_offline() { Vec::new() } else { compat_notes(&conditions) };
-    let reported = board.reported();
+    let notes = if board.is_offline() { Vec::new() } else { to_notes(&conditions) };
 
-    json!({
-        "id": id.to_string(),
-        "name": board.name(),
-        "role": board.role_name(leader),
-        "why": board.role.map(|role| &role.why),
-        "since": role_since_s.map(logging::format_utc),
-        "state": state,
-        "isStale": conditions.iter().any(Condition::makes_stale),
-        "conditions": conditions,
-        "unreached": offline_details,
-        "isHere": id == api.member.id(),
-        "version": reported["version"],
-        "arch": reported["arch"],
-        "addresses": board.addresses(),
-        "peerURLs": board.info.peer_urls,
-        "clientURLs": board.info.client_urls,
-        "disk": reported["disk"],
-        "diskFreeBytes": reported["diskFreeBytes"],
-        "diskSizeBytes": reported["diskSizeBytes"],
-        "dbUsedBytes": reported["dbUsedBytes"],
-        "dbQuotaBytes": reported["dbQuotaBytes"],
-        "written": reported["written"],
-        "card": reported["card"],
-        "notes": notes,
-        "unknown": board.poll_failure(),
-    })
+    BoardStatus {
+        id: id.to_string(),
+        name: board.name(),
+        role: board.current_role(leader),
+        role_reason: board.role.map(|role| role.why.clone()),
+        role_since: role_since_s.map(logging::format_utc),
+        state,
+        is_stale: conditions.iter().any(Condition::makes_stale),
+        is_here: id == api.member.id(),
+        addresses: board.addresses(),
+        peer_urls: board.info.peer_urls.clone(),
+        client_urls: board.info.client_urls.clone(),
+        details: board.report().map(|report| report.details.clone()).unwrap_or_default(),
+        poll_failure: board.poll_failure(),
+        offline_reason,
+        conditions,
+        notes,
+    }
 }
 
 /// Selects the conditions that are about `board`. Adds a condition if the board is offline, or if
@@ -348,7 +316,7 @@ fn board_status(
 fn board_conditions(
     api: &Api,
     board: &BoardFacts<'_>,
-    offline_details: Option<&str>,
+    offline_reason: Option<&str>,
     has_leader: bool,
     all_conditions: &[Condition],
 ) -> Vec<Condition> {
@@ -361,18 +329,18 @@ fn board_conditions(
         // A board that has joined again shares its name with the member that it was before.
         let name_or_id =
             if api.member.health().has_unique_name(id) { board.name() } else { id_text };
-        found.push(offline_condition(&name_or_id, offline_details, has_leader));
+        found.push(offline_condition(&name_or_id, offline_reason, has_leader));
     } else if let Err(error @ PollError::Timeout) = &board.polled {
         let fix = "check whether its process is stopped or its disk is stuck";
         found.push(conditions::BOARD_UNRESPONSIVE.with(error.to_string(), fix));
     }
 
-    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while
-    // there is no leader. In those cases, take them from the polled status.
-    let is_old_or_unknown = board.reported()["conditions"].is_null();
+    // Without a leader, `all_conditions` lacks the conditions of the other boards.
     let is_leaderless_peer = !has_leader && id != api.member.id();
-    if is_old_or_unknown || is_leaderless_peer {
-        found.extend(conditions_of(board.reported()));
+    if let Some(report) = board.report()
+        && (report.predates_conditions || is_leaderless_peer)
+    {
+        found.extend_from_slice(&report.conditions);
     }
 
     found.into_iter().map(|condition| condition.about_board(id, board.name())).collect()

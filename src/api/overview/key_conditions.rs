@@ -6,8 +6,8 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{KEY_IGNORED, KEY_INVALID};
 use solder_cluster::auth::Need;
 
-use super::summary::with_subject;
-use super::{Api, Caller};
+use crate::Api;
+use crate::auth::Caller;
 use crate::codec::text::shell_word;
 
 /// Returns a condition for each of these keys that the client may read.
@@ -33,9 +33,7 @@ fn condition(KeyProblem { key, fault, owner }: &KeyProblem) -> Condition {
     };
 
     match owner {
-        Some(owner) => {
-            with_subject(&owner.escape_debug().to_string(), KEY_INVALID.with(details, fix))
-        }
+        Some(owner) => KEY_INVALID.with(details, fix).about(owner.escape_debug().to_string()),
         None => KEY_IGNORED.with(details, fix),
     }
 }

@@ -1,31 +1,30 @@
-//! The overview as Prometheus metrics, so that they show whatever `solder status` shows.
+//! The [`ClusterStatus`] as Prometheus metrics, so that they show whatever `solder status` shows.
 //!
-//! Only voters export them. An overview costs a request to every member, and has a series for every
+//! Only voters export them. A status costs a request to every member, and has a series for every
 //! board, so exporting it from all boards would cost the square of the cluster's size. There are
 //! few voters, but enough that the metrics survive the loss of the leader or of the quorum.
 //!
 //! Labels hold names and states. They never hold a condition's details, which may quote a URL with
 //! a secret or the value of a key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::BoxedLocal;
-use serde_json::Value;
 use solder_base::signal::within;
 use solder_base::time_slice::TimeSlice;
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{
-    DEVICE_FAILED, DEVICE_THROTTLED, LIMIT_BROKEN, LIMIT_IGNORED, LIMIT_UNKNOWN, OUTPUT_BLOCKED,
-};
 use solder_cluster::auth::Need;
-use solder_services::Query;
+use solder_services::{Query, SingletonState};
 
-use super::service_conditions::InstanceState;
-use super::summary::{Voters, conditions_of, is_on_offline_board, items, text};
-use super::{Api, Caller, collect};
+use super::collect::complete_status;
+use crate::Api;
+use crate::auth::Caller;
 use crate::codec::prometheus::{MetricsWriter, escape, metrics};
+use crate::status::{
+    BoardState, BoardStatus, ClusterStatus, DeviceProblem, InstanceState, InstanceStatus, Voters,
+};
 
 /// Longer than a request to a leader that has just failed, and far below Prometheus's default
 /// scrape timeout of 10 seconds.
@@ -50,18 +49,18 @@ pub(crate) async fn cluster_metrics(api: &Api, caller: &Caller) -> MetricsWriter
         return page;
     }
 
-    let overview = read_overview(api, caller).await;
+    let status = read_status(api, caller).await;
     metrics! { page,
-        gauge "solder_cluster_status_available" = u8::from(overview.is_some()), "Whether this response has the other metrics of the cluster. 0 while the board starts or is stuck, or if the client has to log in.";
+        gauge "solder_cluster_status_available" = u8::from(status.is_some()), "Whether this response has the other metrics of the cluster. 0 while the board starts or is stuck, or if the client has to log in.";
     }
 
-    if let Some(overview) = overview {
-        write_overview(&mut page, &overview).await;
+    if let Some(status) = status {
+        write_status(&mut page, &status).await;
     }
     page
 }
 
-async fn read_overview(api: &Api, caller: &Caller) -> Option<Value> {
+async fn read_status(api: &Api, caller: &Caller) -> Option<ClusterStatus> {
     api.require(caller, Need::Authenticated).await.ok()?;
     if api.member.health().replay_status().is_some() {
         return None;
@@ -69,7 +68,7 @@ async fn read_overview(api: &Api, caller: &Caller) -> Option<Value> {
 
     api.overview.scraped.notify();
     let polls_peers = false;
-    within(COLLECT_TIMEOUT, collect(api, caller, polls_peers)).await?.ok()
+    within(COLLECT_TIMEOUT, complete_status(api, caller, polls_peers)).await?.ok()
 }
 
 /// After each scrape, makes the checks that wait for other machines. The next scrape reports their
@@ -92,24 +91,20 @@ pub fn poll_after_scrapes(api: Rc<Api>) -> BoxedLocal<()> {
     })
 }
 
-/// A part of the overview is null if the client may not read it. Its metrics are then omitted,
-/// because a count of zero would be wrong.
-async fn write_overview(page: &mut MetricsWriter, overview: &Value) {
-    let conditions = conditions_of(overview);
-    let boards = items(&overview["boards"]);
-
+/// The metrics of a missing part are omitted, because a count of zero would be wrong.
+async fn write_status(page: &mut MetricsWriter, status: &ClusterStatus) {
     let mut slice = TimeSlice::start();
-    write_conditions(page, &conditions);
-    write_boards(page, boards);
-    if let Some(devices) = overview["devices"].as_array() {
-        write_devices(page, devices, boards, &conditions);
+    write_conditions(page, &status.conditions);
+    write_boards(page, &status.boards);
+    if status.devices.is_some() {
+        write_devices(page, status);
         slice.yield_if_over().await;
     }
-    if let Some(instances) = overview["services"].as_array() {
-        write_services(page, instances, boards);
+    if let Some(instances) = &status.services {
+        write_services(page, instances, &status.boards);
         slice.yield_if_over().await;
     }
-    if let Some(singletons) = overview["singletons"].as_array() {
+    if let Some(singletons) = &status.singletons {
         write_singletons(page, singletons);
     }
 }
@@ -129,17 +124,17 @@ fn write_conditions(page: &mut MetricsWriter, conditions: &[Condition]) {
     }
 }
 
-fn write_boards(page: &mut MetricsWriter, boards: &[Value]) {
+fn write_boards(page: &mut MetricsWriter, boards: &[BoardStatus]) {
     let mut tally = Tally::new("state", BOARD_STATES);
     for board in boards {
-        let state = match text(&board["state"]) {
-            "away" => "offline",
-            "awaited" => "unknown",
-            state => state,
+        let state = match board.state {
+            BoardState::Offline => "offline",
+            BoardState::Warning => "warning",
+            BoardState::Unknown => "unknown",
+            BoardState::Good => "good",
         };
-        let name = text(&board["name"]);
-        let role = text(&board["role"]);
-        tally.add(state, &[("board", name), ("id", text(&board["id"])), ("role", role)]);
+        let role = board.role.as_str();
+        tally.add(state, &[("board", &board.name), ("id", &board.id), ("role", role)]);
     }
 
     metrics! { page,
@@ -149,30 +144,18 @@ fn write_boards(page: &mut MetricsWriter, boards: &[Value]) {
     }
 }
 
-fn write_devices(
-    page: &mut MetricsWriter,
-    devices: &[Value],
-    boards: &[Value],
-    conditions: &[Condition],
-) {
-    let mut by_subject: BTreeMap<&str, Vec<&Condition>> = BTreeMap::new();
-    for condition in conditions {
-        by_subject.entry(&condition.subject).or_default().push(condition);
-    }
-
-    // A removed device is listed without a state if it still has rules.
+fn write_devices(page: &mut MetricsWriter, status: &ClusterStatus) {
     let mut tally = Tally::new("state", DEVICE_STATES);
-    for item in devices.iter().filter(|item| !item["device"].is_null()) {
-        let board = text(&item["board"]);
-        let name = text(&item["name"]);
-
-        let state = if is_on_offline_board(item, boards) || item["device"]["health"] == "away" {
-            "offline"
-        } else {
-            let found = by_subject.get(format!("{board}/{name}").as_str());
-            device_state(found.map_or(&[], Vec::as_slice))
+    for (device, problems) in status.device_problems() {
+        let state = match problems.first() {
+            Some(DeviceProblem::BoardOffline | DeviceProblem::OutOfDate) => "offline",
+            Some(DeviceProblem::Failed) => "failed",
+            Some(DeviceProblem::LimitIgnored) => "limit-ignored",
+            Some(DeviceProblem::KeptOff) => "kept-off",
+            Some(DeviceProblem::Throttled) => "throttled",
+            None => "good",
         };
-        tally.add(state, &[("board", board), ("device", name)]);
+        tally.add(state, &[("board", &device.board), ("device", &device.name)]);
     }
 
     metrics! { page,
@@ -181,35 +164,17 @@ fn write_devices(
     }
 }
 
-/// Returns the state of a device on an online board, from the device's conditions.
-fn device_state(conditions: &[&Condition]) -> &'static str {
-    let has = |code| conditions.iter().any(|condition| condition.is(code));
-
-    if has(DEVICE_FAILED) {
-        "failed"
-    } else if has(LIMIT_IGNORED) {
-        "limit-ignored"
-    } else if has(OUTPUT_BLOCKED) || has(LIMIT_UNKNOWN) || has(LIMIT_BROKEN) {
-        "kept-off"
-    } else if has(DEVICE_THROTTLED) {
-        "throttled"
-    } else {
-        "good"
-    }
-}
-
-fn write_services(page: &mut MetricsWriter, instances: &[Value], boards: &[Value]) {
+fn write_services(page: &mut MetricsWriter, instances: &[InstanceStatus], boards: &[BoardStatus]) {
     let mut tally = Tally::new("state", SERVICE_STATES);
-    for item in instances {
-        let state = match InstanceState::of(item, boards) {
+    for instance in instances {
+        let state = match instance.state(boards) {
             InstanceState::Drained(_) => "drained",
             InstanceState::Offline => "offline",
-            InstanceState::Unhealthy => "unhealthy",
+            InstanceState::Unhealthy(_) => "unhealthy",
             InstanceState::Healthy => "healthy",
         };
-        let board = text(&item["board"]);
-        let service = text(&item["service"]);
-        tally.add(state, &[("board", board), ("id", text(&item["id"])), ("service", service)]);
+        let InstanceStatus { board, id, service, .. } = instance;
+        tally.add(state, &[("board", board), ("id", id), ("service", service)]);
     }
 
     metrics! { page,
@@ -218,12 +183,12 @@ fn write_services(page: &mut MetricsWriter, instances: &[Value], boards: &[Value
     }
 }
 
-fn write_singletons(page: &mut MetricsWriter, singletons: &[Value]) {
+fn write_singletons(page: &mut MetricsWriter, singletons: &[SingletonState]) {
     let mut tally = Tally::new("state", SINGLETON_STATES);
     for singleton in singletons {
-        let state = if singleton["is_running"] == true { "running" } else { "stopped" };
-        let holder = text(&singleton["holder"]);
-        tally.add(state, &[("board", holder), ("unit", text(&singleton["unit"]))]);
+        let state = if singleton.is_running { "running" } else { "stopped" };
+        let holder = singleton.holder.as_deref().unwrap_or_default();
+        tally.add(state, &[("board", holder), ("unit", &singleton.unit)]);
     }
 
     metrics! { page,

@@ -14,13 +14,12 @@
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_http::{Exchange, decode_path};
-use solder_services::views::listing;
 use solder_services::{DrainError, InstanceId, Query, SERVICES_PREFIX, validate_name};
 
 use super::services::{authorize_read, authorize_write};
 use crate::Api;
 use crate::auth::Caller;
-use crate::codec::text::{bad_request, missing, read_text, send_json_line, send_line};
+use crate::codec::text::{bad_request, json_text, missing, read_text, send_json_line, send_line};
 use crate::codec::{ApiError, ApiResult, HandlerResult, query};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +47,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     authorize_read(api, caller, None).await?;
 
     let drains = api.catalog.drains().await?;
-    send_json_line(exchange, listing::drains(&drains).to_string()).await
+    send_json_line(exchange, json_text(&drains)).await
 }
 
 /// Starts or ends the drain of a whole board. `board` is still percent-encoded.

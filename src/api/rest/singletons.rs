@@ -1,11 +1,11 @@
 //! `/singletons`: lists the systemd units that run on one board at a time, with their holders.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use solder_base::types::{Error, KeyRange};
 use solder_cluster::auth::Need;
 use solder_cluster::member::Cluster;
 use solder_http::Exchange;
-use solder_services::singletons;
+use solder_services::{SingletonState, singletons};
 
 use crate::Api;
 use crate::auth::Caller;
@@ -17,7 +17,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     authorize(api, caller).await?;
 
     let states = read(api).await?;
-    send_json_line(exchange, states.to_string()).await
+    send_json_line(exchange, json!(states).to_string()).await
 }
 
 /// Checks that the client may read the keys of all singletons.
@@ -26,7 +26,6 @@ pub(crate) async fn authorize(api: &Api, caller: &Caller) -> ApiResult {
 }
 
 /// Returns the state of all singletons, from this board's local data.
-pub(crate) async fn read(api: &Api) -> Result<Value, Error> {
-    let states = singletons(&Cluster::new(&api.member)).await?;
-    Ok(json!(states))
+pub(crate) async fn read(api: &Api) -> Result<Vec<SingletonState>, Error> {
+    singletons(&Cluster::new(&api.member)).await
 }

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
+use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, Revision};
@@ -39,8 +40,8 @@ use solder_device_logic::ChangeSet;
 use solder_http::Backpressure;
 use solder_services::SERVICES_PREFIX;
 
-use super::overview::boards::{self, ClusterStatus};
-use super::overview::{self, service_conditions};
+use super::overview::boards::{self, BoardsSnapshot};
+use super::overview::stored;
 use super::service_feed::ServiceFeed;
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
@@ -48,8 +49,10 @@ use super::{
 };
 use crate::calls::next_message;
 use crate::codec::UNBUFFERED;
+use crate::codec::text::json_text;
 use crate::devices::DeviceFeed;
 use crate::rest::singletons;
+use crate::status::{BoardStatus, ClusterInfo, TaskFailure, down_singletons};
 
 /// How often the status of the boards is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -102,9 +105,10 @@ struct EventStream<'a, 'x> {
     key_watch: Option<KeyWatch>,
     devices: DeviceFeed,
     /// The board status that was last sent. `None` if the web UI does not show boards.
-    boards: Option<Rc<ClusterStatus>>,
-    /// The task failures that were last sent. `None` if the client may not read them.
-    task_failures: Option<Value>,
+    boards: Option<Rc<BoardsSnapshot>>,
+    may_read_task_failures: bool,
+    /// The task failures that were last sent. `None` until the first refresh.
+    task_failures: Option<Vec<TaskFailure>>,
     /// The conditions of singletons that were last sent. `None` if the client may not read them.
     down_singletons: Option<Vec<Condition>>,
     services: Option<ServiceFeed>,
@@ -144,9 +148,7 @@ pub(super) async fn stream(
     if shown.boards {
         events.boards = Some(Rc::default());
     }
-    if overview::may_read_task_failures(api, caller).await {
-        events.task_failures = Some(Value::Null);
-    }
+    events.may_read_task_failures = stored::may_read_task_failures(api, caller).await;
     if shown.services && singletons::authorize(api, caller).await.is_ok() {
         events.down_singletons = Some(Vec::new());
     }
@@ -188,6 +190,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
             key_watch: None,
             devices: DeviceFeed::default(),
             boards: None,
+            may_read_task_failures: false,
             task_failures: None,
             down_singletons: None,
             services: None,
@@ -409,7 +412,7 @@ impl EventStream<'_, '_> {
         self.refresh_task_failures().await?;
         self.refresh_singletons().await?;
 
-        let current = boards::cluster_status(self.api).await?;
+        let current = boards::snapshot(self.api).await?;
         let previous = self.boards.replace(current.clone()).unwrap_or_default();
         if previous == current {
             return Ok(());
@@ -419,11 +422,13 @@ impl EventStream<'_, '_> {
     }
 
     async fn refresh_task_failures(&mut self) -> HandlerResult {
-        let Some(previous) = &self.task_failures else { return Ok(()) };
+        if !self.may_read_task_failures {
+            return Ok(());
+        }
 
-        let current = overview::task_failures(self.api).await?;
-        if current != *previous {
-            self.send("troubles", &current).await?;
+        let current = stored::task_failures(self.api).await?;
+        if self.task_failures.as_ref() != Some(&current) {
+            self.send_text("troubles", &json_text(&current)).await?;
             self.task_failures = Some(current);
         }
         Ok(())
@@ -434,7 +439,7 @@ impl EventStream<'_, '_> {
         // Clients can write more keys than this board reads at once. That must not end the stream.
         let Ok(states) = singletons::read(self.api).await else { return Ok(()) };
 
-        let current = service_conditions::down_singletons(&states);
+        let current = down_singletons(&states);
         if current != *previous {
             self.send("singletons", &json!(current)).await?;
             self.down_singletons = Some(current);
@@ -443,18 +448,20 @@ impl EventStream<'_, '_> {
     }
 }
 
-/// Builds the data of a `boards` event. The parts of a `ClusterStatus` are already JSON text.
-fn boards_event(previous: &ClusterStatus, current: &ClusterStatus) -> String {
-    let mut changed = Vec::new();
-    for (id, board) in &current.boards {
-        if previous.boards.get(id) != Some(board) {
-            changed.push(board.as_str());
-        }
+/// Builds the data of a `boards` event.
+fn boards_event(previous: &BoardsSnapshot, current: &BoardsSnapshot) -> String {
+    #[derive(Serialize)]
+    struct BoardsEvent<'a> {
+        cluster: &'a ClusterInfo,
+        ids: Vec<&'a str>,
+        changed: Vec<&'a BoardStatus>,
     }
 
-    let cluster = &current.cluster;
-    let ids = json!(current.boards.keys().collect::<Vec<_>>());
-    format!(r#"{{"cluster":{cluster},"ids":{ids},"changed":[{}]}}"#, changed.join(","))
+    json_text(&BoardsEvent {
+        cluster: &current.cluster,
+        ids: current.boards.iter().map(|board| board.id.as_str()).collect(),
+        changed: current.boards.iter().filter(|board| !previous.boards.contains(board)).collect(),
+    })
 }
 
 /// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! - This module uses no resources while no browser has the web UI open.
-//! - Boards, devices and services have the same format as in `overview`.
+//! - Boards, devices and services are encoded from the types in [`crate::status`].
 //! - `events` and `failover` renew the login cookie.
 //! - Keys are sent in hexadecimal, because they can contain any bytes. All text is sent as JSON,
 //!   and the web UI renders it as text, never as HTML.

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use serde_json::json;
 use solder_base::types::Bytes;
-use solder_services::views::listing::{overview_item, removed_item};
 use solder_services::{Entry, Listing};
 
-use super::overview::services::list_under;
+use super::overview::stored::list_under;
 use super::{Api, ApiError};
+use crate::codec::text::json_text;
+use crate::status::InstanceStatus;
 
 /// The minimum time between two updates, each of which compares all instances.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
@@ -80,11 +81,11 @@ fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
     for entry in current {
         let before = unmatched.remove(&(&entry.id, &entry.board));
         if before.is_none_or(|before| before.instance != entry.instance) {
-            items.push(overview_item(entry).to_string());
+            items.push(json_text(&InstanceStatus::of(entry)));
         }
     }
 
-    items.extend(unmatched.values().map(|entry| removed_item(entry).to_string()));
+    items.extend(unmatched.values().map(|entry| json_text(&InstanceStatus::removed(entry))));
     items
 }
 

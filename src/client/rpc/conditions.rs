@@ -199,6 +199,12 @@ impl Condition {
         Condition { subject: name, member: id.to_string(), ..self }
     }
 
+    /// Sets the subject to a device, service or task.
+    #[doc(hidden)]
+    pub fn about(self, subject: String) -> Condition {
+        Condition { subject, ..self }
+    }
+
     /// Converts a status note to a condition. Early 0.2.0 and older report only such sentences.
     #[doc(hidden)]
     pub fn from_note(note: &str) -> Condition {

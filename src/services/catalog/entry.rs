@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use serde::{Deserialize, Serialize};
 use solder_base::input::Url;
 use solder_base::types::NodeId;
 use solder_cluster::member::MemberInfo;
@@ -125,8 +126,8 @@ fn external_address(url: &str) -> Option<IpAddr> {
     Some(address)
 }
 
-/// A drain that is in effect.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A drain that is in effect, as `GET /drains` and the status list it.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Drain {
     pub board: String,
     /// `None` is the whole board.

@@ -1,4 +1,4 @@
-//! The JSON formats in which users, `solder status` and the web UI read the catalog.
+//! The JSON formats in which users read the catalog.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value, json};
 
-use crate::{Drain, Entry, Instance};
+use crate::{Entry, Instance};
 
 /// The body of `GET /services`: `{"web":{"hall":{..},"hall/web-2":{..}}}`.
 pub fn all_services(entries: &[Rc<Entry>]) -> String {
@@ -47,44 +47,8 @@ pub fn own_instances(entries: &[Rc<Entry>]) -> Value {
     Value::Object(instances)
 }
 
-/// The body of `GET /drains`. The `id` is null if the whole board is drained.
-pub fn drains(drains: &[Drain]) -> Value {
-    drains
-        .iter()
-        .map(|drain| json!({ "board": drain.board, "id": drain.id, "reason": drain.reason }))
-        .collect()
-}
-
-/// An item of the list `services` in the overview and in the web UI's events.
-pub fn overview_item(entry: &Entry) -> Value {
-    let instance = &entry.instance;
-    let details = json!({
-        "name": entry.name(),
-        "place": client_address(instance),
-        "tags": instance.tags,
-        "healthy": instance.healthy,
-        "error": instance.error,
-        "since": instance.since,
-        "isWeb": instance.web,
-        "drained": instance.drained,
-        "singleton": instance.singleton,
-    });
-    item(entry, details)
-}
-
-/// The item that tells the web UI that an instance was removed.
-pub fn removed_item(entry: &Entry) -> Value {
-    item(entry, Value::Null)
-}
-
-fn item(entry: &Entry, details: Value) -> Value {
-    let mut item = json!({ "service": entry.id.service, "board": *entry.board, "id": entry.id.id });
-    item["instance"] = details;
-    item
-}
-
 /// Returns where clients connect: `HOST:PORT`, or only the host if the instance has no port.
-pub(super) fn client_address(instance: &Instance) -> Option<String> {
+pub fn client_address(instance: &Instance) -> Option<String> {
     match (instance.host.as_str(), instance.port) {
         ("", 0) => Some(instance.addresses.first()?.to_string()),
         ("", port) => Some(SocketAddr::new(*instance.addresses.first()?, port).to_string()),

@@ -1,4 +1,4 @@
-//! Runs the `on-alert` program when a condition has lasted for a minute, and again when the
+//! Runs the `on-alert` program when a [`Condition`] has lasted for a minute, and again when the
 //! condition is resolved.
 //!
 //! The board that holds the key [`SENDER_KEY`] sends the alerts. It records each alert in
@@ -9,8 +9,6 @@
 //!
 //! No sender can be elected while writes are blocked, so every board sends the alert for such a
 //! condition itself.
-//!
-//! A condition is a problem that `solder status` shows, such as an offline board.
 //!
 //! - `tracker` decides when an alert is due.
 //! - `subject` keeps an alert open while the state of its subject is unknown.
@@ -38,8 +36,9 @@ use solder_programs::{Program, ProgramRunner, alert};
 
 use self::program::AlertProgram;
 use self::tracker::{AlertTracker, DueAlert, SENT_MAX, Transition, identity, is_reported_by_all};
-use super::summary::conditions_of;
-use super::{Api, Caller, collect};
+use super::collect::complete_status;
+use crate::Api;
+use crate::auth::Caller;
 
 const SENDER_KEY: &str = "solder/alerts/sender";
 const SENT_KEY: &str = "solder/alerts/sent";
@@ -201,11 +200,11 @@ impl AlertSender {
             return Some(blocking.into_iter().chain(others.cloned()).collect());
         }
 
-        let overview = collect(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
-        let mut present = conditions_of(&overview);
+        let status = complete_status(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
+        let mut present = status.conditions.clone();
         present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
 
-        let unknown = self.sent.iter().filter(|alert| subject::is_unknown(alert, &overview));
+        let unknown = self.sent.iter().filter(|alert| subject::is_unknown(alert, &status));
         present.extend(unknown.cloned());
         Some(present)
     }

@@ -1,5 +1,5 @@
-//! Decides when alerts are due, by comparing the present conditions (the problems that
-//! `solder status` shows) with the alerts that were sent. It does no I/O and reads no clock.
+//! Decides when alerts are due, by comparing the present [`Condition`]s with the alerts that were
+//! sent. It does no I/O and reads no clock.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,13 +1,13 @@
 //! `status`: shows the health of boards, devices and services. The server decides what is wrong,
 //! and this file only prints it.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
-use solder_api::summarize;
-use solder_base::input::natural_order;
+use solder_api::status::{
+    BoardState, BoardStatus, ClusterStatus, DeviceProblem, InstanceState, ReceivedStatus,
+};
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{Condition, conditions};
-use solder_services::SingletonState;
 
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Status};
@@ -18,14 +18,14 @@ use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, Sta
 struct StatusReport {
     json: Value,
     #[serde(skip)]
-    overview: StatusOverview,
+    status: ClusterStatus,
     #[serde(skip)]
     web_ui_hint: String,
 }
 
 impl Report for StatusReport {
     fn write_text(&self, output: &mut Output, _: Format) {
-        self.overview.write(output);
+        write_status(output, &self.status);
         output.line("");
         output.single_line(&self.web_ui_hint);
     }
@@ -45,144 +45,78 @@ impl Report for ServerDownReport {
     fn write_text(&self, _: &mut Output, _: Format) {}
 }
 
-/// The parts of `/page/overview` that the text output shows.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct StatusOverview {
-    summary: String,
-    /// Whether the client's permissions may hide problems.
-    is_partial: bool,
-    /// The problems that the server has found.
-    conditions: Vec<Condition>,
-    boards: Vec<BoardStatus>,
-    devices: Option<Vec<Value>>,
-    services: Option<Vec<Value>>,
-    singletons: Option<Vec<SingletonState>>,
-}
+fn write_status(output: &mut Output, status: &ClusterStatus) {
+    output.single_line(&status.headline);
+    if status.is_partial {
+        output.line("Devices and services outside your permissions are not checked.");
+    }
+    output.list(&Vec::from_iter(status.boards.iter().map(board_row)), Format::Simple);
+    write_device_totals(output, status);
+    write_service_totals(output, status);
 
-/// One board, as the server's `api/overview/boards.rs` encodes it.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct BoardStatus {
-    name: String,
-    role: String,
-    state: BoardState,
-    /// The estimated lifetime of the board's SD card. If it is missing, the write rate in `written`
-    /// is shown instead.
-    card: Option<String>,
-    written: Option<String>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum BoardState {
-    Good,
-    Warning,
-    #[serde(rename = "away")]
-    Offline,
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
-
-impl BoardStatus {
-    fn row(&self) -> [String; 4] {
-        let state = match self.state {
-            BoardState::Good => "good",
-            BoardState::Warning => "needs attention",
-            BoardState::Offline => "offline",
-            BoardState::Unknown => "no response yet",
+    for singleton in status.singletons.iter().flatten() {
+        let state = match &singleton.holder {
+            _ if !singleton.is_running => "not running".to_owned(),
+            Some(holder) => format!("running on {holder}"),
+            None => "running".to_owned(),
         };
-        let card = match (&self.card, &self.written) {
-            (Some(lifetime), _) => lifetime.clone(),
-            (None, Some(written)) => format!("wrote {written}"),
-            (None, None) => String::new(),
-        };
-
-        [format!("  {}", self.name), self.role.clone(), state.to_owned(), card]
-    }
-}
-
-impl StatusOverview {
-    fn count(&self, code: conditions::Code) -> usize {
-        self.conditions.iter().filter(|condition| condition.is(code)).count()
+        output.single_line(format_args!("singleton {}: {state}", singleton.unit));
     }
 
-    /// Puts offline boards first, then boards that need attention. An older server does not sort.
-    fn sort_boards(&mut self) {
-        let rank = |board: &BoardStatus| match board.state {
-            BoardState::Offline => 0,
-            BoardState::Warning => 1,
-            BoardState::Good | BoardState::Unknown => 2,
-        };
-        self.boards.sort_by(|left, right| {
-            rank(left).cmp(&rank(right)).then_with(|| natural_order(&left.name, &right.name))
-        });
-    }
-
-    /// A board that has joined again shares its name with the offline member that it was before, so
-    /// an online board takes precedence.
-    fn is_board_offline(&self, name: &Value) -> bool {
-        let mut named = self.boards.iter().filter(|board| *name == *board.name).peekable();
-        named.peek().is_some() && named.all(|board| board.state == BoardState::Offline)
-    }
-
-    fn write(&self, output: &mut Output) {
-        output.single_line(&self.summary);
-        if self.is_partial {
-            output.line("Devices and services outside your permissions are not checked.");
-        }
-        output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
-
-        // `device` holds the device's state, and is null if the device was removed.
-        let devices: Vec<&Value> =
-            self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
-        // A device's health does not tell whether its board is offline. The last reports of an
-        // offline board stay valid for another minute, and without a quorum even the reports of
-        // online boards are stale.
-        let (offline, others): (Vec<&Value>, Vec<&Value>) =
-            devices.iter().partition(|item| self.is_board_offline(&item["board"]));
-        let unknown = others.iter().filter(|item| item["device"]["health"] == "away").count();
-        let kept_off = self.count(conditions::OUTPUT_BLOCKED)
-            + self.count(conditions::LIMIT_UNKNOWN)
-            + self.count(conditions::LIMIT_BROKEN);
-        let states = [
-            (self.count(conditions::DEVICE_FAILED), "failed"),
-            (kept_off, "kept off"),
-            (self.count(conditions::LIMIT_IGNORED), "with an ignored limit"),
-            (self.count(conditions::DEVICE_THROTTLED), "throttled"),
-            (offline.len(), "on offline boards"),
-            (unknown, "unknown"),
-        ];
-        print_totals(output, devices.len(), "device", &states);
-
-        let services = self.services.as_ref().map_or(0, Vec::len);
-        let is_drained = |item: &&Value| item["instance"]["drained"].is_string();
-        let drained = self.services.iter().flatten().filter(is_drained).count();
-        let states = [(self.count(conditions::SERVICE_DOWN), "down"), (drained, "drained")];
-        print_totals(output, services, "service instance", &states);
-
-        for singleton in self.singletons.iter().flatten() {
-            let state = match &singleton.holder {
-                _ if !singleton.is_running => "not running".to_owned(),
-                Some(holder) => format!("running on {holder}"),
-                None => "running".to_owned(),
-            };
-            output.single_line(format_args!("singleton {}: {state}", singleton.unit));
-        }
-
-        for Condition { code, severity, subject, details, fix, .. } in &self.conditions {
-            output.line("");
-            output.single_line(format_args!("{severity} [{code}] {subject}: {details}"));
-            if !fix.is_empty() {
-                output.single_line(format_args!("  fix: {fix}"));
-            }
+    for Condition { code, severity, subject, details, fix, .. } in &status.conditions {
+        output.line("");
+        output.single_line(format_args!("{severity} [{code}] {subject}: {details}"));
+        if !fix.is_empty() {
+            output.single_line(format_args!("  fix: {fix}"));
         }
     }
+}
+
+fn board_row(board: &BoardStatus) -> [String; 4] {
+    let state = match board.state {
+        BoardState::Good => "good",
+        BoardState::Warning => "needs attention",
+        BoardState::Offline => "offline",
+        BoardState::Unknown => "no response yet",
+    };
+    let wear = match (&board.details.card_lifetime, &board.details.write_rate) {
+        (Some(lifetime), _) => lifetime.clone(),
+        (None, Some(rate)) => format!("wrote {rate}"),
+        (None, None) => String::new(),
+    };
+
+    [format!("  {}", board.name), board.role.as_str().to_owned(), state.to_owned(), wear]
+}
+
+fn write_device_totals(output: &mut Output, status: &ClusterStatus) {
+    let devices = status.device_problems();
+    let count = |problem| devices.iter().filter(|(_, found)| found.contains(&problem)).count();
+
+    let states = [
+        (count(DeviceProblem::Failed), "failed"),
+        (count(DeviceProblem::KeptOff), "kept off"),
+        (count(DeviceProblem::LimitIgnored), "with an ignored limit"),
+        (count(DeviceProblem::Throttled), "throttled"),
+        (count(DeviceProblem::BoardOffline), "on offline boards"),
+        (count(DeviceProblem::OutOfDate), "unknown"),
+    ];
+    write_totals(output, devices.len(), "device", &states);
+}
+
+fn write_service_totals(output: &mut Output, status: &ClusterStatus) {
+    let Some(instances) = &status.services else { return };
+
+    let down = status.conditions.iter().filter(|condition| condition.is(conditions::SERVICE_DOWN));
+    let drained = instances
+        .iter()
+        .filter(|instance| matches!(instance.state(&status.boards), InstanceState::Drained(_)));
+
+    let states = [(down.count(), "down"), (drained.count(), "drained")];
+    write_totals(output, instances.len(), "service instance", &states);
 }
 
 /// Prints `3 devices: 1 failed`.
-fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
+fn write_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
     if count == 0 {
         return;
     }
@@ -199,16 +133,10 @@ pub(crate) async fn run(session: &Session) -> CliResult {
 
     let invalid =
         |error| CliError::other(format_args!("the server's response is invalid: {error}"));
-    let mut json = Value::Object(serde_json::from_str(&text).map_err(invalid)?);
-    // A server of early 0.2.0 sends no conditions, so derive them from the other fields.
-    if json["conditions"].is_null() {
-        summarize(&mut json);
-    }
-    let mut overview = StatusOverview::deserialize(&json).map_err(invalid)?;
-    overview.sort_boards();
+    let ReceivedStatus { status, json } = ReceivedStatus::parse(&text).map_err(invalid)?;
 
-    let needs_attention = overview.conditions.iter().any(Condition::needs_attention);
-    session.printer().print(&StatusReport { json, overview, web_ui_hint: web_ui_hint(session) })?;
+    let needs_attention = status.conditions.iter().any(Condition::needs_attention);
+    session.printer().print(&StatusReport { json, status, web_ui_hint: web_ui_hint(session) })?;
 
     if needs_attention {
         return Err(CliError::silent(Status::Error).with_code(ErrorCode::Unhealthy));

@@ -1,0 +1,71 @@
+//! Builds a [`ClusterStatus`] from the boards and the stored parts.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future::zip;
+use solder_base::signal::within;
+use solder_base::types::Error;
+
+use super::boards::{self, BoardsSnapshot};
+use super::stored;
+use crate::Api;
+use crate::auth::Caller;
+use crate::status::ClusterStatus;
+
+/// How long the overview waits for the other boards.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long `solder status` waits for the store. The command gives up after five seconds.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns a status that still has the boards and their problems if the store is unavailable.
+pub(super) async fn available_status(api: &Api, caller: &Caller) -> Result<ClusterStatus, Error> {
+    api.member.wait_replayed().await;
+
+    let polls_peers = true;
+    let parts = within(STORE_TIMEOUT, stored::read_parts(api, caller, polls_peers));
+    let (snapshot, parts) = zip(read_boards(api, polls_peers), parts).await;
+    let parts = parts.unwrap_or(Err(Error::Timeout));
+    let parts = parts.unwrap_or_else(|error| stored::missing_parts(api, &error));
+
+    Ok(assemble(api, caller, &*snapshot?, parts).await)
+}
+
+/// Returns the status, or an error if the store is unavailable. With `polls_peers`, it first polls
+/// the other boards for their reports, and a board that is cut off probes the service instances.
+/// Otherwise it uses the latest results.
+pub(super) async fn complete_status(
+    api: &Api,
+    caller: &Caller,
+    polls_peers: bool,
+) -> Result<ClusterStatus, Error> {
+    api.member.wait_replayed().await;
+
+    let snapshot = Box::pin(read_boards(api, polls_peers)).await?;
+    let parts = Box::pin(stored::read_parts(api, caller, polls_peers)).await?;
+    Ok(assemble(api, caller, &snapshot, parts).await)
+}
+
+async fn read_boards(api: &Api, polls_peers: bool) -> Result<Rc<BoardsSnapshot>, Error> {
+    if polls_peers {
+        within(PEERS_TIMEOUT, api.overview.peers.poll_now(&api.member)).await;
+        api.overview.cache.clear();
+    }
+    boards::snapshot(api).await
+}
+
+/// Adds the boards and the summary to the stored parts.
+async fn assemble(
+    api: &Api,
+    caller: &Caller,
+    snapshot: &BoardsSnapshot,
+    mut status: ClusterStatus,
+) -> ClusterStatus {
+    status.boards.clone_from(&snapshot.boards);
+    status.cluster.clone_from(&snapshot.cluster);
+    status.is_partial = !stored::may_read_all_parts(api, caller).await;
+
+    status.summarize();
+    status
+}

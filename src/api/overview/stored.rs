@@ -1,0 +1,161 @@
+//! Reads the parts of a [`ClusterStatus`] that come from keys, as far as the client may read them.
+
+use solder_base::key_limits::KeyProblem;
+use solder_base::time_slice::map_in_slices;
+use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::STATUS_INCOMPLETE;
+use solder_cluster::auth::Need;
+use solder_raft_store::store::RecordRef;
+use solder_services::{Drain, Listing, Query, SERVICES_PREFIX, SingletonState, TASK_ERRORS_PREFIX};
+
+use super::key_conditions;
+use crate::auth::Caller;
+use crate::rest::singletons;
+use crate::status::{ClusterStatus, InstanceStatus, TaskFailure};
+use crate::{Api, devices};
+
+/// These limits keep the list of task failures to what fits on a screen.
+const TASK_FAILURES_MAX: i64 = 20;
+const TASK_REASON_BYTES_MAX: usize = 2000;
+
+/// Returns a status with only the stored parts. Its conditions are the problems of the read itself.
+///
+/// With `may_probe`, a board that is cut off from the cluster first probes the service instances.
+pub(super) async fn read_parts(
+    api: &Api,
+    caller: &Caller,
+    may_probe: bool,
+) -> Result<ClusterStatus, Error> {
+    let mut status = ClusterStatus::default();
+    let mut key_problems = Vec::new();
+
+    let failures = task_failures(api).await?;
+    if may_read_task_failures(api, caller).await {
+        status.task_failures = Some(failures);
+    }
+
+    if let Some((instances, problems)) = read_instances(api, caller, may_probe).await {
+        status.services = Some(instances);
+        key_problems.extend(problems);
+    }
+    status.drains = read_drains(api, caller).await;
+    status.singletons = read_singletons(api, caller).await;
+
+    match devices::list_statuses(api, caller).await {
+        Ok((devices, problems)) => {
+            status.devices = devices;
+            key_problems.extend(problems);
+        }
+        Err(error) => status.conditions.push(incomplete(api, "devices", &error)),
+    }
+
+    status.conditions.extend(key_conditions::collect(api, caller, &key_problems).await);
+    Ok(status)
+}
+
+/// Stands in for the result of [`read_parts`].
+pub(super) fn missing_parts(api: &Api, error: &Error) -> ClusterStatus {
+    let conditions = vec![incomplete(api, "devices and services", error)];
+    ClusterStatus { conditions, ..ClusterStatus::default() }
+}
+
+fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
+    let details =
+        format!("{missing} are not shown, because the store cannot be read now ({error})");
+    let condition =
+        STATUS_INCOMPLETE.with(details, "try again, or run `solder status` on another board");
+    condition.about_board(api.member.id(), api.member.name())
+}
+
+/// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers
+/// none of them.
+pub(crate) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
+    let Caller::Access(grant) = caller else { return Some(prefix.into()) };
+
+    let token_prefix = &grant.rights.prefix;
+    if prefix.starts_with(token_prefix) {
+        Some(prefix.into())
+    } else if token_prefix.starts_with(prefix) {
+        Some(token_prefix.clone())
+    } else {
+        None
+    }
+}
+
+/// Lists the instances whose keys begin with `prefix`.
+pub(crate) async fn list_under(api: &Api, prefix: &[u8]) -> Result<Listing, Error> {
+    let listing = api.catalog.list(&Query::default()).await?;
+    Ok(keep_under(listing, prefix))
+}
+
+fn keep_under(mut listing: Listing, prefix: &[u8]) -> Listing {
+    listing.entries.retain(|entry| entry.id.key(&entry.board).starts_with(prefix));
+    listing
+}
+
+async fn read_instances(
+    api: &Api,
+    caller: &Caller,
+    may_probe: bool,
+) -> Option<(Vec<InstanceStatus>, Vec<KeyProblem>)> {
+    let prefix = narrow_prefix(caller, SERVICES_PREFIX.as_bytes())?;
+    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.ok()?;
+
+    let (all, problems) = api.catalog.list_with_problems(may_probe).await.ok()?;
+    let entries = keep_under(all, &prefix).entries;
+    let instances = map_in_slices(&entries, |entry| InstanceStatus::of(entry)).await;
+    Some((instances, problems))
+}
+
+async fn read_drains(api: &Api, caller: &Caller) -> Option<Vec<Drain>> {
+    api.require(caller, Need::Read(KeyRange::prefix(SERVICES_PREFIX.as_bytes()))).await.ok()?;
+    api.catalog.drains().await.ok()
+}
+
+async fn read_singletons(api: &Api, caller: &Caller) -> Option<Vec<SingletonState>> {
+    singletons::authorize(api, caller).await.ok()?;
+    singletons::read(api).await.ok()
+}
+
+/// Returns whether the client may read everything that the verdict depends on. The answer depends
+/// only on its permissions, so it reveals nothing about the keys that it may not read.
+pub(super) async fn may_read_all_parts(api: &Api, caller: &Caller) -> bool {
+    let may_read = async |prefix: &str| {
+        api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await.is_ok()
+    };
+
+    may_read("devices/").await
+        && may_read(SERVICES_PREFIX).await
+        && singletons::authorize(api, caller).await.is_ok()
+        && may_read_task_failures(api, caller).await
+}
+
+/// Returns whether the client may read task failures. Their messages may quote the value of any
+/// key.
+pub(crate) async fn may_read_task_failures(api: &Api, caller: &Caller) -> bool {
+    let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
+    api.require(caller, Need::Read(range)).await.is_ok()
+}
+
+pub(crate) async fn task_failures(api: &Api) -> Result<Vec<TaskFailure>, Error> {
+    let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
+    let request = RangeRequest { range, limit: TASK_FAILURES_MAX, ..RangeRequest::default() };
+    let serializable = true;
+    let reader = api.member.range(request, serializable).await?;
+
+    reader.filter_map(|row| Some(parse_task_failure(&row))).await
+}
+
+/// A failure's key ends in `HOST/TASK`, and its value is the reason.
+fn parse_task_failure(row: &RecordRef<'_>) -> TaskFailure {
+    let name = String::from_utf8_lossy(&row.key[TASK_ERRORS_PREFIX.len()..]);
+    let (host, task) = name.split_once('/').unwrap_or((&name, ""));
+    let reason = &row.value[..row.value.len().min(TASK_REASON_BYTES_MAX)];
+
+    TaskFailure {
+        host: host.to_owned(),
+        task: task.to_owned(),
+        reason: String::from_utf8_lossy(reason).into_owned(),
+    }
+}

@@ -1,0 +1,133 @@
+//! Sums up the status in one line: whether the cluster is healthy, and how many boards may fail.
+
+use solder_base::input::natural_order;
+use solder_client::rpc::Condition;
+
+use super::board::{BoardRole, BoardState, BoardStatus};
+
+pub(super) struct Headline {
+    pub(super) text: String,
+    pub(super) is_healthy: bool,
+}
+
+impl Headline {
+    pub(super) fn of(boards: &[BoardStatus], found: &[Condition]) -> Headline {
+        let is_blocked = found.iter().any(Condition::blocks_writes);
+        let verdict = Verdict::of(boards, found);
+
+        match fault_tolerance(boards, is_blocked, verdict) {
+            Tolerance::Blocked(text) => Headline { text, is_healthy: false },
+            Tolerance::Writable(tolerance) => Headline {
+                text: format!("{verdict}: {tolerance}"),
+                is_healthy: verdict == Verdict::Healthy,
+            },
+        }
+    }
+}
+
+/// The first words of the headline of a cluster that accepts writes.
+#[derive(Clone, Copy, PartialEq, derive_more::Display)]
+enum Verdict {
+    Healthy,
+    #[display("Needs attention")]
+    NeedsAttention,
+    /// A new leader does not know yet which boards are online.
+    Connecting,
+}
+
+impl Verdict {
+    fn of(boards: &[BoardStatus], found: &[Condition]) -> Verdict {
+        if found.iter().any(Condition::needs_attention) {
+            Verdict::NeedsAttention
+        } else if boards.iter().any(|board| board.state == BoardState::Unknown) {
+            Verdict::Connecting
+        } else {
+            Verdict::Healthy
+        }
+    }
+}
+
+/// Whether the cluster accepts writes. Each variant holds its text for the headline.
+enum Tolerance {
+    Writable(String),
+    Blocked(String),
+}
+
+/// The voters among the boards.
+pub(crate) struct Voters<'a> {
+    count: usize,
+    online: usize,
+    /// The voters that are online and not [stale](BoardStatus::is_stale).
+    current: Vec<&'a BoardStatus>,
+}
+
+impl<'a> Voters<'a> {
+    pub(crate) fn of(boards: &'a [BoardStatus]) -> Voters<'a> {
+        let voters = || boards.iter().filter(|board| board.role != BoardRole::Learner);
+        let online = || voters().filter(|board| !board.is_offline());
+        let current = online().filter(|board| !board.is_stale).collect();
+
+        Voters { count: voters().count(), online: online().count(), current }
+    }
+
+    fn quorum(&self) -> usize {
+        self.count / 2 + 1
+    }
+
+    /// How many more voters may fail before writes stop. Negative without a quorum.
+    pub(crate) fn spare(&self) -> i64 {
+        self.current.len() as i64 - self.quorum() as i64
+    }
+}
+
+/// Describes how many more boards may fail before writes stop. Only [`Voters::current`] count.
+/// `is_blocked`: some condition says that writes are blocked.
+fn fault_tolerance(boards: &[BoardStatus], is_blocked: bool, verdict: Verdict) -> Tolerance {
+    let total = boards.len();
+    if total == 1 {
+        let text = "1 board, no other board has a copy of its data. Add one with `solder invite`";
+        return Tolerance::Writable(text.to_owned());
+    }
+
+    let voters = Voters::of(boards);
+    let quorum = voters.quorum();
+    let Voters { count: voter_count, online, current } = voters;
+
+    if online < quorum {
+        let noun = if voter_count == total { "boards" } else { "voters" };
+        return Tolerance::Blocked(format!(
+            "No quorum: {online} of {voter_count} {noun} online. Writes are blocked"
+        ));
+    }
+
+    if current.len() < quorum {
+        return Tolerance::Blocked(format!(
+            "{total} boards: only {} of {voter_count} voters can store changes. Writes are blocked",
+            current.len()
+        ));
+    }
+
+    // Boards count as online for a moment after they have failed.
+    if is_blocked {
+        return Tolerance::Blocked(format!("{total} boards: writes are blocked"));
+    }
+
+    // After "Needs attention", "may fail" would read like a prediction.
+    let is_healthy = verdict == Verdict::Healthy;
+    Tolerance::Writable(match current.len() - quorum {
+        0 => no_failover_headline(total, &current),
+        1 if is_healthy => format!("{total} boards, one may fail"),
+        spare if is_healthy => format!("{total} boards, {spare} may fail"),
+        1 => format!("{total} boards, one spare voter"),
+        spare => format!("{total} boards, {spare} spare voters"),
+    })
+}
+
+/// Returns the headline for a cluster that needs every one of its current voters.
+fn no_failover_headline(total: usize, current_voters: &[&BoardStatus]) -> String {
+    let mut names: Vec<&str> = current_voters.iter().map(|board| board.name.as_str()).collect();
+    names.sort_by(|left, right| natural_order(left, right));
+
+    let advice = if total == 2 { ". Add a third board" } else { "" };
+    format!("{total} boards, no failover: writes stop if {} fails{advice}", names.join(" or "))
+}

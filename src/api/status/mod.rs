@@ -1,0 +1,29 @@
+//! The model of the cluster's health, which `/page/overview`, `solder status`, the web UI, the
+//! metrics and the alerts share. It does no I/O: `overview` fills it in. See [`ClusterStatus`].
+//!
+//! - `board`, `device` and `service` each define one kind of subject, and derive its state.
+//! - `cluster` combines them, and collects their [conditions](solder_client::rpc::Condition).
+//! - `headline` sums up the status in one line.
+//! - `compat` converts what other versions send.
+//!
+//! Different versions exchange these types as JSON. You can add a field, but the existing names and
+//! values must not change.
+
+mod board;
+mod cluster;
+mod compat;
+mod device;
+mod headline;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub use self::board::{BoardDetails, BoardRole, BoardState, BoardStatus};
+pub(crate) use self::board::{BoardReport, board_named};
+pub use self::cluster::{ClusterInfo, ClusterStatus, TaskFailure};
+pub use self::compat::ReceivedStatus;
+pub(crate) use self::compat::to_notes;
+pub use self::device::{DeviceProblem, DeviceStatus};
+pub(crate) use self::headline::Voters;
+pub(crate) use self::service::down_singletons;
+pub use self::service::{InstanceDetails, InstanceState, InstanceStatus};

@@ -1,0 +1,177 @@
+//! The status of service instances, and the conditions of instances, drains and singletons.
+//!
+//! A [`Drain`] announces maintenance. So a drained instance is only a notice, even if it fails its
+//! check or its board is offline.
+
+use serde::{Deserialize, Serialize};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DOWN};
+use solder_services::views::listing::client_address;
+use solder_services::{Drain, Entry, SingletonState};
+
+use super::board::{BoardStatus, is_board_offline};
+use crate::codec::text::shell_word;
+
+/// A service on one board.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct InstanceStatus {
+    pub service: String,
+    pub board: String,
+    pub id: String,
+    /// `None` tells the web UI that the instance was removed.
+    #[serde(rename = "instance")]
+    pub details: Option<InstanceDetails>,
+}
+
+/// What the status shows of an [`Instance`](solder_services::Instance).
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct InstanceDetails {
+    pub name: String,
+    #[serde(rename = "place")]
+    pub address: Option<String>,
+    pub tags: Vec<String>,
+    pub healthy: bool,
+    pub error: String,
+    pub since: String,
+    pub is_web: bool,
+    pub drained: Option<String>,
+    pub singleton: bool,
+}
+
+pub enum InstanceState<'a> {
+    /// Holds the reason, which may be empty.
+    Drained(&'a str),
+    /// The instance's board is offline.
+    Offline,
+    /// Holds the error.
+    Unhealthy(&'a str),
+    Healthy,
+}
+
+impl InstanceStatus {
+    pub(crate) fn of(entry: &Entry) -> InstanceStatus {
+        let instance = &entry.instance;
+        let details = InstanceDetails {
+            name: entry.name().to_owned(),
+            address: client_address(instance),
+            tags: instance.tags.clone(),
+            healthy: instance.healthy,
+            error: instance.error.clone(),
+            since: instance.since.clone(),
+            is_web: instance.web,
+            drained: instance.drained.clone(),
+            singleton: instance.singleton,
+        };
+        InstanceStatus { details: Some(details), ..InstanceStatus::removed(entry) }
+    }
+
+    pub(crate) fn removed(entry: &Entry) -> InstanceStatus {
+        InstanceStatus {
+            service: entry.id.service.clone(),
+            board: entry.board.to_string(),
+            id: entry.id.id.clone(),
+            details: None,
+        }
+    }
+
+    pub fn state(&self, boards: &[BoardStatus]) -> InstanceState<'_> {
+        match &self.details {
+            Some(InstanceDetails { drained: Some(reason), .. }) => InstanceState::Drained(reason),
+            _ if is_board_offline(boards, &self.board) => InstanceState::Offline,
+            Some(details) if !details.healthy => InstanceState::Unhealthy(&details.error),
+            _ => InstanceState::Healthy,
+        }
+    }
+}
+
+pub(super) fn service_conditions(
+    instances: &[InstanceStatus],
+    drains: &[Drain],
+    boards: &[BoardStatus],
+) -> Vec<Condition> {
+    let board_drains: Vec<&Drain> = drains.iter().filter(|drain| drain.id.is_none()).collect();
+    let mut found: Vec<Condition> = board_drains.iter().copied().map(drained_board).collect();
+
+    // One condition covers all instances of a drained board.
+    for instance in instances {
+        if !board_drains.iter().any(|drain| drain.board == instance.board) {
+            found.extend(instance_condition(instance, boards));
+        }
+    }
+    found
+}
+
+fn drained_board(Drain { board, reason, .. }: &Drain) -> Condition {
+    let arguments = format!("--board {}", shell_word(board));
+    drained(reason, &arguments).about(format!("all services on {board}"))
+}
+
+/// Reports an instance that is drained, on an offline board, or unhealthy.
+fn instance_condition(instance: &InstanceStatus, boards: &[BoardStatus]) -> Option<Condition> {
+    let InstanceStatus { service, board, id, .. } = instance;
+
+    let condition = match instance.state(boards) {
+        InstanceState::Drained(reason) => {
+            // Without the ID, the command would also end the drains of the service's other
+            // instances.
+            let arguments = format!(
+                "{} --id {} --board {}",
+                shell_word(service),
+                shell_word(id),
+                shell_word(board)
+            );
+            drained(reason, &arguments)
+        }
+        InstanceState::Offline => {
+            SERVICE_DOWN.with(format!("down, because {board} is offline"), format!("start {board}"))
+        }
+        InstanceState::Unhealthy(error) => {
+            // The service may run on another machine, and the check itself may be wrong.
+            let fix = format!("repair the service, or correct its health check on {board}");
+            SERVICE_DOWN.with(error, fix)
+        }
+        InstanceState::Healthy => return None,
+    };
+
+    let subject = if id == service {
+        format!("{service} on {board}")
+    } else {
+        format!("{service} ({id}) on {board}")
+    };
+    Some(condition.about(subject))
+}
+
+/// `arguments` select the drain in `solder service undrain`.
+fn drained(reason: &str, arguments: &str) -> Condition {
+    let details =
+        if reason.is_empty() { "drained".to_owned() } else { format!("drained: {reason}") };
+
+    let fix = format!("after the maintenance, run `solder service undrain {arguments}`");
+    SERVICE_DRAINED.with(details, fix)
+}
+
+/// Reports the singletons that are enabled on some board, but run nowhere.
+pub(crate) fn down_singletons(singletons: &[SingletonState]) -> Vec<Condition> {
+    singletons.iter().filter_map(singleton_condition).collect()
+}
+
+fn singleton_condition(singleton: &SingletonState) -> Option<Condition> {
+    let last_errors = &singleton.boards;
+    if singleton.is_running || last_errors.is_empty() {
+        return None;
+    }
+
+    let mut details = "runs on no board".to_owned();
+    if let Some(holder) = &singleton.holder {
+        details += &format!(", but {holder} is starting it");
+    }
+    if let Some((board, error)) = last_errors.iter().find(|(_, error)| !error.is_empty()) {
+        details += &format!(". Last error on {board}: {error}");
+    }
+
+    let boards: Vec<&str> = last_errors.keys().map(String::as_str).collect();
+    let fix = format!("check `journalctl -t solder-singleton` on {}", boards.join(" or "));
+    Some(SINGLETON_DOWN.with(details, fix).about(singleton.unit.clone()))
+}

@@ -1,0 +1,260 @@
+use serde_json::{Value, json};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{DISK_FULL, LIMIT_IGNORED, LIMIT_UNKNOWN, OUTPUT_BLOCKED};
+
+use super::DeviceProblem::{BoardOffline, Failed, KeptOff, LimitIgnored, OutOfDate, Throttled};
+use super::*;
+
+/// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a
+/// learner.
+fn summarized(kinds: &str) -> ClusterStatus {
+    let mut boards = Vec::new();
+    for (index, kind) in kinds.chars().enumerate() {
+        boards.push(json!({
+            "name": format!("b{index}"),
+            "role": if kind == 'l' { "learner" } else { "voter" },
+            "state": if kind == 'o' { "away" } else { "good" },
+            "isStale": kind == 's',
+            "notes": if kind == 's' { vec!["the disk is full"] } else { Vec::new() },
+        }));
+    }
+    receive(&json!({ "boards": boards })).status
+}
+
+fn receive(response: &Value) -> ReceivedStatus {
+    ReceivedStatus::parse(&response.to_string()).unwrap()
+}
+
+fn codes_and_subjects(conditions: &[Condition]) -> Vec<String> {
+    conditions.iter().map(|found| format!("{} {}", found.code, found.subject)).collect()
+}
+
+fn problems(status: &ClusterStatus) -> Vec<Vec<DeviceProblem>> {
+    status.device_problems().into_iter().map(|(_, problems)| problems).collect()
+}
+
+#[test]
+fn only_current_voters_count_towards_the_tolerance() {
+    for (boards, expected) in [
+        ("vl", "Healthy: 2 boards, no failover: writes stop if b0 fails. Add a third board"),
+        ("vv", "Healthy: 2 boards, no failover: writes stop if b0 or b1 fails. Add a third board"),
+        ("vvvll", "Healthy: 5 boards, one may fail"),
+        ("vov", "Needs attention: 3 boards, no failover: writes stop if b0 or b2 fails"),
+        ("vvs", "Needs attention: 3 boards, no failover: writes stop if b0 or b1 fails"),
+        ("vos", "3 boards: only 1 of 3 voters can store changes. Writes are blocked"),
+        ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
+        ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
+        ("vvvvv", "Healthy: 5 boards, 2 may fail"),
+        ("vvvvs", "Needs attention: 5 boards, one spare voter"),
+    ] {
+        assert_eq!(summarized(boards).headline, expected);
+    }
+}
+
+#[test]
+fn a_problem_outside_the_boards_makes_the_cluster_unhealthy() {
+    let mut status = summarized("vvv");
+    assert!(status.is_healthy);
+
+    status.task_failures = Some(vec![TaskFailure::default()]);
+    status.summarize();
+
+    assert!(!status.is_healthy);
+    assert_eq!(status.headline, "Needs attention: 3 boards, one spare voter");
+}
+
+#[test]
+fn sorts_boards_by_state_and_then_naturally() {
+    let status = summarized("vvvlllllllllo");
+
+    let names: Vec<_> = status.boards.iter().map(|board| board.name.as_str()).collect();
+    assert_eq!(names.join(" "), "b12 b0 b1 b2 b3 b4 b5 b6 b7 b8 b9 b10 b11");
+}
+
+#[test]
+fn reports_blocked_writes_while_all_boards_still_count_as_online() {
+    let received = receive(&json!({
+        "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
+        "boards": [{}, {}, {}],
+    }));
+
+    assert_eq!(received.status.headline, "3 boards: writes are blocked");
+}
+
+#[test]
+fn lists_each_problem_of_a_device_once_and_the_worst_first() {
+    let blocked =
+        [LIMIT_UNKNOWN, OUTPUT_BLOCKED].map(|code| code.with("", "").about("a/pump".into()));
+    let ignored = LIMIT_IGNORED.with("", "").about("b/heater".into());
+
+    let received = receive(&json!({
+        "boards": [{ "name": "a", "state": "good" }, { "name": "b", "state": "away" }],
+        "devices": [
+            { "board": "a", "name": "lamp", "device": {} },
+            { "board": "a", "name": "removed", "device": null },
+            { "board": "a", "name": "door", "device": { "throttled": true } },
+            { "board": "a", "name": "fan", "device": { "health": "away", "throttled": true } },
+            { "board": "a", "name": "pump", "device": { "health": "failed" },
+              "conditions": blocked },
+            { "board": "b", "name": "heater", "device": {}, "conditions": [ignored] },
+        ],
+    }));
+
+    let expected: [&[DeviceProblem]; 5] =
+        [&[], &[Throttled], &[OutOfDate], &[Failed, KeptOff], &[BoardOffline, LimitIgnored]];
+    assert_eq!(problems(&received.status), expected);
+}
+
+const RELEASED_STATUS: &str = r#"{
+    "summary": "Needs attention", "isHealthy": false, "isPartial": true,
+    "conditions": [{
+        "code": "board-offline", "severity": "warning", "subject": "shed", "member": "b2",
+        "details": "offline", "fix": "check its power"
+    }],
+    "cluster": { "asked": "hall", "conditions": [], "demo": null, "hasLeader": true, "notes": [] },
+    "boards": [{
+        "id": "b2", "name": "shed", "role": "learner", "why": null, "since": null, "state": "away",
+        "isStale": false, "isHere": false, "conditions": [], "notes": [],
+        "addresses": [], "peerURLs": [], "clientURLs": [], "unreached": "refused", "unknown": null,
+        "version": null, "arch": null, "disk": null, "written": null, "card": null,
+        "diskFreeBytes": null, "diskSizeBytes": null, "dbUsedBytes": null, "dbQuotaBytes": null
+    }, {
+        "id": "a1", "name": "hall", "role": "leader", "why": "first", "since": "2026-01-01",
+        "state": "good", "isStale": true, "isHere": true, "conditions": [], "notes": ["slow"],
+        "peerURLs": ["https://hall:2380"], "clientURLs": ["http://hall:2379"],
+        "addresses": ["hall"], "unreached": null, "unknown": "status not received yet",
+        "version": "0.3.0", "arch": "arm", "disk": "1 MB", "written": "2 MB", "card": "9 years",
+        "diskFreeBytes": 1, "diskSizeBytes": 2, "dbUsedBytes": 3, "dbQuotaBytes": 4
+    }],
+    "devices": [
+        { "board": "hall", "name": "fan", "device": null, "broken": "removed", "conditions": [] },
+        { "board": "hall", "name": "lamp", "broken": null, "conditions": [],
+          "device": { "kind": "output", "line": "GPIO5", "state": "on", "health": "healthy" } }
+    ],
+    "services": [{ "service": "web", "board": "hall", "id": "web-2", "instance": {
+        "name": "Web", "place": "hall:80", "tags": ["a"], "healthy": true, "error": "", "since": "",
+        "isWeb": true, "drained": null, "singleton": false
+    } }],
+    "drains": [{ "board": "shed", "id": null, "reason": "repair" }],
+    "singletons": [{ "unit": "a.service", "holder": null, "is_running": false, "boards": {} }],
+    "troubles": [{ "host": "hall", "task": "render", "why": "the template is invalid" }]
+}"#;
+
+#[test]
+fn encodes_a_status_as_released() {
+    let received = ReceivedStatus::parse(RELEASED_STATUS).unwrap();
+    assert_eq!(json!(received.status), RELEASED_STATUS.parse::<Value>().unwrap());
+
+    let empty = json!(ClusterStatus::default());
+    for part in ["devices", "services", "drains", "singletons", "troubles"] {
+        assert_eq!(empty.get(part), Some(&Value::Null), "{part}");
+    }
+}
+
+#[test]
+fn encodes_states_and_roles_as_released() {
+    let states = [BoardState::Good, BoardState::Warning, BoardState::Offline, BoardState::Unknown];
+    assert_eq!(json!(states), json!(["good", "warning", "away", "awaited"]));
+
+    let roles = [BoardRole::Leader, BoardRole::Voter, BoardRole::Learner];
+    assert_eq!(json!(roles), json!(["leader", "voter", "learner"]));
+}
+
+#[test]
+fn encodes_a_report_as_released() {
+    let released = json!({
+        "id": "a1", "version": "0.3.0", "arch": "arm",
+        "disk": "1 MB", "written": null, "card": null,
+        "diskFreeBytes": 1, "diskSizeBytes": 2, "dbUsedBytes": 3, "dbQuotaBytes": 4,
+        "conditions": [DISK_FULL.with("full", "")], "notes": ["full"], "cluster": [],
+    });
+
+    let report = BoardReport::from_json(&released);
+
+    assert!(!report.predates_conditions);
+    assert_eq!(json!(report), released);
+}
+
+#[test]
+fn the_report_of_an_older_board_gets_conditions() {
+    let report = BoardReport::from_json(&json!({
+        "id": "a1", "version": "0.1.0", "disk": "1 MB", "written": null, "card": null,
+        "notes": ["sending the store to member b", "the disk is full"], "cluster": [],
+    }));
+
+    assert!(report.predates_conditions);
+    assert_eq!(report.details.version.as_deref(), Some("0.1.0"));
+    let codes: Vec<_> = report.conditions.iter().map(|condition| &condition.code).collect();
+    assert_eq!(codes, ["sending-store", "other"]);
+}
+
+#[test]
+fn a_malformed_report_keeps_its_valid_fields() {
+    let malformed = json!({ "version": 7, "arch": "arm", "conditions": 1, "notes": ["slow"] });
+
+    let report = BoardReport::from_json(&malformed);
+
+    assert_eq!(report.details.version, None);
+    assert_eq!(report.details.arch.as_deref(), Some("arm"));
+    assert_eq!(report.conditions, [Condition::from_note("slow")]);
+    assert!(BoardReport::from_json(&json!("no object")).id.is_empty());
+}
+
+#[test]
+fn the_status_of_an_older_server_gets_conditions() {
+    let device = |board, health| {
+        let state = json!({ "health": health, "reason": "no line" });
+        json!({ "board": board, "name": "lamp", "device": state })
+    };
+    let offline = json!({ "name": "b", "state": "away", "notes": null });
+
+    let ReceivedStatus { status, json } = receive(&json!({
+        "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
+        "boards": [
+            { "name": "a", "notes": ["sending the store to member b", "the disk is full"] },
+            offline,
+        ],
+        "devices": [device("a", "healthy"), device("a", "failed"), device("b", "failed")],
+        "services": [{ "service": "web", "board": "a", "instance": { "healthy": false } }],
+    }));
+
+    assert_eq!(
+        codes_and_subjects(&status.conditions),
+        [
+            "no-leader cluster",
+            "device-failed a/lamp",
+            "service-down web on a",
+            "board-offline b",
+            "other a",
+            "sending-store a"
+        ]
+    );
+    assert_eq!(json["conditions"], json!(status.conditions));
+    assert_eq!(json["summary"], status.headline);
+    assert_eq!(json["isHealthy"], false);
+    assert_eq!(json["boards"][0], offline);
+}
+
+#[test]
+fn tolerates_the_status_of_a_newer_server() {
+    let response = json!({
+        "conditions": [
+            { "code": "flooded", "severity": "fatal", "subject": "a", "depth": 3 },
+            { "code": "device-failed", "severity": "error", "subject": "a/fan" },
+        ],
+        "boards": [{ "name": "a", "role": "witness", "state": "asleep", "uptime": 5 }],
+        "devices": [
+            { "board": "a", "name": "door", "device": { "kind": "camera", "health": "away" } },
+            { "board": "a", "name": "fan", "device": { "health": "overheated" } },
+        ],
+        "backups": [],
+    });
+
+    let ReceivedStatus { status, json } = receive(&response);
+
+    assert_eq!(json, response);
+    assert_eq!(status.boards[0].role.as_str(), "witness");
+    assert!(status.boards[0].state == BoardState::Unknown);
+    assert_eq!(codes_and_subjects(&status.conditions), ["flooded a", "device-failed a/fan"]);
+    assert_eq!(problems(&status), [[OutOfDate], [Failed]]);
+}
