@@ -3,10 +3,7 @@
 //! A board's *list* is the key `devices/<board>`. Its field `protocol` grows with the features of
 //! the board's version. *Early 0.2.0* is the first of the two releases with that version number.
 
-use super::{
-    Automation, BoardList, BoardOverview, Gate, Gesture, ListedLine, Overview, Priority, Report,
-    Rule, Trigger,
-};
+use super::{Automation, BoardList, Gate, Gesture, ListedLine, Priority, Report, Rule, Trigger};
 
 /// A feature that older versions lack. It is displayed as the CLI names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
@@ -53,22 +50,6 @@ impl Feature {
             | Feature::SetWires => 4,
             Feature::Toggles => 5,
         }
-    }
-}
-
-impl BoardOverview {
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.protocol >= feature.first_protocol()
-    }
-}
-
-impl Overview {
-    /// Tells whether the server that sent this overview may support a feature.
-    pub(super) fn server_supports(&self, feature: Feature) -> bool {
-        /// Servers up to this protocol leave `Overview::protocol` at zero.
-        const LAST_UNREPORTED_PROTOCOL: u64 = 3;
-
-        self.protocol.max(LAST_UNREPORTED_PROTOCOL) >= feature.first_protocol()
     }
 }
 

@@ -15,9 +15,11 @@
 //! `wiring` rejects cycles that consist only of wires. A cycle that is already stored, or that a
 //! client writes directly to the keys, runs under the rate limit for switching.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Automation, DeviceName, Gate, KeyPart, Limit, Overview, Rule, Trigger, WiringError};
+use super::{
+    Automation, DeviceName, DeviceState, Gate, KeyPart, Limit, Rule, Trigger, WiringError,
+};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Link {
@@ -48,7 +50,7 @@ impl Link {
 /// Checks that storing `value` in this key of `output` creates no unstable cycle. Only new links
 /// are checked, so a stored rule or limit can still be edited and resumed.
 pub(super) fn check(
-    overview: &Overview,
+    devices: &BTreeMap<String, DeviceState>,
     output: &DeviceName,
     part: &KeyPart,
     value: &str,
@@ -56,7 +58,7 @@ pub(super) fn check(
     let mut added = links_in(output, part, value);
     let mut links = BTreeSet::from_iter(added.clone());
 
-    for (name, state) in &overview.devices {
+    for (name, state) in devices {
         let Some(device) = DeviceName::parse(name) else { continue };
         let limit = state.limit.iter().map(|limit| (KeyPart::Limit, limit));
 

@@ -71,12 +71,12 @@ pub use self::protected::{protected_from_delete, protected_from_write};
 pub use self::references::{inputs_of, rename_in_conditions};
 pub use self::registry::{BrokenAutomation, ChangeSet, ControlProblem, DeviceRegistry};
 pub use self::report::{
-    BoardList, ListedDevice, ListedLine, Report, ReportClock, UNKNOWN, direction,
+    BoardList, DeviceKind, ListedDevice, ListedLine, Report, ReportClock, UNKNOWN, direction,
 };
 pub use self::row::KeyRow;
 pub use self::rules::{Failsafe, Interlock, OutputRules, RulesError};
 pub use self::schedule::{Days, TimeOfDay, Window};
-pub use self::state::{DeviceKind, DeviceState, Health, Label, PendingLevel};
+pub use self::state::{DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};
 pub use self::threshold::Threshold;
 pub use self::trust::Trust;

@@ -59,6 +59,12 @@ pub struct BoardOverview {
     pub sensors: Vec<String>,
 }
 
+impl BoardOverview {
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.protocol >= feature.first_protocol()
+    }
+}
+
 impl DeviceRegistry {
     pub fn overview(&self) -> Overview {
         let devices = self.devices().map(|(name, state)| (name.to_string(), state)).collect();
@@ -101,7 +107,7 @@ impl Overview {
 
         if !only_pauses {
             check.automation(part, automation)?;
-            return feedback::check(self, output, part, &automation.to_string());
+            return feedback::check(&self.devices, output, part, &automation.to_string());
         }
         if self.boards.contains_key(&output.board) {
             check.require(output, Feature::Pausing)?;
@@ -113,7 +119,7 @@ impl Overview {
     /// it.
     pub fn check_limit(&self, output: &DeviceName, limit: &Limit) -> Result<(), WiringError> {
         WiringCheck { inventory: self, output }.limit(limit)?;
-        feedback::check(self, output, &KeyPart::Limit, &limit.to_string())
+        feedback::check(&self.devices, output, &KeyPart::Limit, &limit.to_string())
     }
 
     /// Checks that the device is an output whose board can combine rules.
@@ -127,6 +133,14 @@ impl Overview {
             WiringCheck { inventory: self, output }.require(output, Feature::Overrides)?;
         }
         Ok(())
+    }
+
+    /// Tells whether the server that sent this overview may support a feature.
+    fn server_supports(&self, feature: Feature) -> bool {
+        /// Servers up to this protocol leave `Overview::protocol` at zero.
+        const LAST_UNREPORTED_PROTOCOL: u64 = 3;
+
+        self.protocol.max(LAST_UNREPORTED_PROTOCOL) >= feature.first_protocol()
     }
 
     fn stored_automation(&self, output: &DeviceName, part: &KeyPart) -> Option<Automation> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatus, Control, DEVICES, DeviceKind, Outcome, Trust};
+use super::{AutomationStatus, Control, DEVICES, Outcome, Trust};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -282,4 +282,14 @@ pub fn direction(is_output: bool) -> String {
 
 pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DeviceKind {
+    #[default]
+    Input,
+    Output,
+    /// Its state is a number instead of a level.
+    Sensor,
 }

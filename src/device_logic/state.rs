@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::report::UNKNOWN;
 use super::{
-    Action, Automation, AutomationStatus, Control, KeyPart, Level, ListedDevice, Report, Rule,
+    Action, Automation, AutomationStatus, Control, DeviceKind, KeyPart, Level, ListedDevice,
+    Report, Rule,
 };
 
 /// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps
@@ -81,16 +82,6 @@ pub struct DeviceState {
     /// offline or runs an older version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<Control>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum DeviceKind {
-    #[default]
-    Input,
-    Output,
-    /// Its state is a number instead of a level.
-    Sensor,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

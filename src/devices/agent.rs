@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
-use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_cluster::member::Cluster;
@@ -32,12 +31,11 @@ use solder_device_logic::controller::{
 use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_programs::{Program, ProgramRunner};
 
-use super::clock::ClockMonitor;
+use super::clock::{ClockMonitor, unix_time_of_zero};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
+use super::gateway::CommandSender;
 use super::guard_file::GuardFile;
-use super::handle::{
-    AgentInbox, AgentRequest, CommandSender, LevelMask, LocalCommand, ReportStats,
-};
+use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportStats};
 use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
@@ -679,10 +677,4 @@ async fn handle_with<T: 'static>(
 ) -> AgentRequest {
     let value = event.await;
     Box::new(move |agent, now| handler(agent, now, value))
-}
-
-/// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock
-/// has not been set.
-pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<i64> {
-    logging::now_s().map(|unix_s| unix_s as i64 - elapsed.as_secs() as i64)
 }

@@ -3,8 +3,7 @@
 //! The check does not claim or switch anything, so it is safe while a server is using the devices.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::hardware::{Hardware, HardwareError, HiddenDir, SensorSource};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
@@ -118,18 +117,9 @@ fn check_device(
     hardware.locate(device)
 }
 
-/// Checks that the file of a sensor exists.
-pub(super) fn check_sensor_file(path: &Path) -> Result<(), HardwareError> {
-    let path = path.to_owned();
-    match fs::metadata(&path) {
-        Err(error) => Err(HardwareError::Read { path, error }),
-        Ok(metadata) if metadata.is_dir() => Err(HardwareError::SensorIsDirectory { path }),
-        Ok(_) => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::time::Duration;
 
     use solder_programs::Program;

@@ -177,3 +177,9 @@ fn log_time_zone(zone: &TimeZone) {
         log::info!("schedules use the time zone {name}");
     }
 }
+
+/// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock
+/// has not been set.
+pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<i64> {
+    logging::now_s().map(|unix_s| unix_s as i64 - elapsed.as_secs() as i64)
+}

@@ -30,22 +30,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 /// A closure for the agent to run. The agent passes in its current time.
 pub(super) type AgentRequest = Box<dyn FnOnce(&mut DeviceAgent, Duration)>;
 
-/// The sender of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommandSender {
-    /// The name that users see as the cause of the device's state (`DeviceState::by`).
-    pub name: String,
-    /// The client runs on this board, so `when-cut-off = "wires-only"` does not reject it.
-    pub is_local: bool,
-}
-
-impl CommandSender {
-    /// Any pigpio client. It may run on another machine.
-    pub(crate) fn pigpio() -> CommandSender {
-        CommandSender { name: "a program, by pigpio's protocol".to_owned(), is_local: false }
-    }
-}
-
 /// One step of a command, as this board's agent executes it. A press has two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LocalCommand {

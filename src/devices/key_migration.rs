@@ -20,11 +20,10 @@ use solder_base::types::{Error, ReservePurpose, Revision};
 use solder_cluster::member::Cluster;
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
-use super::key_reader::KeyReader;
+use super::key_reader::{KeyReader, key_row};
 use super::program_file::{self, Checksums, argument_checksums};
 use super::rename::{BoardIdentity, RenamePlan, plan_renames};
 use super::settings::DeviceConfig;
-use super::sync::key_row;
 
 /// A reload must not depend on the cluster, so it waits only briefly for an earlier move.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);

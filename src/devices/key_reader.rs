@@ -10,7 +10,6 @@ use solder_device_logic::{BoardList, DEVICES, KeyRow};
 use solder_raft_store::store::{RecordRef, RevRecord};
 
 use super::key_filter::KeyFilter;
-use super::sync::key_row;
 
 /// Makes any number of reads, all at the revision of the first.
 pub(super) struct KeyReader {
@@ -112,4 +111,10 @@ fn member_names(cluster: &Cluster) -> BTreeSet<String> {
     names.insert(cluster.name());
     names.extend(cluster.former_name());
     names
+}
+
+/// Converts a record of the store for the controller and the registry.
+pub(super) fn key_row(record: RevRecord) -> KeyRow {
+    let RevRecord { rev, key, value, lease, tombstone, .. } = record;
+    KeyRow { rev, key, value, lease, tombstone }
 }

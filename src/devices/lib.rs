@@ -56,11 +56,9 @@ pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
 pub use self::fail_safe::{drive_named_to_safe_levels, drive_to_safe_levels, retire_programs};
-pub use self::gateway::{CommandRequest, Gateway, IfOffline};
+pub use self::gateway::{CommandRequest, CommandSender, Gateway, IfOffline};
 pub use self::guard_file::{GuardFile, GuardFileError};
-pub use self::handle::{
-    AgentHandle, AgentInbox, CommandSender, LevelMask, PinCall, PinError, ReportStats,
-};
+pub use self::handle::{AgentHandle, AgentInbox, LevelMask, PinCall, PinError, ReportStats};
 pub use self::hardware::{HardwareError, SensorConfig, SensorSource, sensor_names, unit_of_sensor};
 pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
 pub use self::markers::Marker;

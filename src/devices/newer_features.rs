@@ -9,7 +9,7 @@ use solder_device_logic::{DEVICES, DeviceName, KeyPart, KeyRow};
 use solder_raft_store::snapshot;
 
 use super::guard_file::{GuardFile, GuardFileError};
-use super::sync::key_row;
+use super::key_reader::key_row;
 
 const LIMIT_DESCRIPTION: &str = "its limit";
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use solder_device_logic::Level;
 
 use super::agent::{DeviceAgent, ReplySender};
-use super::handle::{CommandSender, LevelMask, LocalCommand, PinCall, PinError};
+use super::gateway::CommandSender;
+use super::handle::{LevelMask, LocalCommand, PinCall, PinError};
 use super::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The response to a successful call that has no result.

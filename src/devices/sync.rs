@@ -13,10 +13,9 @@ use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_cluster::member::{Cluster, StartedMember};
 use solder_device_logic::controller::{is_relevant, remote_inputs_of};
 use solder_device_logic::{BoardList, KeyPart, KeyRow};
-use solder_raft_store::store::RevRecord;
 
 use super::key_migration::KeyMigration;
-use super::key_reader::{KeyReader, KeyWatch};
+use super::key_reader::{KeyReader, KeyWatch, key_row};
 
 /// Failures are normal during an election, or while a board copies the store. They are logged once
 /// they last this long.
@@ -29,12 +28,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 pub(super) struct KeySnapshot {
     pub(super) rows: Vec<KeyRow>,
     pub(super) watch: KeyWatch,
-}
-
-/// Converts a record of the store for the controller and the registry.
-pub(super) fn key_row(record: RevRecord) -> KeyRow {
-    let RevRecord { rev, key, value, lease, tombstone, .. } = record;
-    KeyRow { rev, key, value, lease, tombstone }
 }
 
 /// Reads a snapshot. Retries until it succeeds.

@@ -33,9 +33,8 @@ use solder_raft_store::store::RevRecord;
 use super::gateway::CommandLease;
 use super::handle::AgentHandle;
 use super::history::HistoryRecorder;
-use super::key_reader::KeyReader;
+use super::key_reader::{KeyReader, key_row};
 use super::report_checks;
-use super::sync::key_row;
 
 /// The pause after the keys could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

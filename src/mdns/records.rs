@@ -9,7 +9,8 @@ use std::net::IpAddr;
 use domain::base::name::NameBuilder;
 use domain::base::{Name, Rtype};
 
-use super::{LABEL_BYTES_MAX, MdnsService, SERVICE_TYPE};
+use super::service::fit_label;
+use super::{MdnsService, SERVICE_TYPE};
 
 /// The TTLs of records with and without a host name (RFC 6762, 10).
 const HOST_TTL_S: u32 = 120;
@@ -176,13 +177,4 @@ pub(super) fn local_name<'a>(labels: impl IntoIterator<Item = &'a str>) -> DnsNa
         name.append_label(fit_label(label, "").as_bytes()).expect("a few labels fit in a name");
     }
     name.into_name().expect("a Vec can grow")
-}
-
-/// Appends `suffix` to as much of `text` as fits in one label. Omits control characters.
-pub(super) fn fit_label(text: &str, suffix: &str) -> String {
-    let mut label = text.replace(char::is_control, "");
-    while label.len() > LABEL_BYTES_MAX - suffix.len() {
-        label.pop();
-    }
-    label + suffix
 }

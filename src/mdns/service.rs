@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::records::fit_label;
 use super::{LABEL_BYTES_MAX, Network, SERVICE_TYPE};
 
 /// A service that other machines find by browsing for its type.
@@ -119,4 +118,13 @@ impl ServiceRecords {
     pub(super) fn is_empty(&self) -> bool {
         self.networks.is_empty() || (self.services.is_empty() && self.names.is_empty())
     }
+}
+
+/// Appends `suffix` to as much of `text` as fits in one label. Omits control characters.
+pub(super) fn fit_label(text: &str, suffix: &str) -> String {
+    let mut label = text.replace(char::is_control, "");
+    while label.len() > LABEL_BYTES_MAX - suffix.len() {
+        label.pop();
+    }
+    label + suffix
 }

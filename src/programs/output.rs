@@ -10,10 +10,11 @@ use futures_lite::{AsyncRead, AsyncReadExt as _, io};
 use rustix::io::ioctl_fionbio;
 use smol::process::Command;
 
-use super::run::NEW_GROUP;
-
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: usize = 4096;
+
+/// The process group ID that makes a child the leader of a new group.
+pub(super) const NEW_GROUP: i32 = 0;
 
 /// A pipe or a socket, and the first bytes that were read from it.
 pub(super) struct Output<R> {

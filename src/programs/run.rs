@@ -14,7 +14,7 @@ use smol::process::{Child, Command};
 use solder_base::logging::hide_secrets;
 use solder_base::signal::within;
 
-use super::output::Output;
+use super::output::{NEW_GROUP, Output};
 use super::{Program, ProgramError};
 
 /// How long to wait for output after the program has exited. A script's output may still be on its
@@ -23,9 +23,6 @@ const LATE_OUTPUT_TIME_LIMIT: Duration = Duration::from_millis(200);
 
 /// The message of a failed health check is published with its service, so it must be short.
 const CHECK_MESSAGE_CHARS_MAX: usize = 200;
-
-/// The process group ID that makes a child the leader of a new group.
-pub(super) const NEW_GROUP: i32 = 0;
 
 /// Runs a program without a shell, with `last_arg` as its final argument. Returns its output.
 pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, ProgramError> {

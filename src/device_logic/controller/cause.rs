@@ -1,8 +1,7 @@
-//! What has switched an output, and how reports and the key `reason` name it.
+//! What has switched an output or delays it, and how reports and the key `reason` name it.
 
 use solder_base::types::Revision;
 
-use super::status::Delay;
 use crate::{DeviceName, KeyPart};
 
 /// The cause of an output's level before its first command.
@@ -92,6 +91,21 @@ impl StoredCause {
             None => StoredCause::Other,
         }
     }
+}
+
+/// What keeps a working output from having its requested level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub(super) enum Delay {
+    #[display("failsafe: the board has not reached the cluster since it started")]
+    StartupFailsafe,
+    #[display("failsafe: the board lost its quorum, and has not had it back for `failsafe-after`")]
+    Failsafe,
+    #[display("its program is running")]
+    Program,
+    #[display("its wires switch it too often")]
+    RateLimit,
+    #[display("waiting for its interlock")]
+    Interlock,
 }
 
 #[cfg(test)]

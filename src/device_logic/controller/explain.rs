@@ -8,11 +8,11 @@ use std::time::Duration;
 use solder_base::input::write_duration;
 use solder_base::types::Bug;
 
-use super::cause::Cause;
+use super::cause::{Cause, Delay};
 use super::decision::{Sources, decide};
 use super::output::Output;
 use super::readings::WallClock;
-use super::status::{Delay, Note};
+use super::status::Note;
 use crate::{Action, AutomationStatus, Blocked, Control, KeyPart, Level, Opinion, Priority};
 
 impl Output {

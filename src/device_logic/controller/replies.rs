@@ -9,10 +9,11 @@ use std::mem;
 use std::time::Duration;
 
 use super::attempt::Waiter;
+use super::cause::Delay;
 use super::device::{Device, Urgency};
 use super::output::Output;
 use super::readings::WallClock;
-use super::status::{Delay, Pending};
+use super::status::Pending;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
 use crate::{Control, Failure, Outcome};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::cause::Cause;
+use super::cause::{Cause, Delay};
 use crate::{
     AutomationError, AutomationStatus, Control, DeviceName, EffectError, Failure, KeyPart, Level,
     Trust, Window,
@@ -82,21 +82,6 @@ pub(super) struct Pending {
     pub(super) level: Level,
     /// `None`: the reason is another one, such as a fault.
     pub(super) delay: Option<Delay>,
-}
-
-/// What keeps a working output from having its requested level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
-pub(super) enum Delay {
-    #[display("failsafe: the board has not reached the cluster since it started")]
-    StartupFailsafe,
-    #[display("failsafe: the board lost its quorum, and has not had it back for `failsafe-after`")]
-    Failsafe,
-    #[display("its program is running")]
-    Program,
-    #[display("its wires switch it too often")]
-    RateLimit,
-    #[display("waiting for its interlock")]
-    Interlock,
 }
 
 /// Why a rule or a condition does not want "on", or why its output has another level.

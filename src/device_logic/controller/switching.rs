@@ -12,11 +12,11 @@ use std::time::Duration;
 use solder_base::types::Bug;
 
 use super::attempt::Waiter;
-use super::cause::Cause;
+use super::cause::{Cause, Delay};
 use super::device::{Device, Dimming, Urgency};
 use super::observation::Timing;
 use super::output::Output;
-use super::status::{Delay, Fault};
+use super::status::Fault;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
 use crate::{Action, DeviceName, EffectError, Failure, InvalidCommand, Level};

@@ -31,7 +31,7 @@ use solder_device_logic::{
 
 pub(super) use self::delivery::CommandLease;
 use self::delivery::{Delivery, OutgoingCommand, Payload};
-pub use self::request::{CommandRequest, IfOffline};
+pub use self::request::{CommandRequest, CommandSender, IfOffline};
 use self::withdraw::{Previous, restore_previous, withdraw_unconfirmed};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
 use super::handle::LocalCommand;

@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 
 use solder_device_logic::{Command, DeviceName};
 
-use crate::CommandSender;
-
 /// A command that has not reached the store or the agent after this time is dropped, because
 /// switching so late would surprise people.
 const COMMAND_AGE_MAX: Duration = Duration::from_secs(10);
@@ -47,5 +45,21 @@ impl CommandRequest {
 
     pub(crate) fn expires_at(&self) -> Instant {
         self.given_at + COMMAND_AGE_MAX
+    }
+}
+
+/// The sender of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandSender {
+    /// The name that users see as the cause of the device's state (`DeviceState::by`).
+    pub name: String,
+    /// The client runs on this board, so `when-cut-off = "wires-only"` does not reject it.
+    pub is_local: bool,
+}
+
+impl CommandSender {
+    /// Any pigpio client. It may run on another machine.
+    pub(crate) fn pigpio() -> CommandSender {
+        CommandSender { name: "a program, by pigpio's protocol".to_owned(), is_local: false }
     }
 }

@@ -4,6 +4,7 @@
 //! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The
 //! controller, MQTT and the web UI see only a number and a unit.
 
+use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +18,6 @@ use super::sensor_age::FileAge;
 use super::sensor_channels::{self, SensorChannel, SensorNameError};
 use super::sensor_file::{FILE_TIME_LIMIT, read_number};
 use super::sensor_number::parse_number;
-use crate::check::check_sensor_file;
 
 /// The result of one read, before the scale and the offset from the config apply.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -182,6 +182,16 @@ fn read_scaled(
 
     let raw = read_number(&channel.file, previous)?;
     Ok(Measurement { raw, scaled: channel.value(raw, config_scale) })
+}
+
+/// Checks that the file of a sensor exists.
+fn check_sensor_file(path: &Path) -> Result<(), HardwareError> {
+    let path = path.to_owned();
+    match fs::metadata(&path) {
+        Err(error) => Err(HardwareError::Read { path, error }),
+        Ok(metadata) if metadata.is_dir() => Err(HardwareError::SensorIsDirectory { path }),
+        Ok(_) => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ use solder_cluster::clock;
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
 pub use self::buffer::{Sample, StateChange};
 use self::files::ClockHeader;
-use super::agent::unix_time_of_zero;
+use super::clock::unix_time_of_zero;
 use super::handle::AgentHandle;
 
 /// The name of the history directory inside the data directory.

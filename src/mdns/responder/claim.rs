@@ -11,7 +11,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::records::{DnsName, Record, fit_label, local_name};
+use crate::records::{DnsName, Record, local_name};
+use crate::service::fit_label;
 use crate::{MdnsService, ServiceHost, ServiceType};
 
 const PROBE_COUNT: u32 = 3;

@@ -22,9 +22,6 @@ use solder_raft_store::replica::{PeerMessage, PeerRequest, PeerResponse};
 use super::Greeting;
 use super::join_proof::{self, Exporter, JoinVerifier, Role};
 
-/// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
-pub(super) const GREETING_BYTES_MIN: usize = 56;
-
 /// The optional parts of the protocol that a peer can decode. A peer closes the connection on any
 /// other frame.
 #[derive(Clone, Copy, Debug, Default)]

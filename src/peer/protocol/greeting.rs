@@ -65,7 +65,6 @@ use solder_base::types::{ClusterId, EntryId, Index, NodeId, ProcessStart, Term};
 use solder_raft_store::raft::PeerMemory;
 
 use super::PeerRejection;
-use super::compat::GREETING_BYTES_MIN;
 
 const MAGIC: &[u8; 8] = b"SolderPe";
 
@@ -75,6 +74,9 @@ pub const GREETING_BYTES: usize = 138;
 /// The longest greeting that a future version may send. No more than this is read from an unknown
 /// host.
 pub(crate) const GREETING_BYTES_MAX: usize = 256;
+
+/// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
+const GREETING_BYTES_MIN: usize = 56;
 
 /// The greeting's beginning up to the end of its length field.
 pub(crate) const GREETING_HEAD_BYTES: usize = 10;

@@ -16,7 +16,8 @@ use solder_base::tls::{
     ONLY_TLS13, Reloadable, ServerVerifier,
 };
 
-use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY, MEMBER_NAME};
+use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY};
+use super::verifier::MEMBER_NAME;
 use super::{PeerTlsError, verifier};
 
 /// How often to check the files for changes and expiry, even if no peer connects.

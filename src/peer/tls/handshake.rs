@@ -28,7 +28,8 @@ use solder_base::signal::returning;
 use solder_base::tls::Clock;
 
 use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
-use super::identity::MEMBER_NAME;
+use super::stream::TlsSession;
+use super::verifier::MEMBER_NAME;
 use super::{PeerStream, PeerTlsError, PresentedKeys, Tls};
 
 /// A handshake needs little stack, as its state is on the heap.
@@ -36,13 +37,6 @@ const STACK_BYTES: usize = 512 << 10;
 
 /// The most encrypted bytes that a session buffers while the socket is full: two TLS records.
 const SEND_BUFFER_BYTES: usize = 32 << 10;
-
-/// A session after its handshake.
-pub(crate) struct TlsSession {
-    pub(crate) session: TlsStream<Async<TcpStream>>,
-    /// The keys that the other side presented, if any.
-    pub(crate) peer_keys: Option<PresentedKeys>,
-}
 
 /// A thread with an executor. It ends when this is dropped.
 pub(crate) struct HandshakeThread {

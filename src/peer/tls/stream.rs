@@ -18,7 +18,6 @@ use rustix::net::sockopt;
 use rustls::CommonState;
 use solder_base::types::NodeId;
 
-use super::handshake::TlsSession;
 use super::verifier::JOIN_BY_SIGNATURE;
 use super::{PresentedKeys, identity};
 use crate::protocol::{BYE_TIMEOUT, SEND_BUFFER_BYTES, with_timeout};
@@ -29,6 +28,13 @@ const DISCARD_BYTES: usize = 256;
 pub(crate) enum PeerStream {
     Plain(Async<TcpStream>),
     Tls(Box<TlsSession>),
+}
+
+/// A session after its handshake.
+pub(crate) struct TlsSession {
+    pub(crate) session: TlsStream<Async<TcpStream>>,
+    /// The keys that the other side presented, if any.
+    pub(crate) peer_keys: Option<PresentedKeys>,
 }
 
 impl PeerStream {

@@ -27,7 +27,8 @@ use solder_base::tls::{
 };
 use solder_base::types::Bytes;
 
-use super::identity::MEMBER_NAME;
+/// The name in every certificate. Boards differ by their keys.
+pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
 
 /// The ALPN protocol that a joining board offers. If the server selects it, the board proves with a
 /// signature that it knows the invitation's secret (see `join_proof`).

@@ -8,9 +8,11 @@ use solder_base::signal::within;
 use solder_cluster::auth::Need;
 
 use super::blocking::hash;
-use super::checks::{CheckRow, instance_checks, node_maintenance, status_name, worst_status};
+use super::checks::{
+    CheckRow, instance_checks, node_maintenance, service_id, status_name, worst_status,
+};
 use super::filter::Filter;
-use super::model::{RowKind, ServiceRow, service_id, unpublished_entry};
+use super::model::{RowKind, ServiceRow, unpublished_entry};
 use super::nodes::Node;
 use super::output::{Body, Disconnected, Outcome, Response, RowWriter, Rows, Sink, encode};
 use super::parameters::Parameters;

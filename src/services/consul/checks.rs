@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use super::model::{EmptyObject, NODE_INDEX, service_id};
-use super::nodes::Node;
+use super::nodes::{NODE_INDEX, Node};
+use super::output::EmptyObject;
 use crate::{CheckState, Entry, Status};
 
 const MAINTENANCE: &str = "maintenance";
@@ -180,4 +180,9 @@ fn own_drain<'a>(node: &'a Node, entry: &'a Entry) -> Option<&'a String> {
         Some(_) => node.drained_instances.get(&entry.id.id),
         None => entry.instance.drained.as_ref(),
     }
+}
+
+/// Returns an instance's ID. The default ID is the service's name as it was typed.
+pub(super) fn service_id(entry: &Entry) -> &str {
+    if entry.id.is_default() { entry.name() } else { &entry.id.id }
 }

@@ -7,13 +7,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::DATACENTER;
-use super::checks::{CheckRow, instance_checks, node_checks, worst_status};
-use super::nodes::Node;
-use super::output::encode;
+use super::checks::{CheckRow, instance_checks, node_checks, service_id, worst_status};
+use super::nodes::{NODE_INDEX, Node, instance_address};
+use super::output::{EmptyObject, encode};
 use crate::{Entry, Instance, InstanceId, Status};
-
-/// The `CreateIndex` and `ModifyIndex` of nodes and their checks, which have no revision.
-pub(super) const NODE_INDEX: u64 = 1;
 
 /// The kinds of row that a filter can apply to.
 #[derive(Clone, Copy)]
@@ -49,9 +46,6 @@ pub(super) fn unpublished_entry(id: InstanceId, instance: Instance, node: &Node)
     let board = node.name.as_str().into();
     Entry { id, board, instance, is_offline: false, created: 0, modified: 0 }
 }
-
-#[derive(Serialize)]
-pub(super) struct EmptyObject {}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -135,18 +129,6 @@ impl<'a> ServiceRow<'a> {
             modify_index: entry.modified,
             content_hash: String::new(),
         }
-    }
-}
-
-/// Returns an instance's ID. The default ID is the service's name as it was typed.
-pub(super) fn service_id(entry: &Entry) -> &str {
-    if entry.id.is_default() { entry.name() } else { &entry.id.id }
-}
-
-pub(super) fn instance_address(instance: &Instance) -> String {
-    match instance.addresses.first() {
-        Some(address) if instance.host.is_empty() => address.to_string(),
-        _ => instance.host.clone(),
     }
 }
 

@@ -12,8 +12,10 @@ use solder_base::types::{Error, NodeId};
 use solder_cluster::board::primary_address;
 
 use super::Consul;
-use super::model::instance_address;
-use crate::{Board, Entry};
+use crate::{Board, Entry, Instance};
+
+/// The `CreateIndex` and `ModifyIndex` of nodes and their checks, which have no revision.
+pub(super) const NODE_INDEX: u64 = 1;
 
 #[derive(Clone, Default, Hash, PartialEq)]
 pub(super) struct Node {
@@ -112,5 +114,12 @@ fn board_address(board: &Board) -> String {
         Some(url) if url.host == "localhost" => Ipv4Addr::LOCALHOST.to_string(),
         Some(url) => url.host,
         None => board.name.clone(),
+    }
+}
+
+pub(super) fn instance_address(instance: &Instance) -> String {
+    match instance.addresses.first() {
+        Some(address) if instance.host.is_empty() => address.to_string(),
+        _ => instance.host.clone(),
     }
 }

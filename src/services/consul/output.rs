@@ -142,3 +142,6 @@ impl<'a> RowWriter<'a> {
         self.buffer
     }
 }
+
+#[derive(Serialize)]
+pub(super) struct EmptyObject {}

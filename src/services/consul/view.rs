@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::Boxed;
-use super::checks::{CheckRow, instance_checks, node_checks, status_name};
-use super::model::{CatalogRow, HealthRow, NodeRow, RowKind, ServiceRow, service_id};
+use super::checks::{CheckRow, instance_checks, node_checks, service_id, status_name};
+use super::model::{CatalogRow, HealthRow, NodeRow, RowKind, ServiceRow};
 use super::nodes::{Node, Nodes};
 use super::output::{Disconnected, RowWriter, Rows, Sink, encode};
 use super::parameters::Selection;

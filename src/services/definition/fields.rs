@@ -12,8 +12,14 @@ use solder_base::input;
 use solder_base::secret::SecretUrl;
 
 use super::lists::{split_meta, split_tags};
-use super::service::{FAILURES_MAX, INTERVAL_MIN, TIMEOUT_MIN};
 use super::{CheckDefinition, Definition, DefinitionError, ServiceValueError};
+
+/// More frequent checks would use too much of a small board's CPU time.
+pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(1);
+
+pub(super) const FAILURES_MAX: u32 = 1000;
 
 /// All keys that a service can have.
 pub const KEYS: [&str; 13] = [

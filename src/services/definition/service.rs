@@ -8,7 +8,7 @@ use solder_base::input;
 use solder_base::secret::Secret;
 use solder_programs::Program;
 
-use super::fields::ParsedFields;
+use super::fields::{FAILURES_MAX, INTERVAL_MIN, ParsedFields, TIMEOUT_MIN};
 use super::{CheckDefinition, Definition, DefinitionError, ServiceValueError};
 use crate::instance::{DEFAULT_WEIGHT, VALUE_BYTES_MAX};
 use crate::probe::is_host_name;
@@ -18,14 +18,10 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_FAILURES: u32 = 2;
 
-/// More frequent checks would use too much of a small board's CPU time.
-pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(1);
-pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 /// The longest duration that can be parsed again after it has been saved.
 const DURATION_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
 /// As in Consul. With less, a single failure or a restart could remove a working instance.
 const DEREGISTER_AFTER_MIN: Duration = Duration::from_secs(60);
-pub(super) const FAILURES_MAX: u32 = 1000;
 
 /// The states of all checks must fit into the published value.
 const CHECKS_MAX: usize = 8;

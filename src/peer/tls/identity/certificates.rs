@@ -21,10 +21,7 @@ use solder_base::types::NodeId;
 
 use super::error::{CertificateError, IdentityError};
 use super::{KeyHash, key_hash};
-use crate::tls::verifier;
-
-/// The name in every certificate. Boards differ by their keys.
-pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
+use crate::tls::verifier::{self, MEMBER_NAME};
 
 const CA_NAME: &str = "solder cluster authority";
 

@@ -50,7 +50,7 @@ use solder_base::types::{Bytes, NodeId};
 
 pub use self::ca_backup::CaBackup;
 use self::certificates::CaSigner;
-pub(crate) use self::certificates::{MEMBER_NAME, is_for_member};
+pub(crate) use self::certificates::is_for_member;
 pub use self::error::IdentityError;
 use self::error::{CaKeyError, KeyDirError};
 use self::files::KeyDir;
