@@ -21,8 +21,8 @@ type DevicesByName = BTreeMap<String, DeviceConfig>;
 /// Returns `None` if GPIO is off, or if no setting needs it.
 ///
 /// `gpio` selects the kernel's chips or simulated ones. If it is unset, GPIO is on only if there
-/// are devices, `gpio-all` or pigpio listeners. A *free line* is a line that no device uses.
-/// Clients may drive free lines with `gpio-all`, and always on simulated chips.
+/// are devices, `gpio-all` or pigpio listeners. Clients may drive free lines with `gpio-all`, and
+/// always on simulated chips.
 pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
 ) -> Result<Option<DeviceSettings>, ConfigError> {

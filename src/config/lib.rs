@@ -23,7 +23,7 @@
 //! Unlike in etcd, `--config-file` does not disable flags and environment variables. Each key is
 //! looked up separately. [`Dialect`] lists what differs when Solder runs under the name `etcd`.
 //!
-//! Reading settings has no side effects. This module opens no sockets and does not read the store.
+//! Reading settings has no side effects. This crate opens no sockets and does not read the store.
 
 mod arguments;
 mod authentication;

@@ -1,8 +1,8 @@
 //! Starts, reloads and stops the device tasks: the agent, the pigpio listeners and the MQTT
 //! publisher.
 //!
-//! The *agent* drives and reads this board's devices. The *view* has the state of all boards'
-//! devices, for the API and MQTT. A *wire* is a stored rule by which an input switches an output.
+//! The agent drives and reads this board's devices, and the view serves the API and MQTT.
+//! [`solder_devices`] describes both.
 //!
 //! A build without the `gpio` feature uses `no_devices.rs` in place of this file.
 

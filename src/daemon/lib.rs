@@ -10,7 +10,8 @@
 //!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
-//! This crate only connects the parts. The decisions are made in `config`, `member` and `api`.
+//! This crate only connects the parts. The decisions are made in the crates `config`, `cluster` and
+//! `api`.
 //!
 //! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and
 //! reports startup warnings and readiness.

@@ -8,10 +8,7 @@
 //! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` |
 //!
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
-//! spaces.
-//!
-//! A *wire* switches the output by an input or another output, a *threshold* by a sensor's value,
-//! and a *schedule* by the time of day. A *gate* is a condition, and each follows its own `while`.
+//! spaces. Each [`Gate`] follows its own `while`.
 
 use std::fmt;
 

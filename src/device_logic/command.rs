@@ -3,8 +3,6 @@
 //! A client's text is parsed into a [`Command`] where it enters the server. A command for this
 //! board reaches the controller as a value. A command for another board is encoded as a
 //! [`StoredCommand`] in the key `set`, and that board parses the key when it changes.
-//!
-//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Reads the board lists of older versions, and decides what those versions support.
 //!
-//! A board's *list* is the key `devices/<board>`. Its field `protocol` grows with the features of
-//! the board's version. *Early 0.2.0* is the first of the two releases with that version number.
+//! The field `protocol` of a [`BoardList`] grows with the features of the board's version. *Early
+//! 0.2.0* is the first of the two releases with that version number.
 
 use super::{Automation, BoardList, Gate, Gesture, ListedLine, Priority, Report, Rule, Trigger};
 

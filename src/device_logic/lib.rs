@@ -18,6 +18,18 @@
 //! [`controller`] decides what this board's devices do. [`remote`] follows a command for another
 //! board. [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI,
 //! the web UI and MQTT show.
+//!
+//! # Terms
+//!
+//! - A board's *list* is its [`BoardList`], and a device's *report* is its [`Report`].
+//! - A *wire* ([`Wire`]) switches an output by an input or another output, on any board. A
+//!   *threshold* ([`Threshold`]) switches it by a sensor's value, with one value for on and one for
+//!   off. A *schedule* switches it by the time of day.
+//! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
+//!   device.
+//! - An output's *safe level* is the level of its [`Failsafe`], or else "off".
+//! - To *catch up* is to act on a change of unknown age, such as one that happened while the board
+//!   was offline.
 
 mod action;
 mod automation;

@@ -2,7 +2,7 @@
 //! report.
 //!
 //! 1. The client puts the command in the device's key `set`, on a lease, in revision R.
-//! 2. The board *claims* the command: it rewrites `set` if that is still at revision R. It switches
+//! 2. The board claims the command: it rewrites `set` if that is still at revision R. It switches
 //!    the output only if the claim has succeeded.
 //! 3. The board publishes the outcome with the new state, in `answers` of its report (the key
 //!    `info`).

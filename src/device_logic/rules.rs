@@ -1,7 +1,6 @@
 //! The safety and startup rules of an output. Only the board's own config can change them.
 //!
-//! An output's *safe level* is the level of its failsafe, or else "off". To *catch up* is to act on
-//! a change of unknown age, such as one that happened while the board was offline.
+//! The [crate's documentation](crate#terms) defines the safe level and catching up.
 
 use std::time::Duration;
 

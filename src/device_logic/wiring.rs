@@ -1,7 +1,7 @@
 //! Checks that a rule, a limit or a command fits the devices and boards that it involves.
 //!
 //! The same checks reject a new rule, and find a stored rule that no longer works. They see the
-//! cluster through an [`Inventory`]. A *free line* is a GPIO line that is not a device yet.
+//! cluster through an [`Inventory`].
 
 use std::collections::{BTreeSet, VecDeque};
 

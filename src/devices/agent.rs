@@ -4,12 +4,7 @@
 //! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs,
 //! concurrently with its loop.
 //!
-//! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what
-//! this board's devices do. A *free line* is a GPIO line that the config does not name. A command
-//! can turn it into a device. pigpio is a GPIO daemon whose protocol Solder also serves.
-//!
-//! A *report* is the detailed state of a device, which its board publishes in the store. An
-//! output's *guard* is what may force it off: its limit, and a running `off --for` or `off --keep`.
+//! [`solder_device_logic`] defines free lines, reports and the other terms of the [`Controller`].
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
 //! Cleans up after a board whose config no longer has devices. Otherwise its old list would make
 //! other boards wait for them.
 //!
-//! A board's *list* is the key `devices/<board>`, which names its devices. For each device, the
-//! board also publishes its state and a detailed *report* (the key `info`).
+//! A board publishes its [`BoardList`], and the state and [`Report`](solder_device_logic::Report)
+//! of each device.
 
 use std::time::Duration;
 

@@ -3,9 +3,6 @@
 //!
 //! An offline board causes no warnings, because its list still names its devices. If a board's list
 //! does not name its devices, any device is assumed to exist on that board.
-//!
-//! A *wire* is a rule that lets an input switch an output. A board's *list* is the key
-//! `devices/<board>`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -123,8 +123,8 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> KnownOutputs {
 
 /// Returns all configured and recorded outputs.
 fn known_outputs(settings: &DeviceSettings, recorded: &LiveFile, data_dir: &Path) -> KnownOutputs {
-    // A recorded output that the config does not name is a *free line*: a GPIO line that a command
-    // has made an output. It has the default rules.
+    // A recorded output that the config does not name is a free line that a command has made an
+    // output. It has the default rules.
     let mut devices = BTreeMap::new();
     for name in recorded.outputs.keys() {
         devices.insert(name.clone(), DeviceConfig::free_line(name, LineMode::Output));

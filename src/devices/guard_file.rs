@@ -1,7 +1,6 @@
 //! The file `past/guards.json`, which keeps outputs off after a restart, without a quorum.
 //!
-//! An output's *guard* is what may force it off: its limit, and a running `off --for` or
-//! `off --keep`. The controller decides what the guards are, and when to save them.
+//! The controller decides what the guards are, and when to save them (see its module `guards`).
 //!
 //! ```text
 //!   {"heater":{"line":"GPIO17","limit":"while hall/window off","limit_revision":12,...}}

@@ -1,9 +1,6 @@
 //! The interface through which other parts of this process use this board's devices.
 //!
 //! An `AgentHandle` sends requests to the agent, which executes each request immediately.
-//!
-//! The *agent* is the task that owns this board's devices and their hardware. pigpio is a GPIO
-//! daemon whose protocol Solder also serves.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

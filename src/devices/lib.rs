@@ -1,13 +1,15 @@
-//! The I/O of devices: hardware, programs, files and the cluster. `solder_device_logic` has the
-//! keys and makes the decisions.
+//! The I/O of devices: hardware, programs, files and the cluster. [`mqtt`] connects the devices to
+//! a broker, and [`pigpio`] serves the protocol of the GPIO daemon of that name.
+//! [`solder_device_logic`] has the keys, defines the terms and makes the decisions.
 //!
 //! ```text
 //!   keys, edges, local commands, time --> agent --> Controller --> drivers, files, transactions
 //!   keys of all boards, the agent ------> View ---> the CLI, the web UI, MQTT and pigpio
 //! ```
 //!
-//! The *agent* is the task that runs this board's devices. The *controller* is the state machine
-//! that tells the agent what to do. The [`View`] has the state of the devices of all boards.
+//! The *agent* is the task that runs this board's devices. The
+//! [controller](solder_device_logic::controller) tells the agent what to do. The [`View`] has the
+//! state of the devices of all boards.
 //!
 //! The [`Gateway`] is the entry point for commands, whichever board the device is on.
 

@@ -1,5 +1,5 @@
-//! Determines from a board's list which line each device uses, so that renamed devices can be
-//! recognized. The *list* is the key `devices/<board>`, which describes its GPIO lines and devices.
+//! Determines from a [`BoardList`] which line each device uses, so that renamed devices can be
+//! recognized.
 //!
 //! The lists of version 0.1 do not include devices. There, the device name is taken from the line's
 //! consumer name (the label of its user, such as `solder lamp`), which the kernel truncates if it

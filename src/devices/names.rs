@@ -1,7 +1,5 @@
 //! Parses the device names and line names that users type, and resolves them to a device or a free
 //! line.
-//!
-//! A *free line* is a GPIO line that no device uses. A command can turn it into a device.
 
 use solder_base::input;
 use solder_device_logic::{DEVICES, DeviceName, DeviceState, Overview};

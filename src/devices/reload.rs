@@ -6,8 +6,8 @@
 //!    holds them there. [`AgentHandle::cancel_retirement`] releases them again.
 //! 2. [`AgentHandle::reconfigure`] closes their lines, and starts the new definitions.
 //!
-//! Neither step touches an unchanged device. A *free line* is a GPIO line that a command has turned
-//! into a device. It is retired only if a new device takes its line or its name.
+//! Neither step touches an unchanged device. A free line that a command has turned into a device is
+//! retired only if a new device takes its line or its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

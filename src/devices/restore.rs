@@ -1,8 +1,5 @@
 //! Reads what this board's files say about its outputs when the server starts. The files may still
 //! have the old names of renamed devices.
-//!
-//! An output's *guard* is what may force it off: its limit, and a running `off --for` or
-//! `off --keep`.
 
 use solder_device_logic::controller::Guards;
 

@@ -1,6 +1,4 @@
 //! The configuration of a board's devices. Devices can be configured only on their own board.
-//!
-//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,8 +1,7 @@
 //! Reads the keys that the controller needs, and starts a watch at the same revision.
 //!
-//! The *controller* is the state machine that decides what this board's devices do. It needs the
-//! keys of those devices, and the *reports* (the key `info`) of the other boards' devices that
-//! switch them. A board's *list* is the key `devices/<board>`, which also identifies its author.
+//! The controller needs the keys of this board's devices, and the reports of the other boards'
+//! devices that switch them. A [`BoardList`] also identifies its author.
 
 use std::time::{Duration, Instant};
 

@@ -9,9 +9,8 @@
 //!
 //! While there are no subscribers, the view caches nothing and runs no watch.
 //!
-//! The *agent* is the task that runs this board's devices. The *registry* combines keys and reports
-//! into one state per device. `is_current` means that this server receives and applies the
-//! cluster's changes.
+//! The *registry* combines keys and reports into one state per device. `is_current` means that this
+//! server receives and applies the cluster's changes.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

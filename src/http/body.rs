@@ -40,7 +40,7 @@ impl Connection {
                 return Err(BodyError::TooLarge { bytes_max });
             }
 
-            // All but small bodies must wait for a *share* of the server's memory budget. The total
+            // All but small bodies must wait for a share of the server's memory budget. The total
             // length is unknown, so reserve enough for the largest allowed body.
             let known_bytes = body.len() + incoming_bytes as usize;
             if !has_share && known_bytes > BODY_BYTES_EXEMPT {

@@ -17,7 +17,7 @@
 //! - A server that has reached its connection limit still serves short requests (`reserve`).
 //! - No input can cause a panic.
 //!
-//! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking,
+//! This crate knows nothing about etcd's API or JSON. It is single-threaded and needs no locking,
 //! except for the thread that computes TLS handshakes (`tls`).
 
 mod body;

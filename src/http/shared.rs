@@ -2,14 +2,13 @@
 //!
 //! It tracks the open sockets and the shutdown, and limits three kinds of memory:
 //!
-//! - Large request bodies wait for a *share* (a reservation) of `bodies`.
+//! - Large request bodies wait for a [share](solder_base::budget) of `bodies`.
 //! - A WebSocket message cannot wait, so it fails if it does not fit.
 //! - Unsent response data is only counted. Above `unsent_bytes_max`, memory is *short*: large
 //!   responses wait, and stalled readers time out sooner. Above twice that limit, memory is
 //!   *exhausted*, and new requests wait too.
 //!
-//! The *sweeper* is the task that closes connections that have timed out. This state wakes it when
-//! a shorter timeout begins to apply.
+//! This state wakes the [sweeper](crate::sweeper) when a shorter timeout begins to apply.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,13 +1,13 @@
 //! A client's socket, plain or TLS, with the state that decides when the client has timed out.
 //!
-//! Connections set no timers. Each records its *phase*, which is what it is waiting for. One task,
-//! the *sweeper*, visits all sockets periodically, and aborts a socket in two cases:
+//! Connections set no timers. Each records its *phase*, which is what it is waiting for. The
+//! [sweeper](crate::sweeper) visits all sockets periodically, and aborts a socket in two cases:
 //!
 //! - `waited_ms` exceeds the timeout of the phase. While a body or a response is being transferred,
 //!   each `PROGRESS_BYTES_MIN` bytes restart that timeout.
-//! - `is_too_slow`. A large body or response has a *share*, a reservation from the server's memory
-//!   budget. A client could keep its share for a long time by trickling data, so it must be much
-//!   faster while other requests wait for that memory.
+//! - `is_too_slow`. A large body or response has a [share](solder_base::budget) of the server's
+//!   memory budget. A client could keep its share for a long time by trickling data, so it must be
+//!   much faster while other requests wait for that memory.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

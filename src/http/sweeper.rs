@@ -1,4 +1,4 @@
-//! Closes connections that take too long. There is one sweeper for the whole server, because a
+//! Closes connections that take too long. There is one *sweeper* for the whole server, because a
 //! timer for every request would cost more than most requests do. It sleeps without a timer while
 //! no connection has a timeout.
 

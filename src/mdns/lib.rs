@@ -1,4 +1,5 @@
-//! Multicast DNS: finds members on the local network without knowing their addresses or names.
+//! Multicast DNS: publishes this board and its services on the local network, and finds members
+//! there without knowing their addresses or names.
 //!
 //! ```text
 //!   browse ==> "_solder._tcp.local?" ==> 224.0.0.251:5353 ==> avahi, or the built-in responder
@@ -20,7 +21,7 @@
 //! - `records`, `packets`: DNS records and their encoding.
 //!
 //! Results are only hints, because any machine on the network can respond. Authentication is in
-//! `peer`.
+//! `solder_peer`.
 
 mod announce;
 mod avahi;

@@ -9,7 +9,7 @@
 //!
 //! The *unicast bit* asks for a response to the sender alone (`wants_unicast`). The *cache-flush
 //! bit* says that only one machine has records of this name, so they replace cached records
-//! (`is_unique`). A *probe* is a query that checks whether a name is still free.
+//! (`is_unique`). `responder` defines probes.
 
 use std::net::IpAddr;
 

@@ -5,9 +5,9 @@
 //! A pending connection that sends invalid data is closed without a response. If a valid greeting
 //! is rejected, the response gives the reason.
 //!
-//! The *greeting* is the first message of each side. It names the sender and the purpose: a
-//! member's long-lived connection (an urgent or bulk *lane*), joining, or a single request. The
-//! number of pending connections is limited, and a new connection evicts an older one at the limit.
+//! The [`Greeting`] names the sender and the purpose: a member's long-lived connection (an urgent
+//! or bulk lane), joining, or a single request. The number of pending connections is limited, and a
+//! new connection evicts an older one at the limit.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -207,8 +207,7 @@ fn check_member(shared: &Shared, stream: &PeerStream, theirs: &Greeting) -> Opti
 
 /// Notifies the engine of two findings, whether or not the caller is accepted:
 ///
-/// - An authenticated caller knows this board with another *incarnation* (the random ID of its data
-///   directory).
+/// - An authenticated caller knows this board with another incarnation.
 /// - The caller belongs to the cluster from whose data an operator recovered or restored this
 ///   board.
 ///

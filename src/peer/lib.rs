@@ -24,9 +24,10 @@
 //!
 //! - Sending never blocks. Each peer has its own queues. If a queue is full, messages are dropped
 //!   and counted (see `link::queue`).
-//! - Each peer has two *lanes*, urgent and bulk, with separate connections. So a heartbeat never
-//!   waits behind a large transfer. An Append that is too large for the urgent lane uses the bulk
-//!   lane. Later Appends follow it there until the peer confirms that it has received them all (see
+//! - Each peer has two *lanes*, each with its own queue and connections: *urgent* for small
+//!   messages such as heartbeats and votes, and *bulk* for large ones. So a heartbeat never waits
+//!   behind a large transfer. An Append that is too large for the urgent lane uses the bulk lane.
+//!   Later Appends follow it there until the peer confirms that it has received them all (see
 //!   `link::lane_choice`).
 //! - A connection carries messages both ways, whichever side dialled. So a board whose new address
 //!   is unknown to the others still receives responses on the connections that it dialled.
@@ -36,9 +37,8 @@
 //! - Voters keep urgent connections to each other open (`MemberAddress::keep_alive`). All other
 //!   connections are opened on demand and closed when idle, so a hundred learners do not connect to
 //!   each other.
-//! - Each connection starts with a *greeting*, the protocol's hello message, which is limited in
-//!   time and size. No messages are read until the greeting shows that the sender is a member of
-//!   this cluster (see `greeting`).
+//! - Each connection starts with a [`Greeting`], which is limited in time and size. No messages are
+//!   read until the greeting shows that the sender is a member of this cluster.
 //! - If the member table lists a key for a member, the member must present that key on every
 //!   connection, in either direction, before anything it sends is trusted. A successor key signed
 //!   by the listed key is also accepted (`identity::handover`).
@@ -53,7 +53,7 @@
 //! of pending writes, the frame being read or written, and the lane's queue, which shares its
 //! entries with the Raft log.
 //!
-//! This module does not interpret messages or decide which boards to admit. It uses threads only
+//! This crate does not interpret messages or decide which boards to admit. It uses threads only
 //! for handshakes and other blocking work, and the disk only for keys and certificates.
 
 mod accept;

@@ -4,13 +4,8 @@
 //! takes events from it. It also runs the listeners and a timer that pings connections and closes
 //! idle ones.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
-//! such as heartbeats, and *bulk* for large ones. A *guest* is a caller from this cluster that this
-//! board's member table does not list, such as a new leader that it has not learned of yet.
-//!
 //! The Raft state goes into the `PeerMemory` that this board sends on each new connection. With it,
-//! boards detect and handle storage that was *rolled back*, for example to an old image of an SD
-//! card. The transport only passes that state on.
+//! boards detect and handle storage that was rolled back. The transport only passes that state on.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -44,7 +39,7 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Options {
     pub cluster: ClusterId,
     pub member: NodeId,
-    /// The random ID of this board's data directory.
+    /// The random ID of this board's data directory. It changes if the disk is wiped.
     pub incarnation: u64,
     /// If this board was restored from a backup, the incarnations of the old cluster's members.
     pub former_incarnations: BTreeSet<u64>,

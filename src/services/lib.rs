@@ -1,5 +1,6 @@
-//! Service discovery. Each board publishes its services and their health as keys that any etcd
-//! client can read.
+//! Service discovery: health checks, the catalog of all services, the [`dns`] server and the
+//! [`consul`] API. Each board publishes its services and their health as keys that any etcd client
+//! can read.
 //!
 //! An *instance* is one service on one board. The key `services/web/kitchen` holds the addresses,
 //! port, health and tags of the instance of `web` on the board `kitchen`, as JSON. That board
@@ -13,7 +14,7 @@
 //!
 //! Health checks run locally on each board, and only changes are written to the cluster.
 //!
-//! The HTTP API, the DNS server and the parsing of the config file are outside this module.
+//! `solder_api` serves the HTTP routes, and `solder_config` parses the config file.
 
 mod agent;
 mod announce;

@@ -1,8 +1,8 @@
 //! The names of services and boards, as used in keys and in DNS.
 //!
-//! An *instance* is one copy of a service on a board. Its ID defaults to the service's name. Each
-//! instance has a key with a lease, and a hidden *registration* without a lease, from which it is
-//! shown as down while its board is offline:
+//! An instance's ID defaults to the service's name. Each instance has a key with a lease, and a
+//! hidden *registration* without a lease, from which it is shown as down while its board is
+//! offline:
 //!
 //! ```text
 //!                  default ID                       any other ID (percent-encoded)

@@ -5,8 +5,8 @@
 //!
 //! - The instance key `services/SERVICE/BOARD` is attached to this board's lease, so it expires if
 //!   the board goes offline.
-//! - The *registration* has no lease, so that the service can then be shown
-//!   as down. It is a *hidden* key, which clients cannot see.
+//! - The hidden [registration](crate::names) has no lease, so that the service can then be shown as
+//!   down.
 //!
 //! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the
 //! time that `due` returns.

@@ -13,8 +13,8 @@
 //!   (none)                              the user named in the client certificate
 //! ```
 //!
-//! An *access token* is Solder's own credential, and has its own rights. A *login token* stands for
-//! a user whose password has been verified.
+//! An access token is Solder's own credential, and has its own rights. A *login token* stands for a
+//! user whose password has been verified.
 //!
 //! `authenticate` identifies a client without a valid credential as `Caller::Unauthenticated`
 //! instead of rejecting it. Some calls need no credential, and each kind of call has its own error.

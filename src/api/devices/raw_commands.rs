@@ -1,8 +1,8 @@
 //! Gets commands that clients write as keys through to their outputs when the store rejects writes.
 //!
-//! The *safe level* is an output's `failsafe` level, or else off. A user must be able to command it
-//! even if the store is full, or if the output's board is cut off from the cluster. In the first
-//! case, the write may use the *reserve*: space beyond the quota that is kept for these writes.
+//! A user must be able to command an output's safe level even if the store is full, or if the
+//! output's board is cut off from the cluster. In the first case, the write may use a
+//! [reserve](ReservePurpose).
 
 use futures_lite::future::zip;
 use solder_base::types::{self, AlarmKind, Error, ReservePurpose, TxnRequest};

@@ -8,8 +8,7 @@
 //! - A *transfer* copies the store to a board that is too far behind.
 //! - A *source* is a member that relays entries to a learner in place of the leader.
 //! - The *autopilot* chooses the voters automatically.
-//! - A *wire* makes an output device follow an input device.
-//! - An *interlock* keeps two outputs from being on at the same time.
+//! - Wires and interlocks are defined in `solder_device_logic`.
 
 use super::test_hooks::HAS_TEST_HOOKS;
 

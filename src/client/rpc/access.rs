@@ -1,8 +1,7 @@
 //! Messages for access tokens, with which other machines use the store. These calls are a Solder
 //! extension.
 //!
-//! An *access token* is a named secret that a laptop, phone or program presents. A *wire* is a
-//! stored rule by which an input device or a schedule switches an output.
+//! An *access token* is a named secret that a laptop, phone or program presents.
 //!
 //! Macros generate the routes and the JSON and protobuf codecs:
 //!

@@ -9,7 +9,7 @@
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
 //!     services.toml  with parts of past/, what the board keeps in any cluster: see `record`
 //!     console        a local client's one-time proof that it can write here: see `access`
-//!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
+//!     tls/           this board's keys and certificates, if boards join by URL: see `solder_peer`
 //!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
 //! ```
 //!

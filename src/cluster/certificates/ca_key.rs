@@ -1,6 +1,6 @@
 //! Distributes the *CA key*: the private key of the cluster's certificate authority, which signs
 //! the certificate of each new board. Every voter holds it, so that boards can join as long as one
-//! voter is left. The key is sent only over mutually authenticated connections (`peer`).
+//! voter is left. The key is sent only over mutually authenticated connections (`solder_peer`).
 //!
 //! 1. Before the leader promotes a learner, it sends the learner a `CaKey` request.
 //! 2. The learner fetches the key from the leader, stores it, and responds.

@@ -155,7 +155,7 @@ impl Engine {
         }
     }
 
-    /// Sends the queued messages, after giving the `peer` module the current Raft state and any new
+    /// Sends the queued messages, after giving the `peer` crate the current Raft state and any new
     /// member table.
     fn send_to_peers(&self, state: &mut EngineState) {
         let Some(peers) = &*self.peers.borrow() else {

@@ -224,7 +224,7 @@ impl MemberTable {
         membership.members().map(entry).collect()
     }
 
-    /// The members that the `peer` module connects to. The leader has the most recent list.
+    /// The members that the `peer` crate connects to. The leader has the most recent list.
     pub(super) fn peer_table(
         &self,
         membership: &Membership,

@@ -1,4 +1,4 @@
-//! A member's counters and measurements, for metrics and status. The `api` module assigns the
+//! A member's counters and measurements, for metrics and status. The `api` crate assigns the
 //! metric names.
 
 use solder_base::types::{Histogram, Revision};

@@ -18,7 +18,7 @@ use solder_client::rpc::conditions::TIMEOUTS_TOO_SHORT;
 use crate::engine::Engine;
 
 /// How often to sample round-trip times. It matches the ping interval
-/// (`peer::Limits::tick_interval`).
+/// (`solder_peer::Limits::tick_interval`).
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often to repeat the advice on timeouts.

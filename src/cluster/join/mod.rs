@@ -2,7 +2,7 @@
 //!
 //! `new_board` finds or founds a cluster and asks to join it. `cluster` issues invitations and
 //! admits the board. The protocol between them, with its proof of the secret, is in
-//! `peer::exchange::join`.
+//! `solder_peer::exchange::join`.
 
 mod cluster;
 mod new_board;

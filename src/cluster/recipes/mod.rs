@@ -18,7 +18,7 @@
 //! - Each holder's key has a higher create revision than the previous holder's. This is the fencing
 //!   revision, which a resource can use to reject an earlier holder.
 //!
-//! Requests, HTTP and permissions are handled in `api`.
+//! Requests, HTTP and permissions are handled in `solder_api`.
 
 mod election;
 mod queue;

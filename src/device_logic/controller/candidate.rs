@@ -8,8 +8,7 @@
 //!
 //! - `set` holds the latest command. The command is *new* until the board acknowledges it by
 //!   writing `reason`.
-//! - `reason` names what switched the output last, such as a client or a *wire* (a rule that links
-//!   it to an input).
+//! - `reason` names what switched the output last, such as a client or a wire.
 //! - `saved` holds a `SavedState`, as the local state files do. It has the level (`millionths`),
 //!   whether a deadline was running (`timed`), the last revision of `set` that has a result
 //!   (`seen`), and a `version`.
@@ -103,7 +102,7 @@ impl Controller {
 
     /// Lets a pending command for a plain level replace the restored level, if the output's rules
     /// let it resume a level after a restart. Other commands wait for the cluster, because most
-    /// must be *claimed* first: the board rewrites `set`, so that the command cannot run twice.
+    /// must be claimed first (see `mailbox`).
     pub(super) fn with_pending_command(&self, name: &str, candidate: Candidate) -> SavedState {
         let Candidate { mut state, is_inferred } = candidate;
 

@@ -1,9 +1,4 @@
 //! One device of this board: its configuration, its state, and its report.
-//!
-//! A *report* is the state that the board publishes in the cluster. Clients write commands to the
-//! device's key `set`. The board *claims* a command by rewriting that key, so that the client can
-//! no longer withdraw it. A *wire* is a rule that lets an input switch an output. A *free line* is
-//! a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Turns a *free line*, which is a GPIO line that the config does not name, into a device.
+//! Turns a [free line](crate#terms) into a device.
 //!
 //! The command `input` makes the line an input, and a command for a level makes it an output. An
 //! output with a limit, `off for` or `off keep` is *guarded*, and stays an output. If a pigpio

@@ -106,7 +106,7 @@ impl Controller {
         }
         self.link.has_alarm = has_alarm;
 
-        // During an alarm, some reports are *masked*: they call the state unknown. See `outbox`.
+        // During an alarm, some reports are masked (see `outbox`).
         for device in self.devices.values_mut() {
             if device.output.is_none() || device.outbox.is_masked {
                 device.mark_changed(Urgency::Control);

@@ -1,5 +1,5 @@
-//! Evaluates *gates*: the conditions after `while` in a rule or a limit. A gate tests a device's
-//! level, a sensor's value, or the time of day.
+//! Evaluates each [`Gate`] of a rule or a limit. A gate tests a device's level, a sensor's value,
+//! or the time of day.
 
 use std::collections::BTreeSet;
 

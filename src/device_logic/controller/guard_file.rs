@@ -1,5 +1,4 @@
-//! The format of the guard file, and when it is written. A *guard* is an output's limit, and its
-//! `off for` or `off keep`. `guards` applies them.
+//! The format of the guard file, and when it is written. `guards` defines and applies its contents.
 //!
 //! Changes go to `wanted`. Whenever that differs from `stored`, the whole file is written, one
 //! write at a time. The result of a command waits while `OffRecord::unsaved_since` is set.

@@ -1,9 +1,8 @@
 //! Keeps a backup from switching on an output that has safety settings.
 //!
-//! A board stamps the state that it saves with its *incarnation*, the random ID of its data
-//! directory. A restore, a new SD card and `join --fresh` each create a new data directory. Keys
-//! with another stamp are *inherited*: they have an unknown age, and say nothing about the
-//! hardware.
+//! A board stamps the state that it saves with the incarnation of its data directory. A restore, a
+//! new SD card and `join --fresh` each create a new data directory. Keys with another stamp are
+//! *inherited*: they have an unknown age, and say nothing about the hardware.
 //!
 //! An output with safety settings takes neither its level nor a pending command from inherited
 //! keys. Its first report replaces the stamp and the command in one transaction, so a restart at

@@ -1,7 +1,6 @@
 //! Starts and stops the automations of an output when their keys change.
 //!
-//! An *automation* is a wire (an input switches the output), a threshold on a sensor, or a
-//! schedule. Each is stored in one key of its output, and its *runner* holds its state while it
+//! Each [`Automation`] is stored in one key of its output, and a `runner` holds its state while it
 //! runs. The output's key `set` holds its latest command. The board also writes that key to show
 //! the level.
 

@@ -1,4 +1,4 @@
-//! Commands that arrive in the key `set`. `device::remote` describes the client's
+//! Commands that arrive in the key `set`. [`crate::remote`] describes the client's
 //! side.
 //!
 //! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not
@@ -6,7 +6,7 @@
 //! ways:
 //!
 //! - A plain level without a lease starts immediately, if executing it twice would be harmless.
-//! - Any other command is *claimed* first. The board rewrites `set` on condition that it is
+//! - Any other command is [claimed](crate) first. The board rewrites `set` on condition that it is
 //!   unchanged, and records the command's revision in the key `saved`. The command starts when the
 //!   watch delivers that write. So it cannot run twice, or after its client has withdrawn it.
 //!
@@ -18,8 +18,6 @@
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
 //! has an unknown age.
-//!
-//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::time::Duration;
 

@@ -47,12 +47,7 @@
 //! | `newer_rules` | which rules forbid a downgrade |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
-//! Terms:
-//!
-//! - A *wire* is a rule that lets an input switch an output. The input may be on another board.
-//! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
-//!   device.
-//! - A *report* is the state of a device, as its board publishes it in the key `info`.
+//! The [crate's documentation](crate#terms) defines the terms.
 
 mod attempt;
 mod budget;

@@ -1,8 +1,8 @@
 //! Records the state of inputs, and passes it to the automations that read them.
 //!
 //! A *local* input is on this board, and its line reports each edge. A *remote* input is on another
-//! board, and is known only from the reports that its board publishes. A *wire* is a rule that lets
-//! either kind switch an output of this board.
+//! board, and is known only from the reports that its board publishes. A wire lets either kind
+//! switch an output of this board.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Decides what one device publishes next. `publish` decides when it is written.
 //!
-//! A device's *report* is its state in the key `info`. The key `set` holds its latest command, and
-//! `reason` acknowledges that command. The board rewrites `set` to *claim* a command, which its
-//! client can then no longer withdraw, or to show the *intent*: the level that the output should
-//! keep.
+//! The device's key `set` holds its latest command, and `reason` acknowledges that command. The
+//! board rewrites `set` to claim a command, or to show the *intent*: the level that the output
+//! should keep.
 //!
 //! During an alarm, a device whose changes cannot be published gets one *masked* report, which
 //! calls its state unknown. Other boards then do not act on a stale state.

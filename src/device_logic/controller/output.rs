@@ -1,8 +1,8 @@
 //! One output. This module passes its sources to the priority table (`decision`), and turns the
 //! result into calls of the driver.
 //!
-//! A command is an *attempt* until the hardware has confirmed it. The *failsafe* holds the output
-//! at its safe level while the board has no quorum. Both are temporary, so there are three views:
+//! A command starts as an [attempt](super::attempt). The *failsafe* holds the output at its safe
+//! level while the board has no quorum. Both are temporary, so there are three views:
 //!
 //! - `wanted` is the result of the whole table. The driver sets this level.
 //! - `requested` ignores the failsafe.

@@ -10,9 +10,9 @@
 //! The last file exists because a board's own store may lack its latest writes just after a crash.
 //! It also tells the systemd unit which outputs had a running deadline.
 //!
-//! A *version* is a counter in each output's state. A *decision* is a change of what the output
-//! should do, such as a command. State is *unreplicated* while the key `saved` has a lower version.
-//! `timer.is_due` also schedules a wakeup if its time is still ahead.
+//! `candidate` explains the version in each output's state. A *decision* is a change of what the
+//! output should do, such as a command. State is *unreplicated* while the key `saved` has a lower
+//! version. `timer.is_due` also schedules a wakeup if its time is still ahead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Writes the state of devices to the cluster, within the budgets.
 //!
-//! A device's *report* is its key `info`. `report_txn` builds the transaction that writes it, along
-//! with the keys for the device's commands and its saved state. A write is *in flight* until the
-//! watch delivers it. Whenever the keys differ from what the board wants, it writes them again.
+//! `report_txn` builds the transaction that writes a device's [`Report`], along with the keys for
+//! its commands and its saved state. A write is *in flight* until the watch delivers it. Whenever
+//! the keys differ from what the board wants, it writes them again.
 //!
 //! `throttle` decides whether a report must wait. This module also renews the lease
 //! of the reports, and writes the board's device list.
@@ -10,9 +10,9 @@
 //!
 //! Other boards must not act on a stale report, so the lease is not renewed while a change cannot
 //! be published. During an alarm, reports use a small reserve, which is too small for the changes
-//! of inputs and sensors. Each of those gets one *masked* report, which calls its state unknown. A
-//! board without a lease cannot get one during an alarm. It masks its outputs too, because its
-//! reports would never expire. Masked reports still carry the results of commands.
+//! of inputs and sensors. Each of those gets one masked report (see `outbox`). A board without a
+//! lease cannot get one during an alarm. It masks its outputs too, because its reports would never
+//! expire. Masked reports still carry the results of commands.
 
 use std::time::Duration;
 

@@ -10,11 +10,8 @@
 //! ```
 //!
 //! `info` is the device's report, `set` is its latest command, `reason` acknowledges that command,
-//! and `saved` is the state that survives a restart. The *intent* is the level that an output
-//! should keep. To *claim* a command is to rewrite `set` before executing it, so that its client
-//! can no longer withdraw it.
-//!
-//! A *masked* report calls the state unknown, because an alarm keeps changes from being published.
+//! and `saved` is the state that survives a restart. `outbox` explains the intent and masked
+//! reports, and `mailbox` explains claims.
 
 use std::time::Duration;
 

@@ -3,9 +3,8 @@
 //!
 //! A retired output is held at its safe level. Its commands and timers end, but it keeps everything
 //! that holds it off: its limit, `off for`, `off keep`, a block, a rest and `min-off`. Its rules
-//! keep reading their inputs. Afterwards they may *catch up* (switch it on without a new change)
-//! only if they could after a restart. The output also keeps its interlock pause, and the used part
-//! of `longest-on`.
+//! keep reading their inputs. Afterwards they may [catch up](crate#terms) only if they could after
+//! a restart. The output also keeps its interlock pause, and the used part of `longest-on`.
 //!
 //! `bugs` enables deliberate faults for tests.
 

@@ -10,8 +10,8 @@
 //! 4. After an event, end the override that lasts until the rules change.
 //!
 //! A change is *fresh* if it is known to have happened just now. Acting on any other change is
-//! *catching up*, and outputs that must not do so are *blocked* instead (see `safety`). `bugs`
-//! enables deliberate faults for tests.
+//! catching up, and outputs that must not do so are blocked instead (see `safety`). `bugs` enables
+//! deliberate faults for tests.
 
 use std::time::Duration;
 

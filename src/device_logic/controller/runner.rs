@@ -1,9 +1,8 @@
 //! Runs one threshold or schedule. Its *runner* computes the level that it wants now, and reports
 //! when that level changes. Nothing is written to the SD card between two such changes.
 //!
-//! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time.
-//!   Either may have *gates* (the option `while`): conditions that must hold for it to want "on".
-//! - To *catch up* is to act on a change of unknown age. Some outputs never switch on that way.
+//! - If the [`Automation`](crate::Automation) has gates, they must hold for it to want "on".
+//! - Some outputs never switch on by [catching up](crate#terms).
 //! - A schedule's *plan* is its current level and the time of its next change.
 //!
 //! `timer.is_due` also schedules a wakeup if its time is still ahead.

@@ -1,9 +1,9 @@
 //! Applies the safety settings of one output: `longest-on`, `rest` and `failsafe`.
 //!
-//! To *catch up* is to switch on because of a change of unknown age, such as after a restart. An
-//! output that may be a garage door opener must not do that (see `OutputRules::catches_up`). It is
-//! *blocked* instead: its rules want it on, but it stays off until they change or a person acts.
-//! `bugs` enables deliberate faults for tests.
+//! An output that may be a garage door opener must not switch on by [catching up](crate#terms),
+//! such as after a restart (see `OutputRules::catches_up`). It is *blocked* instead: its rules want
+//! it on, but it stays off until they change or a person acts. `bugs` enables deliberate faults for
+//! tests.
 
 use std::time::Duration;
 

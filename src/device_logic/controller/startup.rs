@@ -3,12 +3,11 @@
 //!
 //! `restore_at_startup` runs immediately, so outputs need no quorum. This board's store may be out
 //! of date, so `finish_startup` corrects the result after the first read from the cluster. Both
-//! also restore pulse counters and *free lines*: GPIO lines that the config does not name, but that
-//! a command has turned into devices.
+//! also restore pulse counters, and the free lines that commands have turned into devices.
 //!
 //! `candidate` chooses among the copies of an output's state. The key `set` holds the latest
-//! command, and `reason` names what switched the output last. State is *inherited* if it comes from
-//! a backup or an earlier installation.
+//! command, and `reason` names what switched the output last. `inherited` handles state from a
+//! backup or an earlier installation.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Switches outputs: local commands, drivers and their results, and shutdown.
 //!
-//! A *local* command is given on this board and needs no quorum. `replies` answers it. A *driver*
-//! sets a level through a GPIO line or a program. An *interlock* is a group of outputs of which
-//! only one may be on. `bugs` enables deliberate faults for tests.
+//! A local command needs no quorum, and `replies` answers it. See also `driver` and `interlock`.
+//! `bugs` enables deliberate faults for tests.
 //!
 //! In a device's outbox, `not_before` delays all reports except immediate ones, and `quiet_until`
 //! delays all of them.

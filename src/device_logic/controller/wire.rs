@@ -8,7 +8,7 @@
 //! - `Follow`: the output has the level of the input.
 //! - `Hold`: the output is on while the input is pressed, and for a time after its release.
 //!
-//! A wire's *gate* is the result of its conditions. Presses count only while the gate is true.
+//! Presses count only while the wire's gates are true.
 //!
 //! The runner has three entry points: `observe` for the input, `set_gate` for the conditions, and
 //! `poll` for the debounce and hold times. They lead to `apply_trigger`, which computes the level,

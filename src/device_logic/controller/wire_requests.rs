@@ -1,7 +1,7 @@
 //! Passes the state of an input to one wire of an output, and acts on the wire's request.
 //!
 //! A follow or hold wire is a rule, so its new level goes to `rule_changes`. A toggle or set wire
-//! gives a command. A change is *fresh* if it is known to have happened just now.
+//! gives a command. `rule_changes` also defines when a change is fresh.
 
 use std::time::Duration;
 

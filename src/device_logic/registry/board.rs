@@ -1,8 +1,7 @@
 //! What the registry knows about one board, and which of its devices exist.
 //!
-//! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its
-//! key `info`, which expires when the board goes offline. Together they decide how a device
-//! appears:
+//! A [`BoardList`] has no lease, but a device's [`Report`](crate::Report) expires when the board
+//! goes offline. Together they decide how a device appears:
 //!
 //! - A listed device with a report is healthy, or failed with a reason.
 //! - A listed device without a report is offline, with its last seen state.

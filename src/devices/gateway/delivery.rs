@@ -3,7 +3,7 @@
 //! For example, the client `phone` switches on `hall/lamp`:
 //!
 //! 1. This server writes `on` to the device's key `set`, and `phone` to `asked`.
-//! 2. The board `hall` *claims* the command by rewriting `set`, and acknowledges it in `reason`.
+//! 2. The board `hall` claims the command by rewriting `set`, and acknowledges it in `reason`.
 //! 3. The board publishes the result in `info`, which this server watches.
 //!
 //! If the board does not respond, this server withdraws the command by restoring the previous value

@@ -9,10 +9,8 @@
 //! The gateway only chooses the route. The device's board decides what a command does.
 //! `solder_device_logic::remote` explains the protocol between the two boards.
 //!
-//! The *agent* is the task that runs this board's devices. A *free line* is a GPIO line that the
-//! config does not name. A command can turn it into a device. A *reserve* is space beyond the
-//! store's quota. It lets a command put an output at its *safe level* (its `failsafe` level, or
-//! else off) even if the store is full.
+//! A [reserve](solder_base::types::ReservePurpose) lets a command put an output at its safe level
+//! even if the store is full.
 
 mod admission;
 mod delivery;

@@ -2,9 +2,9 @@
 //! execute it later.
 //!
 //! A command is stored in the device's key `set`, with the client's name in `asked`. The board
-//! *claims* the command by rewriting `set`, and acknowledges it in `reason`. A withdrawal restores
-//! the earlier values of these keys from the store's history. It is conditional on the revision of
-//! `set`, so a claim and a withdrawal cannot both succeed.
+//! claims the command, and acknowledges it in `reason`. A withdrawal restores the earlier values of
+//! these keys from the store's history. It is conditional on the revision of `set`, so a claim and
+//! a withdrawal cannot both succeed.
 
 use std::collections::BTreeMap;
 

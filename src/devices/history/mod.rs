@@ -10,9 +10,8 @@
 //! lose the last hour. One hour of twenty sensors takes 4 KB, which is one or two blocks on the
 //! card.
 //!
-//! The *agent* is the task that runs this board's devices. The system clock is *confirmed* once NTP
-//! or an RTC has set it. Until then it may *step* (jump), and saved entries are moved along with
-//! it. Entries from earlier boots keep their times.
+//! The system clock may step until it is [confirmed](solder_cluster::clock), and saved entries are
+//! moved along with it. Entries from earlier boots keep their times.
 
 mod buffer;
 mod files;

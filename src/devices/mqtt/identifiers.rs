@@ -7,8 +7,8 @@
 //! `a_b`. The name that already has the identifier keeps it, according to the retained configs at
 //! the broker. The other name gets a suffix that depends only on its full name.
 //!
-//! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`. Its
-//! *platform* is its type in Home Assistant, such as `switch`.
+//! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`.
+//! `discovery` defines entities and their platforms.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,7 @@
 //! method that does so.
 //!
 //! Besides keeping the connection alive, pings serve to find the end of the retained messages
-//! (`read_retained`) and to bound the age of commands (`PROBE_INTERVAL`). A *retained* message is
-//! stored by the broker, and sent to each new subscriber of its topic.
+//! (`read_retained`) and to bound the age of commands (`PROBE_INTERVAL`).
 
 use std::collections::VecDeque;
 use std::future::pending;

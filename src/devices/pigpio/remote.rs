@@ -1,11 +1,10 @@
 //! Executes pigpio calls on another board.
 //!
-//! A *free line* is a GPIO line that no device in the board's config uses. It is addressed as a
-//! device named `GPIO<number>`. To *claim* it is to send it a command that makes it an input or
-//! output.
+//! A free line is addressed as a device named `GPIO<number>`. To *claim* it is to send it a command
+//! that makes it an input or output.
 //!
-//! Commands go through the gateway. Reads are served from a cache of the *reports* in which the
-//! other board publishes the states of its devices.
+//! Commands go through the gateway. Reads are served from a cache of the other board's device
+//! reports.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Detects that this board or its devices were renamed, by comparing the config with the store.
 //!
-//! A board's *list* is the key `devices/<board>`. It records the member that wrote it, and the line
-//! of each device. So a list of this member under another name reveals a renamed board, and a line
-//! that has another name in the config reveals a renamed device.
+//! A [`BoardList`] records the member that wrote it, and the line of each device. So a list of this
+//! member under another name reveals a renamed board, and a line that has another name in the
+//! config reveals a renamed device.
 
 use std::collections::{BTreeMap, BTreeSet};
 

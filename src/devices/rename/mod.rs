@@ -9,8 +9,8 @@
 //! A renamed device keeps its command, its label, its limit and all its rules. Conditions
 //! that name it (`while hall/window off`) are rewritten, in the rules and limits of all boards.
 //!
-//! - The board's *list*, `devices/<board>`, records which line each device had. A device with the
-//!   same line and a new name is the same device.
+//! - The [`BoardList`] records which line each device had. A device with the same line and a new
+//!   name is the same device.
 //! - Names may be swapped or shifted along a chain, because all keys move atomically.
 //! - A rename is ambiguous if the old name is now used for another line, or the new name was, and
 //!   that is not part of such a swap or chain. Either the name or the device may have moved, so
@@ -22,8 +22,7 @@
 //! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
 //! A device's key `set` holds its latest command, and the board acknowledges that command by
-//! writing `reason`. A *wire* is a rule that lets an input switch an output. Its key names both
-//! devices, so renaming either of them moves it.
+//! writing `reason`. A wire's key names both of its devices, so renaming either of them moves it.
 //!
 //! Planning has three steps: `detect` finds the new names, `moves` finds the new key of each row,
 //! and `transaction` builds the request. They do no I/O and read no clock.

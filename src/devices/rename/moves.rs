@@ -1,9 +1,7 @@
 //! Decides for each key below `devices/` whether a rename keeps it, moves it or deletes it, and
 //! renames the devices in its value.
 //!
-//! A device's key `set` holds its latest command. A *wire* is a rule that lets an input switch an
-//! output. Its key names both devices, so renaming either of them moves it. A *limit* lists the
-//! conditions without which an output stays off.
+//! The [parent module](super) describes the keys of commands and wires.
 //!
 //! `identity.revision` is the newest revision that this board had when it started.
 

@@ -1,9 +1,9 @@
 //! Detects a client that has stalled in the middle of a message on one HTTP/2 stream.
 //!
-//! A large message needs a *share*: a reservation from the server's memory budget. A client that
-//! stops in the middle of such a message would keep its share forever. A fixed timeout cannot solve
-//! that, because all streams of a connection take turns, and on a slow link a healthy stream may
-//! wait for a long time. So a stream is aborted only if both of these hold:
+//! A large message needs a [share](solder_base::budget) of the server's memory budget. A client
+//! that stops in the middle of such a message would keep its share forever. A fixed timeout cannot
+//! solve that, because all streams of a connection take turns, and on a slow link a healthy stream
+//! may wait for a long time. So a stream is aborted only if both of these hold:
 //!
 //! - Its memory is *contended*: other requests are waiting for it.
 //! - It has *stalled* for `body_timeout`. Either the whole connection has made no progress in that

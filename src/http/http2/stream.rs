@@ -4,8 +4,8 @@
 //! `finish`. A stream reserves memory in three budgets:
 //!
 //! - Its *slot* covers the stream itself and its headers, for as long as it is open.
-//! - A *share* covers one large message. `stall` aborts a client that keeps a share without making
-//!   progress while others need the memory.
+//! - A [share](solder_base::budget) covers one large message. `stall` aborts a client that keeps a
+//!   share without making progress while others need the memory.
 //! - A permit from the connection's *queue* covers one frame of the response, until h2 writes it.
 
 use std::borrow::Cow;

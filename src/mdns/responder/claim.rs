@@ -1,7 +1,5 @@
 //! Claims a name that only one machine may use (RFC 6762, 8.1, 8.2 and 9).
 //!
-//! A *probe* is a query for the name that carries the records which the sender wants to publish.
-//!
 //! ```text
 //!   probing --three probes without a response--> owned
 //!   probing --another machine has the name-----> probing, with the next name

@@ -14,8 +14,7 @@
 //! `hall._solder._tcp.local`, and a unique host name if it runs on this board. Their claims first
 //! send *probes*, which are queries that list the proposed records in their `authorities` section.
 //! If another machine responds, the claim tries another name. A *shared name* such as `web.local`
-//! needs no claim, because several boards may add their addresses to it. A *negative* record only
-//! says which record types a name lacks.
+//! needs no claim, because several boards may add their addresses to it.
 
 mod claim;
 mod probing;

@@ -1,7 +1,7 @@
 //! Makes sure that no other machine uses the names of this board's services (RFC 6762, 8 and 9).
 //!
-//! Each name has a `Claim`, which sends *probes*: queries that list the proposed records in their
-//! `authorities` section. This file passes three kinds of event to the claims:
+//! Each name has a `Claim`, which sends [probes](super). This file passes three kinds of event to
+//! the claims:
 //!
 //! - A deadline has passed (`probe`). The claim sends its next probe, or now owns the name.
 //! - Another machine probes for the name (`break_ties`). The loser tries again later.

@@ -1,8 +1,8 @@
 //! Makes one attempt to connect to a member, and checks that the right board has responded:
 //!
 //! 1. With TLS, its certificate must be trusted, and it must present the member's key.
-//! 2. The boards exchange *greetings*, their first messages. The peer must accept this board, and
-//!    have the expected *incarnation*: the random ID of its data directory, which a wipe changes.
+//! 2. The boards exchange greetings. The peer must accept this board, and have the expected
+//!    [incarnation](crate::Options::incarnation).
 //!
 //! A board that fails step 1 is never used, but the operator needs to know why it failed. The
 //! `explain_` functions look for these causes:
@@ -10,7 +10,7 @@
 //! | `DialError`   | what has happened                                             |
 //! |---------------|---------------------------------------------------------------|
 //! | `OtherMember` | another member has this address now                           |
-//! | `LeftCluster` | the member was *recovered*: its data has become a new cluster |
+//! | `LeftCluster` | the member was recovered as a new cluster                     |
 //! | `Restored`    | the board runs a new cluster, restored from a backup          |
 
 use std::io;

@@ -1,8 +1,7 @@
 //! Authenticates the board at the other end of a connection, and decides what it may do.
 //!
-//! These methods compare the board's certificate and its *greeting*, the first message on the
-//! connection, with the member table. A *guest* is a caller from this cluster that the table does
-//! not list, such as a new leader that this board has not learned of yet.
+//! These methods compare the board's certificate and its [`Greeting`] with the member table, which
+//! may also accept [guests](crate::PeerTable::accepts_guests).
 //!
 //! Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no
 //! configured certificate files. The member table then lists the hash of each member's key.

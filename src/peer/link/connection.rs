@@ -1,13 +1,13 @@
 //! The part of a peer connection that other tasks use while its session runs.
 //!
-//! Only the *session*, one task per connection, reads and writes the socket. Another task that
+//! Only the connection's [session](super::session) reads and writes the socket. Another task that
 //! wants to send a ping or close the connection sets a field here and raises `wake_writer`. All
 //! tasks run on one thread, so the fields are `Cell`s.
 //!
-//! The *greeting* is the first message that each side sends. It includes a `PeerMemory`: the Raft
-//! state with which boards detect and handle storage that was rolled back to an older state. Two of
-//! its flags can change while the connection is open. This file tracks what was last sent, so that
-//! the session can send changes in a `Reminder` frame.
+//! The [`Greeting`] includes a `PeerMemory`: the Raft state with which boards detect and handle
+//! storage that was rolled back to an older state. Two of its flags can change while the connection
+//! is open. This file tracks what was last sent, so that the session can send changes in a
+//! `Reminder` frame.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

@@ -7,9 +7,7 @@
 //!
 //! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages
-//! such as heartbeats, and *bulk* for large ones. `attempt` opens a connection, and a *session*
-//! then carries messages until the connection ends.
+//! `attempt` opens a connection, and a `session` then carries messages until the connection ends.
 
 use std::io;
 use std::rc::Rc;

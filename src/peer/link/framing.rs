@@ -1,5 +1,4 @@
-//! Reads and writes single greetings and frames. The *greeting* is the first message that each side
-//! of a connection sends, and *frames* follow it.
+//! Reads and writes a single [`Greeting`] or [`Frame`].
 //!
 //! These functions never read ahead, so the stream can be handed on afterwards. Established
 //! sessions use buffered I/O instead: see `session`.

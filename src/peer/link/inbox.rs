@@ -1,8 +1,7 @@
 //! The queue of events from peers to the engine, the member's event loop.
 //!
-//! The task of each connection (its *session*) pushes what it receives, and the engine takes all
-//! events at once. If the engine falls behind, the sessions stop reading, so that TCP slows the
-//! senders down.
+//! Each [session](super::session) pushes what it receives, and the engine takes all events at once.
+//! If the engine falls behind, the sessions stop reading, so that TCP slows the senders down.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -26,8 +25,7 @@ pub enum PeerEvent {
         by: NodeId,
         memory: PeerMemory,
     },
-    /// The peer now has an *urgent* connection, the kind that carries votes and heartbeats, and had
-    /// none before.
+    /// The peer now has a connection in its [urgent lane](crate#behaviour), and had none before.
     Connected(NodeId),
     /// The peer closed the last urgent connection, so its process has exited or is about to. A
     /// network failure does not cause this event.

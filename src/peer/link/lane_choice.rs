@@ -1,8 +1,7 @@
 //! Chooses the connection on which a message travels to a peer.
 //!
-//! A heartbeat must not wait behind megabytes of data. So a peer has two *lanes*, each with its own
-//! queue and connections: *urgent* for small messages, and *bulk* for large ones and for
-//! *transfers*, which copy the store.
+//! A heartbeat must not wait behind megabytes of data. So large messages and store transfers use
+//! the bulk [lane](crate#behaviour), and small messages use the urgent lane.
 //!
 //! Raft's Appends must arrive in order, or the peer rejects them and the leader has to probe for
 //! its position. A small Append must therefore not overtake a large one:

@@ -1,7 +1,4 @@
 //! The counters that the peer transport keeps, for each peer and for incoming connections.
-//!
-//! A peer's *urgent* connection carries small messages such as heartbeats, and its *bulk*
-//! connection carries large ones. The *greeting* is the first message on a connection.
 
 use std::time::Duration;
 

@@ -1,11 +1,10 @@
 //! The state of one peer: its queues, its connections and its identity.
 //!
-//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages,
-//! and *bulk* for large ones. `lane_choice` assigns messages to them.
+//! `lane_choice` assigns messages to the peer's two [lanes](crate#behaviour).
 //!
-//! The member table lists the peer's key and its *incarnation*, the random ID of its data
-//! directory. A connection presents the key in the TLS handshake, and the incarnation in its first
-//! message, the *greeting*. `Peer` closes connections that no longer match the table.
+//! The member table lists the peer's key and its incarnation. A connection presents the key in the
+//! TLS handshake, and the incarnation in its [`Greeting`](crate::Greeting). `Peer` closes
+//! connections that no longer match the table.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Limits the number of *pending* connections, which have not sent a greeting yet. It does no I/O.
+//! Limits the number of [pending](crate::accept) connections. It does no I/O.
 //!
 //! A host that opens connections and sends nothing must not lock members out, so a new connection
 //! is always accepted. At the limit, the address with the most connections loses its oldest one. A

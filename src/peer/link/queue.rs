@@ -23,9 +23,6 @@
 //!
 //! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged
 //! data, including what is queued here.
-//!
-//! A *lane* is one of the two channels to a peer, urgent or bulk. A *transfer* copies the store to
-//! a peer.
 
 use std::collections::VecDeque;
 use std::mem::{self, discriminant};

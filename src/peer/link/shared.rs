@@ -2,12 +2,6 @@
 //!
 //! It also builds this board's greetings, and reports rejections to the engine without duplicates.
 //! The methods that authorize callers are in `authorization`.
-//!
-//! - The *greeting* is the first message that each side of a connection sends.
-//! - An *incarnation* is the random ID of a board's data directory, so it changes if the disk is
-//!   wiped.
-//! - A *guest* is a caller from this cluster that this board's member table does not list, such as
-//!   a new leader that it has not learned of yet.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +61,7 @@ pub(crate) struct LocalMember {
 }
 
 /// The Raft state that this board reports in its greetings. Peers use it to detect and handle
-/// storage that was *rolled back* to an older state, such as an old image of an SD card.
+/// storage that was rolled back.
 #[derive(Default)]
 pub(crate) struct RaftStatus {
     /// The last entry of this board's Raft log.

@@ -6,8 +6,8 @@
 //!   it has none.
 //! - 0.2 and older lack `PeerRequest::BoardCall`. This board replies on the peer's behalf
 //!   that the request is not supported.
-//! - 0.2 and older omit the last fields of the *greeting*, the first message on a connection. This
-//!   board reads them as 0 (`Greeting::decode`).
+//! - 0.2 and older omit the last fields of the greeting. This board reads them as 0
+//!   (`Greeting::decode`).
 //! - 0.1 lacks relay messages, so this board drops them.
 //! - Early 0.1 lacks `Frame::Reminder`, so this board does not send it.
 //! - Early 0.1 lacks join proofs by signature, so both sides use an HMAC of the secret.

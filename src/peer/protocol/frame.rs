@@ -1,5 +1,5 @@
-//! Encodes and decodes *frames*, which carry everything on a peer connection after each side's
-//! first message, the *greeting*.
+//! Encodes and decodes *frames*, which carry everything on a peer connection after the
+//! [`Greeting`](crate::Greeting).
 //!
 //! ```text
 //! | 0      | 4     | 8 ..    |

@@ -1,11 +1,11 @@
 //! Encodes and decodes the *greeting*, which each side sends first on a peer connection. It
 //! identifies the sender and the receiver, and says what the sender supports.
 //!
-//! The fields from `start` on let a board detect that its storage was *rolled back*, for example to
-//! an older image of its SD card. Such a board has forgotten its votes. Each run of a process has a
-//! sequence number and a random mark. The sender reports the receiver's latest run that it has
-//! seen, the highest term in which the receiver voted or accepted entries, and the last index that
-//! it accepted. The receiver compares these with its disk.
+//! The fields from `start` on let a board detect that its storage was rolled back (see
+//! `raft::rollback` in `solder_raft_store`). Such a board has forgotten its votes. Each run of a
+//! process has a sequence number and a random mark. The sender reports the receiver's latest run
+//! that it has seen, the highest term in which the receiver voted or accepted entries, and the last
+//! index that it accepted. The receiver compares these with its disk.
 //!
 //! ```text
 //! offset  field             meaning (all numbers are little endian)

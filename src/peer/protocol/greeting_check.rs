@@ -1,10 +1,8 @@
 //! Decides from the greetings whether to accept a connection. It does no I/O.
 //!
-//! The *greeting* is the first message that each side of a connection sends. An *incarnation* is
-//! the random ID of a board's data directory, so it changes if the disk is wiped. A *guest* is a
-//! caller from this cluster that this board's member table does not list, such as a new leader that
-//! it has not learned of yet. A member is *recovered* when an operator makes a new cluster from its
-//! data.
+//! The checks involve the [incarnation](crate::Options::incarnation) of each board,
+//! [guests](crate::PeerTable::accepts_guests), and [recovered](crate::link::DialError::LeftCluster)
+//! members.
 //!
 //! The `check_` functions return the reason for a rejection, or `None` to accept. `ours` is this
 //! board's greeting, and `theirs` is the other side's.

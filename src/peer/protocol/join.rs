@@ -1,8 +1,8 @@
 //! The frames that a new board and a member exchange when the board joins the cluster.
 //!
-//! Each side first sends a *proof* that it knows the secret of an invitation, which is identified
-//! by its *token*. The board then sends a `JoinRequest`, and receives a `JoinResponse`. See
-//! `exchange::join` for the whole protocol.
+//! Each side first sends a [proof](super::join_proof) that it knows the secret of an invitation.
+//! The board then sends a `JoinRequest`, and receives a `JoinResponse`. See `exchange::join` for
+//! the whole protocol.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, ClusterId, NodeId};

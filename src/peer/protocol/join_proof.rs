@@ -1,5 +1,5 @@
-//! The proofs with which a joining board and a member show each other that they know the secret of
-//! an invitation, without sending it. The *token* is the invitation's ID.
+//! The *proofs* with which a joining board and a member show each other that they know the secret
+//! of an invitation, without sending it. The token is the invitation's ID.
 //!
 //! ```text
 //! role       = "newcomer" or "member"

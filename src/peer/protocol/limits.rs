@@ -1,8 +1,4 @@
 //! The size limits and timeouts of the peer transport, each with its reason.
-//!
-//! The *greeting* is the first message that each side of a connection sends, and *frames* follow
-//! it. A peer has two *lanes*: *urgent* for small messages such as heartbeats, and *bulk* for large
-//! ones.
 
 use std::time::Duration;
 

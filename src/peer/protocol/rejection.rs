@@ -1,7 +1,6 @@
 //! The reasons for rejecting a connection: their codes in a greeting, and their explanations.
 //!
-//! The *greeting* is the first message that each side of a connection sends. The *caller* is the
-//! board that dialled, and the *callee* is the board that it reached.
+//! The *caller* is the board that dialled, and the *callee* is the board that it reached.
 
 use super::Greeting;
 

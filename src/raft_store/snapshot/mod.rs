@@ -42,8 +42,8 @@
 //!   included only if the CA is saved as well (see `SnapshotScope`). Otherwise only the names of
 //!   the access tokens are recorded.
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request,
-//!   the cluster's CA is saved to a separate file next to it (`peer::CaBackup`). Older versions
-//!   ignore that file.
+//!   the cluster's CA is saved to a separate file next to it (`solder_peer::CaBackup`). Older
+//!   versions ignore that file.
 //!
 //! The caller handles sockets, threads, access control, and all files in a data directory except
 //! the WAL and database.

@@ -1,8 +1,7 @@
 //! Turns this board's instances into keys for the publisher, and into names for multicast DNS.
 //!
-//! Each instance has two keys: its value, and its *registration*. The registration has no lease, so
-//! that the instance is shown as down while this board is offline. Only the keys of changed
-//! instances are rebuilt. Nothing is written before this board knows its drains.
+//! `names` describes the two keys of each instance: its value and its registration. Only the keys
+//! of changed instances are rebuilt. Nothing is written before this board knows its drains.
 
 use std::mem;
 use std::rc::Rc;

@@ -6,7 +6,7 @@
 //!   probes, while cut off ------^
 //! ```
 //!
-//! `sources` derives the entries, and `state` holds them with an *index* that grows at each change.
+//! `sources` derives the entries, and `state` holds them with an index that grows at each change.
 //! Both are pure. `cache` and `probes` do the I/O.
 
 mod cache;

@@ -71,8 +71,8 @@ pub(super) async fn send_events(
     mut writer: Writer,
     grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
-    // The events' *share*, their reservation in the server's memory budget, counts against this
-    // client while it reads them. `hold_share(None)` below ends that.
+    // The events' share of the server's memory budget counts against this client while it reads
+    // them. `hold_share(None)` below ends that.
     grpc.stream.hold_memory(events.iter().find_map(SharedEvent::share));
 
     for event in events {

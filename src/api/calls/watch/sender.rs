@@ -10,7 +10,7 @@
 //! - JSON: as one message, written as `{..."events":[A`, then `,B`, then `,C]}`.
 //! - gRPC: as one message too. It starts with its length, so B and C are measured in the store
 //!   before A is sent.
-//! - In *fragments*, if the client has set etcd's `fragment` option. Each fragment is a complete
+//! - In fragments, if the client has set etcd's `fragment` option. Each fragment is a complete
 //!   response, and all but the last have the `fragment` flag. B is the last if C turns out to be
 //!   empty, so each part is held back until the next arrives.
 //!

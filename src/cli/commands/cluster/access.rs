@@ -1,7 +1,5 @@
 //! `solder access`: creates, lists and revokes the access tokens that let a laptop, a phone or
 //! another machine use the store.
-//!
-//! A *wire* is a stored rule by which an input device switches an output.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! `fail-safe --list-guards`: lists what keeps this board's outputs off, and switches nothing.
 //!
-//! These *guards* are read from a file in the data directory. The list has the same form in every
+//! These guards are read from a file in the data directory. The list has the same form in every
 //! output format.
 //!
 //! ```text

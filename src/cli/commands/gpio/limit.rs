@@ -1,8 +1,7 @@
 //! `gpio limit`: edits and lists limits.
 //!
-//! A limit is a list of conditions (each a `Gate`), stored in one key of an output. Unless all are
-//! known to be true, the limit is *tripped* and keeps the output off. Only the output's board
-//! enforces it, so an edit succeeds only after that board has confirmed it in its report.
+//! A [`Limit`] is stored in one key of an output. Only the output's board enforces it, so an edit
+//! succeeds only after that board has confirmed it in its report.
 
 use std::time::{Duration, Instant};
 

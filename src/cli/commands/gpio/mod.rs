@@ -3,9 +3,9 @@
 //! This folder also has the other commands that need the `gpio` feature: `fail-safe` and
 //! `run-device`.
 //!
-//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO
-//! line that is not configured as a device. A *wire* lets an input switch an output. A board is
-//! *away* while it is offline. The `Overview` is the server's report on all devices and boards.
+//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. [`solder_device_logic`]
+//! defines free lines and wires. A board is *away* while it is offline. The `Overview` is the
+//! server's report on all devices and boards.
 //!
 //! Most subcommands have a module of their own. They switch outputs through `requests`, and edit
 //! rules and limits through `output_key`.

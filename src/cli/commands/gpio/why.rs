@@ -11,8 +11,8 @@
 //! ```
 //!
 //! The output's board makes the decision, and reports it as a `Control` with one `Opinion` for each
-//! priority. The first priority that wants a level decides. An *override* is a command that holds a
-//! level against the rules. This module only adds the stored rules and the current readings.
+//! priority. The first priority that wants a level decides. This module only adds the stored rules
+//! and the current readings.
 
 use std::collections::BTreeSet;
 

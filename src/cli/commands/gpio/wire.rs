@@ -1,8 +1,7 @@
 //! `gpio wire`: lets one device switch an output.
 //!
-//! A *wire* reacts to an input, such as a button, or to another output. A *threshold* is a wire
-//! from a sensor, with one value for switching on and one for switching off. There is at most one
-//! wire between two devices, so running the command again replaces it.
+//! The rule is a [`Wire`], or a [`Threshold`] if the input is a sensor. There is at most one wire
+//! between two devices, so running the command again replaces it.
 //!
 //! The command returns once the cluster has stored the wire. The output's board loads it a moment
 //! later, so a press on another board during that moment does not toggle the output.

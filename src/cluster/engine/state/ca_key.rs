@@ -57,7 +57,7 @@ impl EngineState {
         }
         state.awaiting_key = without_key;
 
-        // The `peer` module needs to know which members may receive the key.
+        // The `peer` crate needs to know which members may receive the key.
         self.peers.table_dirty = true;
     }
 

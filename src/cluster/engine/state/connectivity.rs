@@ -116,7 +116,7 @@ impl EngineState {
     }
 
     /// Starts a test of these peers, or extends the running test if it has the same peers. Setting
-    /// `table_dirty` sends the `peer` module a new member table, which makes it connect to them.
+    /// `table_dirty` sends the `peer` crate a new member table, which makes it connect to them.
     fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, requester: Requester) {
         let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
         let now = Instant::now();

@@ -1,8 +1,8 @@
-//! Connects the engine's state to the `peer` module, which owns the connections to other members.
+//! Connects the engine's state to the `peer` crate, which owns the connections to other members.
 //!
 //! - Inbound, `handle_peer_event` passes each `PeerEvent` to its consumer. `step` feeds the Raft
 //!   state machine, and `outbox.events` reaches the health reports.
-//! - Outbound, `take_peer_table` tells the `peer` module which members to connect to.
+//! - Outbound, `take_peer_table` tells the `peer` crate which members to connect to.
 //!
 //! Peers connect to a new member as soon as its entry is appended, because the commit may need its
 //! vote. They stay connected to a removed member until the removal is applied, so that it learns of
@@ -30,7 +30,7 @@ pub(super) struct PeerState {
     pub(super) known_leader: Option<NodeId>,
     /// Members whose process has exited and that have not reconnected since.
     pub(super) exited: BTreeSet<NodeId>,
-    /// The `peer` module's member table needs an update.
+    /// The `peer` crate's member table needs an update.
     pub(super) table_dirty: bool,
     /// Tracks the proposals that update this member's record and the cluster settings.
     pub(super) published: PublishState,
@@ -164,7 +164,7 @@ impl EngineState {
         let mut table = self.member_table.peer_table(self.membership(), self.id(), self.leader());
         for member in &mut table.members {
             // Voters admit new boards, so they need the key of the cluster's certificate authority.
-            // The `peer` module gives that key only to members with `is_voter`. A learner must get
+            // The `peer` crate gives that key only to members with `is_voter`. A learner must get
             // the key before its promotion, so it is listed as a voter early.
             if self.awaiting_key().contains(&member.id) {
                 member.is_voter = true;

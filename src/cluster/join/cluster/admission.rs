@@ -1,4 +1,5 @@
-//! Admits a board to the cluster after it has proven that it knows a token's secret (see `peer`).
+//! Admits a board to the cluster after it has proven that it knows a token's secret (see
+//! `solder_peer`).
 //!
 //! ```text
 //!   request --> its key is already a member's --> Welcome again (idempotent)
@@ -45,8 +46,8 @@ const HARDWARE_ID_BYTES_MAX: usize = 32;
 /// How many hexadecimal digits of its key hash make a board's name unique, shortest first.
 const KEY_SUFFIX_DIGITS: [usize; 3] = [4, 8, 16];
 
-/// Handles join requests for `peer`. Holds a weak reference, because the engine owns this object
-/// indirectly.
+/// Handles join requests for `solder_peer`. Holds a weak reference, because the engine owns this
+/// object indirectly.
 struct Admissions {
     joining: Weak<Joining>,
 }

@@ -30,7 +30,7 @@ use crate::join::RegisteredBoard;
 
 const FILE: &str = "origin.toml";
 
-/// The key that identifies a board: see `peer::tls::identity`.
+/// The key that identifies a board: see `solder_peer::tls::identity`.
 const KEY_FILE: &str = "member.key";
 
 /// The contents of `origin.toml`: the hardware that created the key, and the board's discovery

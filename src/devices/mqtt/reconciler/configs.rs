@@ -1,4 +1,4 @@
-//! Publishes a board's *config*, the message that lists its components for Home Assistant.
+//! Publishes a board's [config](super) for Home Assistant.
 //!
 //! Home Assistant keeps a component that a config merely omits. So removing `fan` takes two
 //! configs:

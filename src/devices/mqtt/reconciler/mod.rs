@@ -12,9 +12,9 @@
 //! This module uses no sockets or clocks. `prefix_claim` decides which cluster owns the topic
 //! prefix.
 //!
-//! A *config* is a board's Home Assistant discovery message. It lists the board's *components*
-//! (entities), each with its *platform*, such as `switch`. An `EntitySpec` holds the properties of
-//! a device that appear in the config.
+//! A *config* is a board's Home Assistant discovery message. It lists the board's
+//! [components](crate::mqtt::discovery), each with its platform. An `EntitySpec` holds the
+//! properties of a device that appear in the config.
 //!
 //! Removing a device also deletes its settings in Home Assistant. So a device is removed only if
 //! the registry is complete (it was read with a quorum), and never from an offline board that runs

@@ -1,8 +1,8 @@
 //! The client side of the join protocol, run by the board that wants to join.
 //!
 //! 1. Connect with TLS, and check the member's CA against the fingerprint in the invite URL.
-//! 2. Exchange *greetings*, the first message of every peer connection.
-//! 3. Exchange *proofs* that both sides know the URL's secret (see `join_proof`).
+//! 2. Exchange greetings.
+//! 3. Exchange proofs that both sides know the URL's secret (see `join_proof`).
 //! 4. Send the request, and receive the member's decision.
 
 use std::io;

@@ -1,7 +1,7 @@
 //! The server side of the join protocol, run by the member that admits a board.
 //!
 //! 1. Both sides exchange greetings, the first message of every peer connection. TLS is required.
-//! 2. The board names a *token* (an invitation's ID) and proves that it knows the token's secret.
+//! 2. The board names a token, and proves that it knows the token's secret (see `join_proof`).
 //! 3. This member verifies the proof, and sends its own.
 //! 4. The board sends its request, and this member responds with the decision of the `JoinHandler`.
 //!

@@ -1,10 +1,10 @@
 //! Records the start and the end of a session, and reports them to the engine through the inbox.
 //!
-//! A peer counts as connected while it has a connection in its *urgent* lane, which carries
-//! heartbeats and votes. Connections in the *bulk* lane, for large messages, do not count.
+//! A peer counts as connected while it has a connection in its urgent lane. Connections in the bulk
+//! lane do not count.
 //!
-//! The peer's *greeting*, its first message, says what it remembers about this board
-//! (`PeerMemory`). The engine uses that to detect that this board's storage has lost writes.
+//! The peer's greeting says what it remembers about this board (`PeerMemory`). The engine uses that
+//! to detect that this board's storage has lost writes.
 
 use std::time::Instant;
 

@@ -1,6 +1,7 @@
-//! A *session* runs one connection to a peer, from the end of the handshake until it closes.
+//! A *session* is the task that runs one connection to a peer, from the end of the handshake until
+//! it closes.
 //!
-//! 1. `lifecycle` adds the connection to its *lane*: the peer's urgent or bulk send queue.
+//! 1. `lifecycle` adds the connection to its lane.
 //! 2. `writer` sends that queue, while `reader` passes received messages to the engine.
 //! 3. `lifecycle` removes the connection, and reports why it has ended.
 //!

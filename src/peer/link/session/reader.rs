@@ -1,8 +1,8 @@
 //! The reading half of a session. It cuts the stream into frames, and handles each frame.
 //!
 //! Messages go to the *inbox*, the engine's queue of events. So does a `Reminder`, which updates
-//! the Raft state (`PeerMemory`) that the peer has reported in its handshake, the *greeting*.
-//! Reading pauses while the inbox is full. `Bye` or invalid input ends the session.
+//! the Raft state (`PeerMemory`) that the peer has reported in its greeting. Reading pauses while
+//! the inbox is full. `Bye` or invalid input ends the session.
 
 use futures_lite::future::yield_now;
 use futures_lite::io::{AsyncReadExt, ReadHalf};

@@ -14,9 +14,9 @@
 //!   next.key, next.crt              exist during a key renewal: see `renewal`
 //! ```
 //!
-//! `open_or_create` creates the key. The *founder*, a cluster's first board, then calls
-//! `found_cluster` to create the CA and its own certificate. Every other board receives `ca.crt`
-//! and `member.crt` when it joins, and stores them with `install_certificates`.
+//! `open_or_create` creates the key. A cluster's first board then calls `found_cluster` to create
+//! the CA and its own certificate. Every other board receives `ca.crt` and `member.crt` when it
+//! joins, and stores them with `install_certificates`.
 //!
 //! - All files are PEM with mode 0600. They are written atomically: write a temporary file, sync
 //!   it, rename it, and sync the directory. An interrupted step is simply repeated.

@@ -78,7 +78,7 @@ fn read_request() -> CliResult<String> {
 }
 
 /// Exits if the caller closes the socket too early, for example because the server has crashed.
-/// That kills an output's program, whose process group `programs::run` ties to this process.
+/// That kills an output's program, whose process group `solder_programs::run` ties to this process.
 fn exit_with_caller() {
     let file_type = fstat(io::stdin()).map(|stat| FileType::from_raw_mode(stat.st_mode));
     if file_type != Ok(FileType::Socket) {

@@ -7,7 +7,7 @@
 //! must change together:
 //!
 //! 1. Root reads the files, and sends them to the server, which compares them with what it reads.
-//! 2. The server *retires* removed and redefined outputs: it holds them at their safe level.
+//! 2. The server retires removed and redefined outputs: it holds them at their safe level.
 //! 3. Root replaces its copy. This is the commit point.
 //! 4. Root closes its side of the connection. The server reads the copy, and applies the new files
 //!    if the copy has them. Otherwise it cancels the reload.
