@@ -116,3 +116,38 @@ fn find_network(networks: &[Network], interface: u32, family: Family) -> Option<
         .iter()
         .find(|network| network.interface == interface && Family::of(network.address) == family)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+    use std::rc::Rc;
+    use std::time::Duration;
+
+    use futures_lite::future::block_on;
+
+    use super::*;
+    use crate::{MdnsService, browse};
+
+    /// Linux gives this index to the loopback interface in every network namespace.
+    const LOOPBACK_INTERFACE: u32 = 1;
+
+    #[test]
+    fn a_multicast_query_finds_a_published_member() {
+        let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let network = Network { interface: LOOPBACK_INTERFACE, address, prefix_len: 8 };
+        let member = MdnsService::member("hall", "1", 2390);
+        let publication = Publication::new(Some(member), vec![network], Rc::default());
+        let mut server = MdnsServer::default();
+        server.publish(publication).expect("the mDNS port can be shared");
+
+        // The server responds only after it has probed for conflicting names.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let found = block_on(or(browse(&[address]), server.serve())).expect("a sent query");
+            if found.contains(&SocketAddr::new(address, 2390)) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "the member is not in {found:?}");
+        }
+    }
+}

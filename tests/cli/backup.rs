@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use test_support::golden::assert_message;
 use test_support::process::open_terminal;
 use test_support::server::free_address;
-use test_support::{Cli, Cluster, Server, assert_contains, skip, wait};
+use test_support::{Cli, Cluster, Server, assert_contains, require, wait};
 
 use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_PARSE_ERROR};
 use super::mock_server::{MockServer, Reply};
@@ -72,10 +72,10 @@ fn overlapping_backups_always_leave_a_valid_file() {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_large_backup_is_synced_in_pieces_unless_it_goes_to_a_pipe() {
-    if !skip::require_root("to trace a backup") || !skip::require_programs(&["strace"]) {
-        return;
-    }
+    require::root("to trace a backup");
+    require::programs(&["strace"]);
     let server = Server::new().started();
     for key in 0..40 {
         server.client().put(&[b'k', key], &vec![key; 100_000]).unwrap();

@@ -103,8 +103,9 @@ fn offline_defrag_does_not_create_a_missing_store() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn snapshot_save_removes_its_file_when_the_disk_fills_up() {
-    let Some(disk) = SmallDisk::mount(2 * MIB) else { return };
+    let disk = SmallDisk::mount(2 * MIB);
     let mut server = Server::new().started();
     let cli = server.cli();
     write_4_mb(&server);
@@ -122,8 +123,9 @@ fn snapshot_save_removes_its_file_when_the_disk_fills_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn snapshot_restore_removes_its_directory_when_the_disk_fills_up() {
-    let Some(disk) = SmallDisk::mount(12 * MIB) else { return };
+    let disk = SmallDisk::mount(12 * MIB);
     let server = Server::new().started();
     let cli = server.cli();
     write_4_mb(&server);
@@ -144,13 +146,14 @@ fn snapshot_restore_removes_its_directory_when_the_disk_fills_up() {
         disk.free();
     }
 
-    let Some(larger_disk) = SmallDisk::mount(40 * MIB) else { return };
+    let larger_disk = SmallDisk::mount(40 * MIB);
     cli.ok(restore_command(&file, &larger_disk.path().join("data")));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn defrag_on_a_full_disk_fails_and_changes_nothing() {
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let disk = SmallDisk::mount(64 * MIB);
     let mut server = start_on(&disk);
     let cli = server.cli();
     let data_dir = server.data_dir();
@@ -185,8 +188,9 @@ fn defrag_on_a_full_disk_fails_and_changes_nothing() {
 /// copy. Solder disables copy-on-write for its WAL and database directories, so it can still record
 /// a delete in space that its files already have.
 #[test]
+#[ignore = "needs root and mkfs.btrfs"]
 fn reads_deletes_and_restarts_work_on_a_full_copy_on_write_disk() {
-    let Some(disk) = SmallDisk::mount_btrfs() else { return };
+    let disk = SmallDisk::mount_btrfs();
     let mut server = start_on(&disk);
     let cli = server.cli();
     write_keys(&server, 20, 50_000);
@@ -212,8 +216,9 @@ fn reads_deletes_and_restarts_work_on_a_full_copy_on_write_disk() {
 
 /// A user rescues the data of a broken board by mounting its SD card read-only.
 #[test]
+#[ignore = "needs root"]
 fn a_snapshot_can_be_saved_from_a_read_only_disk() {
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let disk = SmallDisk::mount(64 * MIB);
     let mut server = start_on(&disk);
     let cli = server.cli();
     cli.ok("put key value");

@@ -4,7 +4,7 @@
 use serde_json::json;
 use tempfile::TempDir;
 use test_support::cli::Output;
-use test_support::{Cli, Server, assert_contains, skip};
+use test_support::{Cli, Server, assert_contains, require};
 
 use super::helpers::solder_as_etcdctl;
 use super::inspect::status_condition_details;
@@ -24,14 +24,14 @@ fn written_bytes(server: &Server) -> Option<u64> {
 /// use the kernel's own counter, `write_bytes`. That counter adds whole folios (groups of pages in
 /// the page cache), and can report 2 MB for one 4 KiB block. The upper bound would detect that.
 #[test]
+#[ignore = "needs TMPDIR on a disk"]
 fn the_metric_counts_about_one_block_for_each_put() {
     const PUTS: u64 = 200;
     let server = Server::new().started();
     let Some(bytes_before) = written_bytes(&server) else {
         // In that case, `solder status` must warn about the storage.
         assert!(status_condition_details(&server.cli(), "storage-unsafe").is_some());
-        skip::unsupported("the temporary directory is in memory, so writes are not counted");
-        return;
+        require::missing("a temporary directory on a disk", "Set TMPDIR to such a directory");
     };
 
     // The WAL is written in whole blocks, however small the entry is. Each put waits for its

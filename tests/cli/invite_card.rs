@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use test_support::cli::Output;
 use test_support::files::file_names;
-use test_support::{Cli, Server, assert_contains, golden, skip};
+use test_support::{Cli, Server, assert_contains, golden, require};
 
 use super::access::start_kitchen_board;
 use super::mock_server::{MockServer, Reply};
@@ -322,10 +322,9 @@ fn a_failed_revocation_is_reported_with_the_failed_write() {
 }
 
 #[test]
+#[ignore = "needs dpkg-deb"]
 fn dpkg_deb_checks_the_content_of_the_package() {
-    if !skip::require_programs(&["dpkg-deb"]) {
-        return;
-    }
+    require::programs(&["dpkg-deb"]);
     let card = CardFixture::new(CLOUD_INIT_IMAGE);
     let invite = format!("invite --card boot {INSTALL_ARM64}");
 

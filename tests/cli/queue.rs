@@ -15,7 +15,7 @@ use std::fs;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use test_support::golden::assert_message;
-use test_support::{Cli, Process, Server, random, skip, wait};
+use test_support::{Cli, Process, Server, random, require, wait};
 
 use super::helpers::wait_for_stderr;
 
@@ -179,10 +179,10 @@ fn traced_pids(log: &str, text: &str) -> Vec<String> {
 /// A worker's child asks the kernel to kill it when the worker dies. This test kills the worker
 /// just before that request, while strace delays the `dup2` call that redirects the child's input.
 #[test]
+#[ignore = "needs root and strace"]
 fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
-    if !skip::require_root("to trace a worker") || !skip::require_programs(&["strace"]) {
-        return;
-    }
+    require::root("to trace a worker");
+    require::programs(&["strace"]);
     let server = Server::new().started();
     server.cli().ok("queue put q job");
     let read_log = || fs::read_to_string(server.path("strace.log")).unwrap_or_default();

@@ -30,7 +30,7 @@ const MQTT_RESTARTED_MARKER: &str = "updated MQTT";
 #[test]
 fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
     // Start two boards. Only `m0` has the config file, and `cli(1)` talks to the other board.
-    let Some(board) = ReloadFixture::start_cluster(2, PUMP) else { return };
+    let board = ReloadFixture::start_cluster(2, PUMP);
     board.switch_on("pump");
 
     // Line 3 has a typo.
@@ -48,7 +48,7 @@ fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
 
 #[test]
 fn errors_do_not_reveal_the_mqtt_password() {
-    let Some(board) = ReloadFixture::start("") else { return };
+    let board = ReloadFixture::start("");
 
     // Each config is invalid in a different way, and has the password in the invalid line.
     for config in [
@@ -66,7 +66,7 @@ fn errors_do_not_reveal_the_mqtt_password() {
 
 #[test]
 fn a_deleted_config_file_removes_no_device() {
-    let Some(board) = ReloadFixture::start(PUMP) else { return };
+    let board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
 
     fs::remove_file(board.server().path("solder.toml")).unwrap();
@@ -78,7 +78,7 @@ fn a_deleted_config_file_removes_no_device() {
 
 #[test]
 fn settings_that_need_a_restart_are_named_and_the_others_apply() {
-    let Some(board) = ReloadFixture::start("") else { return };
+    let board = ReloadFixture::start("");
 
     // The condition names the setting, but not its value.
     board.reload(&format!("command-socket = '$DIR/missing'\n{PUMP}"));
@@ -96,7 +96,7 @@ fn settings_that_need_a_restart_are_named_and_the_others_apply() {
 
 #[test]
 fn signals_during_a_reload_cause_one_more_reload() {
-    let Some(mut board) = ReloadFixture::start(PUMP) else { return };
+    let mut board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
 
     // The reload removes the pump, and blocks while it switches the pump off.
@@ -117,7 +117,7 @@ fn signals_during_a_reload_cause_one_more_reload() {
 
 #[test]
 fn a_stop_during_a_reload_starts_no_new_output() {
-    let Some(mut board) = ReloadFixture::start(PUMP) else { return };
+    let mut board = ReloadFixture::start(PUMP);
     board.wait_for_state("pump", "off");
     board.cli.ok("gpio set m0/pump on --for 1h");
 
@@ -146,7 +146,7 @@ fn count_config_copies(server: &Server) -> usize {
 
 #[test]
 fn a_crash_switches_off_an_output_that_a_reload_has_added() {
-    let Some(mut board) = ReloadFixture::start("") else { return };
+    let mut board = ReloadFixture::start("");
     board.reload(LAMP);
     // If the server crashes, its crash handler sets each output that has a failsafe to that level.
     board.reload(&format!("{PUMP}failsafe = 'off'\n"));
@@ -164,7 +164,7 @@ fn services_from_the_config_change_and_services_added_by_command_stay() {
     let config = |name| {
         format!("dns = 'off'\nno-mdns = true\n[service.{name}]\nport = 8001\ncheck = 'off'\n")
     };
-    let Some(board) = ReloadFixture::start(&config("web")) else { return };
+    let board = ReloadFixture::start(&config("web"));
     let has_port = |name: &str, port: &str| {
         board
             .cluster
@@ -186,7 +186,7 @@ fn services_from_the_config_change_and_services_added_by_command_stay() {
 
 #[test]
 fn a_new_alert_program_continues_where_the_old_program_stopped() {
-    let Some(board) = ReloadFixture::start("") else { return };
+    let board = ReloadFixture::start("");
 
     // The script appends the state of each `config-invalid` alert to the file in its argument.
     let script =
@@ -229,7 +229,7 @@ fn accept(broker: &TcpListener) -> TcpStream {
 fn mqtt_reconnects_only_if_its_settings_change() {
     let (old_broker, old_setting) = silent_broker();
     let (new_broker, new_setting) = silent_broker();
-    let Some(board) = ReloadFixture::start(&old_setting) else { return };
+    let board = ReloadFixture::start(&old_setting);
     let mut old_connection = accept(&old_broker);
 
     board.reload(&(old_setting + LAMP));

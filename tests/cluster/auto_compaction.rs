@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use test_support::client::{CallError, b64};
 use test_support::cluster::Cluster;
-use test_support::program::skip_on_etcd;
+use test_support::require;
 use test_support::wait::until;
 
 /// The only voter.
@@ -35,9 +35,7 @@ fn is_compacted(cluster: &Cluster, revision: i64) -> bool {
 
 #[test]
 fn a_follower_compacts_only_if_the_leader_has_no_setting() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     // A learner never leads, so an election cannot change whose setting applies.
     let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
@@ -67,9 +65,7 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
 
 #[test]
 fn compacts_even_if_restarted_more_often_than_the_retention_period() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::single_member(&["--auto-compaction-retention=6s"]);
     let started = Instant::now();
     let revision = write_history(&cluster);

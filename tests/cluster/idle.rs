@@ -5,8 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use test_support::http::{Connection, Request};
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, Server, wait};
+use test_support::{Cluster, Server, require, wait};
 
 /// Long enough to contain one round of the periodic tasks.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(6);
@@ -47,9 +46,7 @@ fn check_wakeup_rates(cluster: &Cluster, limits: &[WakeupLimit]) -> Result<(), S
 /// stayed in the first mode would exceed its limit.
 #[test]
 fn idle_members_rarely_wake() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let (learner, _) = cluster.join_learner();
     let leader = cluster.leader();
@@ -94,9 +91,7 @@ fn assert_sparse_requests_rarely_wake(server: &Server, mut send_request: impl Fn
 
 #[test]
 fn requests_to_an_idle_member_need_few_wake_ups() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     let mut connection = Connection::open(server.address()).unwrap();
 
@@ -114,9 +109,7 @@ fn http2_frames_to_an_idle_member_need_few_wake_ups() {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     const EMPTY_SETTINGS_FRAME: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
     const PING_FRAME: &[u8] = b"\0\0\x08\x06\0\0\0\0\0any text";
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     let mut connection = Connection::open(server.address()).unwrap();
     connection.write(&[PREFACE, EMPTY_SETTINGS_FRAME].concat());

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::client::{CallError, b64, revision};
-use test_support::program::skip_on_etcd;
-use test_support::{Cli, Cluster, Server, golden, wait};
+use test_support::{Cli, Cluster, Server, golden, require, wait};
 
 const HIGH_LIMITS: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=20000"];
 const DEFAULT_MAX_TXN_OPS: usize = 128;
@@ -57,9 +56,7 @@ fn publish_entries(server: &Server) -> Vec<String> {
 
 #[test]
 fn rejects_large_requests_until_all_members_are_upgraded() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let members = ["new", "old"];
     let mut cluster = Cluster::named(&members);
     cluster.configure("new", &members, &HIGH_LIMITS);
@@ -96,9 +93,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
 
 #[test]
 fn large_value_survives_a_crash_a_transfer_and_a_restore() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::single_member(&HIGH_LIMITS);
     let value = vec![b'x'; LARGE_BYTES];
     wait::until_ok(TIMEOUT, || cluster.client(0).with_timeout(TIMEOUT).put(b"large", &value));
@@ -130,9 +125,7 @@ fn large_value_survives_a_crash_a_transfer_and_a_restore() {
 /// 4 until some member has higher request limits.
 #[test]
 fn members_with_default_limits_publish_a_level_that_older_versions_support() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::named(&["first", "second"]);
     cluster.configure_all();
     cluster.start_all();
@@ -149,9 +142,7 @@ fn members_with_default_limits_publish_a_level_that_older_versions_support() {
 
 #[test]
 fn default_limits_never_rule_out_a_downgrade() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     // The range includes Solder's hidden keys. The server splits the delete to skip them, which

@@ -12,8 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use test_support::client::{b64, prefix_end};
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use super::helpers::requests::elements;
 
@@ -72,9 +71,7 @@ fn voter_can_be_added_after_5_s_of_stable_connections() {
 
 #[test]
 fn service_expires_6_s_after_its_board_dies() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let service = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = service.local_addr().unwrap().port();
     let cluster = start_cluster(&format!("[services.web]\nport = {port}\n"));
@@ -85,9 +82,7 @@ fn service_expires_6_s_after_its_board_dies() {
 #[test]
 #[cfg(feature = "gpio")]
 fn device_state_expires_60_s_after_its_board_dies() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = start_cluster(
         r#"
         gpio = "simulated"

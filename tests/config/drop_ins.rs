@@ -11,7 +11,7 @@ use std::os::unix::fs::{chown, symlink};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use solder_config::{ConfigError, DropIn, Flags, Sources};
 use tempfile::TempDir;
-use test_support::{golden, skip};
+use test_support::{golden, require};
 
 use super::{fake_host_with_env, parse_flags};
 
@@ -120,13 +120,12 @@ fn a_reload_does_not_wait_for_a_pipe() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_the_directory_of_another_user() {
+    require::root("to change the owner of a directory");
     let dir = config_dir(&[("solder.toml", ""), ("conf.d/web.toml", WEB_SERVICE)]);
     // 4242 is an arbitrary user ID that is not root's.
-    if chown(dir.path().join("conf.d"), Some(4242), None).is_err() {
-        skip::missing("root, to change the owner of a directory");
-        return;
-    }
+    chown(dir.path().join("conf.d"), Some(4242), None).unwrap();
 
     golden::assert_message("error", &settings_error(&dir));
 }

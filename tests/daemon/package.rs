@@ -3,7 +3,7 @@
 use std::fs;
 
 use tempfile::TempDir;
-use test_support::{Cli, assert_contains, repo_path, skip};
+use test_support::{Cli, assert_contains, repo_path, require};
 
 const UNITS: [&str; 5] = [
     "solder.service",
@@ -32,10 +32,9 @@ fn units_depend_on_no_other_unit() {
 }
 
 #[test]
+#[ignore = "needs systemd-analyze"]
 fn systemd_accepts_the_units() {
-    if !skip::require_programs(&["systemd-analyze"]) {
-        return;
-    }
+    require::programs(&["systemd-analyze"]);
 
     // systemd checks that the program exists, and Solder may not be installed.
     let dir = TempDir::new().unwrap();

@@ -17,8 +17,14 @@ use tempfile::TempDir;
 use test_support::program;
 use test_support::wait::TIMEOUT;
 
+const IS_CHILD: &str = "SOLDER_TEST_IS_SERVICE";
+
 #[test]
 fn sends_notifications_and_journal_lines() {
+    if env::var_os(IS_CHILD).is_some() {
+        return child_process();
+    }
+
     let dir = TempDir::new().unwrap();
     let socket_path = dir.path().join("notify");
     let journal_path = dir.path().join("journal");
@@ -44,16 +50,16 @@ fn run_child_process(socket_path: &Path, journal_path: &Path) {
     let journal = File::create(journal_path).unwrap();
     let metadata = journal.metadata().unwrap();
 
-    let output = program::command(env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "daemon::systemd_notify::child_process", "--nocapture"])
+    let mut child = program::current_test();
+    child
+        .arg("--nocapture")
+        .env(IS_CHILD, "1")
         .env("NOTIFY_SOCKET", socket_path)
         // Solder logs for the journal if this is the device and inode of its standard error.
         .env("JOURNAL_STREAM", format!("{}:{}", metadata.dev(), metadata.ino()))
         .env("WATCHDOG_USEC", "30000000")
-        .stderr(journal)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
+        .stderr(journal);
+    program::assert_test_passes(&mut child);
 }
 
 fn receive(socket: &UnixDatagram) -> String {
@@ -62,8 +68,6 @@ fn receive(socket: &UnixDatagram) -> String {
     String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
-#[test]
-#[ignore = "sends_notifications_and_journal_lines runs it in a separate process"]
 fn child_process() {
     logging::init(logging::Options {
         level: log::LevelFilter::Info,

@@ -22,7 +22,7 @@
 //! cargo test --test device_logic
 //! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture   # print each event
 //! SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
-//! BUG=StopLeavesOn cargo test --test device_logic finds_every_deliberate_bug          # only one bug
+//! BUG=StopLeavesOn cargo test --test device_logic -- --exact finds_every_deliberate_bug
 //! ```
 
 mod board_pair;
@@ -43,7 +43,7 @@ use solder_base::types::{Bug, Bugs};
 use test_support::random;
 
 use self::sim::invariants::Invariant;
-use self::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use self::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
 use self::sim::{RunResult, World};
 
 const SEEDS: Range<u64> = 0..500;
@@ -114,7 +114,7 @@ fn invariants_hold_under_random_faults() {
 /// settings or its *wire*, the rule that links it to an input.
 #[test]
 fn finds_every_deliberate_bug() {
-    for (bug, invariant) in [
+    let cases = [
         // All devices share one budget for writes, so a noisy input delays commands.
         (Bug::SharedBudget, Invariant::Latency),
         // An output that switches too often is stopped forever, and keeps a wrong level.
@@ -133,7 +133,6 @@ fn finds_every_deliberate_bug() {
         (Bug::ControlWaitsForDisk, Invariant::TimedCommandEnds),
         (Bug::SensorNeverExpires, Invariant::StaleSensorIsUnknown),
         (Bug::StateWrittenTwice, Invariant::OneWritePerChange),
-    ] {
-        assert_bug_is_found(bug, invariant, simulate);
-    }
+    ];
+    assert_bugs_are_found(&cases, simulate);
 }

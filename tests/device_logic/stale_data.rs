@@ -21,7 +21,7 @@ use test_support::random;
 
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
 use crate::sim::invariants::Invariant;
-use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use crate::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
 use crate::sim::{BoardId, FAULT_PHASE, RunResult, World, pick};
 use crate::store::put_op;
 use crate::time::{GRACE, millis, secs};
@@ -217,12 +217,11 @@ fn press_pulses_once_although_its_write_has_timed_out() {
 
 #[test]
 fn finds_every_deliberate_bug() {
-    for (bug, invariant) in [
+    let cases = [
         (Bug::RemoteValueNeverAges, Invariant::StaleValueSwitchesNothingOn),
         (Bug::ConfirmsOutdatedReport, Invariant::StaleLimitTrips),
         (Bug::OldPressCounts, Invariant::PulseFollowsRecentPress),
         (Bug::VirtualSwitchAlwaysKnown, Invariant::StaleValueSwitchesNothingOn),
-    ] {
-        assert_bug_is_found(bug, invariant, simulate);
-    }
+    ];
+    assert_bugs_are_found(&cases, simulate);
 }

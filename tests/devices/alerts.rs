@@ -10,8 +10,8 @@
 use std::fs;
 use std::time::Duration;
 
-use test_support::program::{skip_on_etcd, write_script};
-use test_support::{Cluster, assert_contains, wait};
+use test_support::program::write_script;
+use test_support::{Cluster, assert_contains, require, wait};
 
 use super::fixture::{read_key, read_lines, restart, restart_with_config};
 
@@ -31,10 +31,8 @@ echo "$SOLDER_ALERT_STATE $SOLDER_ALERT_CODE $SOLDER_ALERT_SUBJECT from $SOLDER_
 "#;
 
 /// Starts three boards that each have `NOTIFY_SCRIPT` as their `on-alert` program.
-fn start_cluster() -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+fn start_cluster() -> Cluster {
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     for member in cluster.all() {
         let program = cluster.dir(member).join("notify");
@@ -42,7 +40,7 @@ fn start_cluster() -> Option<Cluster> {
         cluster.set_env(member, "SOLDER_ON_ALERT", program.to_str().unwrap());
         restart(&mut cluster, member);
     }
-    Some(cluster)
+    cluster
 }
 
 /// Waits until there is a sender, and returns its index.
@@ -74,7 +72,7 @@ fn wait_for_alerts(cluster: &Cluster, filter: &str, AtLeast(count): AtLeast) -> 
 
 #[test]
 fn sends_each_alert_once_when_senders_fail() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     let first_sender = wait_for_sender(&cluster);
     let offline = format!("board-offline m{first_sender} ");
 
@@ -97,7 +95,7 @@ fn sends_each_alert_once_when_senders_fail() {
 
 #[test]
 fn a_board_without_a_quorum_sends_its_own_alert() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     let survivor = (wait_for_sender(&cluster) + 1) % 3;
     let firing = format!("firing no-quorum cluster from m{survivor}");
     let resolved = format!("resolved no-quorum cluster from m{survivor}");
@@ -116,7 +114,7 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
 
 #[test]
 fn a_device_alert_stays_open_while_its_board_is_offline() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     let board = (wait_for_sender(&cluster) + 1) % 3;
 
     // The sensor fails because its file does not exist.

@@ -5,9 +5,8 @@
 //! daily time *windows*. With `--while`, either applies only while a condition holds.
 
 use serde_json::json;
-use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
-use test_support::{Server, golden, wait};
+use test_support::{Server, golden, require, wait};
 
 use super::fixture::pigpio::{Command, HIGH, LOW, PigpioClient};
 use super::fixture::server::{DeviceServer, NOON};
@@ -26,7 +25,7 @@ line = "GPIO17"
 direction = "output"
 "#;
 
-fn start_board() -> Option<DeviceServer> {
+fn start_board() -> DeviceServer {
     DeviceServer::start("hall", CONFIG, NOON)
 }
 
@@ -40,7 +39,7 @@ fn assert_rejected(board: &DeviceServer, args: &str) {
 
 #[test]
 fn rejects_invalid_automations() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // `automations.golden` has the reason for each rejection, under the command's arguments.
     for args in [
@@ -70,7 +69,7 @@ fn rejects_invalid_automations() {
 
 #[test]
 fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // Each board describes itself in the key `devices/BOARD`. Fake the board `old` with a copy of
     // hall's record that lacks the protocol version, as the record of an older version does.
@@ -91,7 +90,7 @@ fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
 
 #[test]
 fn adds_pauses_and_removes_the_windows_of_a_schedule() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // It is noon, so the lamp is on while an active window includes 12:00.
     for (flags, lamp_state) in [
@@ -122,7 +121,7 @@ fn adds_pauses_and_removes_the_windows_of_a_schedule() {
 
 #[test]
 fn metrics_include_the_states_and_values_of_devices() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok("gpio wire hall/temp hall/lamp --above -5 --until -6.5");
     board.wait_for_state("hall/lamp", "on");
     let automations = board.cli.json("gpio automations");
@@ -147,9 +146,7 @@ fn a_count_survives_a_crash_and_renaming_the_board() {
     /// A simulated cable connects GPIO22 to the meter's input.
     const GPIO_FLAG: &str = "--gpio=simulated:GPIO22=GPIO27";
     const CABLE_OUT: u32 = 22;
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let address = free_address();
     let config = format!("pigpio = '{address}'\n[devices.meter]\nline = 'GPIO27'\ncounter = true");
     let mut server = Server::new().args(["--name=hall", GPIO_FLAG]).config(&config).started();

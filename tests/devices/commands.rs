@@ -9,8 +9,8 @@
 use std::fs;
 
 use test_support::http::{Connection, Response};
-use test_support::program::{skip_on_etcd, write_script};
-use test_support::{Cli, Cluster, Process, assert_contains, golden, wait};
+use test_support::program::write_script;
+use test_support::{Cli, Cluster, Process, assert_contains, golden, require, wait};
 
 use super::fixture::{
     cli_for, read_device_info, read_key, read_lines, restart_with_config, start_simulated_cluster,
@@ -65,7 +65,7 @@ fn has_pending_command(cli: &Cli, device: &str) -> bool {
 
 #[test]
 fn a_button_on_one_board_toggles_a_lamp_on_another() {
-    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let mut cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[0, 1, 2]);
 
     // Turn two unused lines into a button and a lamp. Header pin 29 is GPIO5.
@@ -111,7 +111,7 @@ fn check_restarted_board_ignores_missed_press(cluster: &mut Cluster, cli: &Cli) 
 
 #[test]
 fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
-    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let mut cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
     cli.ok("gpio set m0/GPIO6 on");
     cluster.kill(0);
@@ -134,7 +134,7 @@ fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
 
 #[test]
 fn cancels_a_pending_command_for_an_unused_line() {
-    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let mut cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
     cluster.kill(0);
     // Wait until the remaining boards have a leader.
@@ -158,7 +158,7 @@ fn cancels_a_pending_command_for_an_unused_line() {
 /// it. No command may be lost when the board does this for concurrent commands.
 #[test]
 fn applies_concurrent_commands_for_many_devices() {
-    let Some(cluster) = start_simulated_cluster() else { return };
+    let cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
     let devices: Vec<String> = (5..13).map(|line| format!("m0/GPIO{line}")).collect();
 
@@ -176,7 +176,7 @@ fn applies_concurrent_commands_for_many_devices() {
 
 #[test]
 fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
-    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let mut cluster = start_simulated_cluster();
     command_through_cluster(&cluster, 1, "off");
     wait_for_state(&cluster, LAMP, "off");
 
@@ -223,9 +223,7 @@ fn programs_can_act_as_outputs_and_sensors() {
         [ "$2" = 40% ] && { echo they are stuck >&2; exit 1; }
         echo "$@" >>"$0.calls"
     "#;
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let dir = cluster.dir(0);
     write_script(&dir.join("blinds"), BLINDS_SCRIPT);

@@ -28,7 +28,7 @@ line = "GPIO18"
 longest-on = "1s"
 "#;
 
-fn start_board() -> Option<DeviceServer> {
+fn start_board() -> DeviceServer {
     DeviceServer::start("hall", CONFIG, NOON)
 }
 
@@ -61,7 +61,7 @@ fn wait_until_cleared(board: &DeviceServer, code: &str) {
 
 #[test]
 fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // This rule is on from below 25 degrees until 26, and so for longer than `longest-on`. The pump
     // then stays off (is blocked) until the rule changes to off, or until the command `auto`.
@@ -76,7 +76,7 @@ fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
 
 #[test]
 fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
     board.cli.ok("put devices/hall/heater/limit 'hall/floor below 28 until 30'");
 
@@ -95,7 +95,7 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 
 #[test]
 fn a_limit_on_a_board_with_an_older_version_is_an_error() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // Fake the board `old` with a copy of hall's record. Limits need version 4 of the device
     // protocol.
@@ -109,7 +109,7 @@ fn a_limit_on_a_board_with_an_older_version_is_an_error() {
 
 #[test]
 fn overrides_and_uncombined_rules_are_notices() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
     board.cli.ok("gpio wire hall/floor hall/heater --below 25 --until 26");
     // `off keep` overrides the rules until the next command.
@@ -128,7 +128,7 @@ fn overrides_and_uncombined_rules_are_notices() {
 
 #[test]
 fn the_rules_of_a_missing_output_are_reported() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     for output in ["hall/removed", "attic/lamp"] {
         board.cli.ok(format!("put devices/{output}/schedule '18:00 to 23:00'"));
@@ -140,7 +140,7 @@ fn the_rules_of_a_missing_output_are_reported() {
 fn invalid_schedules_are_reported() {
     // The first cannot be parsed, and the second depends on a device that does not exist.
     for schedule in ["at dusk", "1 to 2 while attic/door on"] {
-        let Some(board) = start_board() else { return };
+        let board = start_board();
 
         board.cli.ok(["put", "devices/hall/heater/schedule", schedule]);
 
@@ -152,7 +152,7 @@ fn invalid_schedules_are_reported() {
 #[test]
 fn an_alert_program_is_reported_until_it_can_run() {
     let config = "on-alert = '$DIR/notify'";
-    let Some(board) = DeviceServer::start("hall", config, NOON) else { return };
+    let board = DeviceServer::start("hall", config, NOON);
     let program = board.server.path("notify");
     let details = || {
         let condition = wait_for_condition(&board, "warning", "alert-failed", "hall");

@@ -1,6 +1,7 @@
 //! Measures the memory, wake-ups, disk writes and latency of devices on three boards.
 //!
-//! This prints figures and checks nothing. `benches/figures` parses its output. To run it by hand:
+//! This prints figures for `benches/figures`, and checks that every command changes a line. To run
+//! it at full length:
 //!
 //! ```text
 //! cargo build --release
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use test_support::Cluster;
 use test_support::http::{Connection, Request};
+use test_support::program::is_benchmark;
 use test_support::server::free_address;
 
 use super::fixture::pigpio::PigpioClient;
@@ -97,16 +99,20 @@ fn start_cluster_with_automations() -> Cluster {
 fn print_idle_cost(label: &str, cluster: &Cluster) {
     // Wait until the cluster has a leader.
     cluster.leader();
-    thread::sleep(WARM_UP);
+    if is_benchmark() {
+        thread::sleep(WARM_UP);
+    }
+
+    let period = if is_benchmark() { IDLE_PERIOD } else { Duration::from_secs(1) };
     let before = TotalUsage::measure(cluster);
-    thread::sleep(IDLE_PERIOD);
+    thread::sleep(period);
     let after = TotalUsage::measure(cluster);
 
     let boards = BOARDS as u64;
     println!(
-        "{label}: {} KB of anonymous memory per board; in {IDLE_PERIOD:?}: {} wake-ups and {} bytes written per board",
+        "{label}: {} KB of anonymous memory per board; in {period:?}: {} wake-ups and {} bytes written per board",
         after.memory_bytes / boards / 1024,
-        (after.wakeups - before.wakeups) / boards,
+        after.wakeups.saturating_sub(before.wakeups) / boards,
         (after.written_bytes - before.written_bytes) / boards
     );
 }
@@ -121,8 +127,9 @@ fn print_command_latency(cluster: &Cluster, pigpio: SocketAddr) {
     control.watch(handle, 0);
     let mut connection = Connection::open(cluster.address(1)).unwrap();
 
+    let commands = if is_benchmark() { COMMANDS } else { 10 };
     let mut latencies = Vec::new();
-    for level in ["on", "off"].iter().cycle().take(COMMANDS) {
+    for level in ["on", "off"].iter().cycle().take(commands) {
         let post = Request::post("/kv/devices/m0/lamp0/set", level.as_bytes());
         let start = Instant::now();
         connection.write_request(&Request { method: "PUT", ..post }).unwrap();
@@ -136,13 +143,13 @@ fn print_command_latency(cluster: &Cluster, pigpio: SocketAddr) {
     latencies.sort_unstable();
     println!(
         "from a command on one board to the new level on another: median {:?}, p99 {:?}",
-        latencies[COMMANDS / 2],
-        latencies[COMMANDS * 99 / 100]
+        latencies[commands / 2],
+        latencies[commands * 99 / 100]
     );
 }
 
 #[test]
-#[ignore = "prints figures"]
+#[ignore = "slow"]
 fn what_devices_cost() {
     let pigpio = free_address();
     let with_outputs = start_cluster(&outputs_config(), Some(pigpio));

@@ -16,13 +16,12 @@
 //! The server is the board `shed`. In Linux's PWM interface, a process writes a channel's number to
 //! `export` to get the directory `pwmN`. udev then grants access to that directory, with a delay.
 
-use std::{env, fs};
+use std::fs;
 
 use serde_json::Value;
 use tempfile::TempDir;
 use test_support::http::Connection;
-use test_support::program::skip_on_etcd;
-use test_support::{Cli, Server, golden, skip, wait};
+use test_support::{Cli, Server, golden, require, wait};
 
 use super::fixture::wait_until_equal;
 
@@ -39,21 +38,12 @@ const WITH_FAKE_DRIVERS: &str = r#"
     exec env LD_PRELOAD="$0/drivers.so" "$@"
 "#;
 
-/// Creates a directory with the compiled drivers, and with the server's `dev` and `sys`. Returns
-/// `None` if the test must be skipped.
-fn fake_hardware() -> Option<TempDir> {
-    if env::var_os("SOLDER_RUNNER").is_some()
-        || !cfg!(all(target_env = "gnu", target_pointer_width = "64"))
-    {
-        skip::unsupported("preloading a library needs a native build with glibc");
-        return None;
-    }
-    if skip_on_etcd()
-        || !skip::require_root("for mounts")
-        || !skip::require_programs(&["cc", "unshare"])
-    {
-        return None;
-    }
+/// Creates a directory with the compiled drivers, and with the server's `dev` and `sys`.
+fn fake_hardware() -> TempDir {
+    require::preloading();
+    require::solder();
+    require::root("for mounts");
+    require::programs(&["cc", "unshare"]);
 
     let root = TempDir::new().unwrap();
     write_file(&root, "dev/gpiochip0", "");
@@ -62,7 +52,7 @@ fn fake_hardware() -> Option<TempDir> {
     write_file(&root, "drivers.c", include_str!("fake_drivers.c"));
 
     Cli::new().program("cc").current_dir(&root).ok("-shared -fPIC -o drivers.so drivers.c");
-    Some(root)
+    root
 }
 
 fn write_file(root: &TempDir, file: &str, text: &str) {
@@ -119,8 +109,9 @@ fn servo(channel: u32, period: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_input_without_an_interrupt_is_polled_and_recovers_from_failed_reads() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
     let server = start_server(&root, BUTTON);
     wait_for_state(&server, "button", "off");
 
@@ -135,8 +126,9 @@ fn an_input_without_an_interrupt_is_polled_and_recovers_from_failed_reads() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_input_whose_interrupt_is_not_connected_works_with_one_warning() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
     write_file(&root, "dev/interrupt", "");
     let server = start_server(&root, BUTTON);
     wait_for_state(&server, "button", "off");
@@ -150,8 +142,9 @@ fn an_input_whose_interrupt_is_not_connected_works_with_one_warning() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sixteen_servos_start_once_udev_has_granted_access_to_the_first() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
     let udev_is_busy = format!("{PWM_CHIP}/udev-is-busy");
     write_file(&root, &udev_is_busy, "");
     let config: String = (0..16).map(|channel| servo(channel, "20ms")).collect();
@@ -167,8 +160,9 @@ fn sixteen_servos_start_once_udev_has_granted_access_to_the_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn channels_that_were_left_exported_do_not_block_the_period() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
     // An earlier process has left three channels exported. They are enabled, but send no pulses.
     for channel in 0..3 {
         write_file(&root, &format!("{PWM_CHIP}/pwm{channel}/duty_cycle"), "0");
@@ -184,8 +178,9 @@ fn channels_that_were_left_exported_do_not_block_the_period() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_period_on_one_chip_fails_without_disturbing_the_first() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
 
     let server = start_server(&root, &(servo(0, "20ms") + &servo(1, "1ms")));
 
@@ -195,8 +190,9 @@ fn a_second_period_on_one_chip_fails_without_disturbing_the_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_channel_that_sends_pulses_is_not_disabled_for_another_period() {
-    let Some(root) = fake_hardware() else { return };
+    let root = fake_hardware();
     // Another program uses channel 5. Its pulses last for the chip's whole default period, which is
     // 5079040 ns.
     write_file(&root, &format!("{PWM_CHIP}/pwm5/duty_cycle"), "5079040");

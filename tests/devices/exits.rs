@@ -12,8 +12,7 @@ use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
 
 use rustix::process::Signal;
-use test_support::program::skip_on_etcd;
-use test_support::{Cli, Cluster, Server, assert_contains, wait};
+use test_support::{Cli, Cluster, Server, assert_contains, require, wait};
 
 use super::fixture::{
     cut_power, install_recording_relay, recorded_levels, set_config, wait_until_timer_is_recorded,
@@ -38,10 +37,11 @@ const SAFE_LEVELS: &str = "heater=off pump=off lamp=on";
 /// The errors of a board that was removed from its cluster contain this phrase.
 const REMOVED_MARKER: &str = "was removed";
 
-/// Returns a stopped server, or `None` if the test must be skipped. Its write-ahead log (WAL) has
-/// small files, so that a test can fill one quickly.
-fn new_server() -> Option<Server> {
-    (!skip_on_etcd()).then(|| Server::new().args("--name=m0 --wal-segment-bytes=2MiB"))
+/// Returns a stopped server. Its write-ahead log (WAL) has small files, so that a test can fill one
+/// quickly.
+fn new_server() -> Server {
+    require::solder();
+    Server::new().args("--name=m0 --wal-segment-bytes=2MiB")
 }
 
 fn configure_outputs(server: &mut Server) {
@@ -74,7 +74,7 @@ fn current_levels(server: &Server) -> String {
 
 #[test]
 fn every_terminating_signal_causes_a_clean_stop() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
 
     for signal in [
         "TERM", "INT", "QUIT", "USR1", "USR2", "ALRM", "STKFLT", "XCPU", "XFSZ", "VTALRM", "PROF",
@@ -93,7 +93,7 @@ fn every_terminating_signal_causes_a_clean_stop() {
 
 #[test]
 fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
 
     for signal in [
         Signal::ABORT,
@@ -117,7 +117,7 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
 
 #[test]
 fn a_panic_switches_outputs_off() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
 
     // Make the server panic, by breaking a test hook. The hook pauses each WAL sync while the file
     // `hold` exists. It first writes the file `hold.reached`, and panics if that fails. A directory
@@ -139,7 +139,7 @@ fn a_panic_switches_outputs_off() {
 #[test]
 #[cfg(target_env = "gnu")]
 fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
     server.start();
 
     // The main thread blocks signals while it starts a thread, and a busy stack can be deeper than
@@ -173,7 +173,7 @@ fn functions_in_backtrace(log: &str) -> String {
 /// SIGHUP only reloads the config, so the outputs keep their levels and still accept commands.
 #[test]
 fn sighup_does_not_stop_the_server() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
     start_with_outputs_on(&mut server);
 
     server.signal(Signal::HUP);
@@ -185,7 +185,7 @@ fn sighup_does_not_stop_the_server() {
 
 #[test]
 fn a_failed_disk_switches_outputs_off() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
     start_with_outputs_on(&mut server);
 
     // Renaming the data directory imitates a lost disk. Open files keep working, so the server
@@ -200,7 +200,7 @@ fn a_failed_disk_switches_outputs_off() {
 
 #[test]
 fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
     start_with_outputs_on(&mut server);
     // When a timer starts, the server also creates this empty marker file, which survives a power
     // cut. The pump has no failsafe, so without the marker it would be left on.
@@ -224,7 +224,7 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
 
 #[test]
 fn a_second_server_does_not_switch_the_outputs_of_the_first() {
-    let Some(mut server) = new_server() else { return };
+    let mut server = new_server();
     start_with_outputs_on(&mut server);
     let mut second_server = Server::in_dir(server.dir());
     configure_outputs(&mut second_server);
@@ -236,9 +236,7 @@ fn a_second_server_does_not_switch_the_outputs_of_the_first() {
 
 #[test]
 fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     cluster.stop(0);
     start_with_outputs_on(cluster.server_mut(0));

@@ -12,8 +12,7 @@ use std::fs;
 
 use serde_json::json;
 use test_support::http::Connection;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, golden, wait};
+use test_support::{Cluster, assert_contains, golden, require, wait};
 
 use super::fixture::{set_config, wait_for_state};
 
@@ -44,11 +43,9 @@ const THERMOSTAT: &str = "gpio wire m1/temp m0/heater --below 20 --until 21";
 const NO_SPACE_ERROR: &str = "database space exceeded";
 const TOO_MANY_REQUESTS: u16 = 429;
 
-/// Starts the three boards with a quota of 1 MB. Returns `None` if the test must be skipped.
-pub(super) fn start_cluster() -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+/// Starts the three boards with a quota of 1 MB.
+pub(super) fn start_cluster() -> Cluster {
+    require::solder();
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.flags.push("--quota-backend-bytes=1000000".to_owned());
     set_config(cluster.server_mut(0), M0_CONFIG);
@@ -58,7 +55,7 @@ pub(super) fn start_cluster() -> Option<Cluster> {
     let cluster = cluster.bootstrap();
     wait_for_state(&cluster, "m0/pump", "off");
     wait_for_state(&cluster, "m1/temp", "15");
-    Some(cluster)
+    cluster
 }
 
 /// Writes until the NOSPACE alarm is raised on every member.
@@ -90,7 +87,7 @@ fn wait_until_caught_up(cluster: &Cluster, member: usize) {
 
 #[test]
 fn remote_readings_are_unknown_until_there_is_space() {
-    let Some(cluster) = start_cluster() else { return };
+    let cluster = start_cluster();
     cluster.cli(0).ok(THERMOSTAT);
     wait_for_state(&cluster, "m0/heater", "on");
 
@@ -108,7 +105,7 @@ fn remote_readings_are_unknown_until_there_is_space() {
 
 #[test]
 fn remote_readings_are_unknown_during_a_corrupt_alarm() {
-    let Some(cluster) = start_cluster() else { return };
+    let cluster = start_cluster();
     let cli = cluster.cli(0);
     cli.ok(THERMOSTAT);
     wait_for_state(&cluster, "m0/heater", "on");
@@ -127,7 +124,7 @@ fn remote_readings_are_unknown_during_a_corrupt_alarm() {
 
 #[test]
 fn other_boards_can_command_only_the_safe_level() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     let local = cluster.cli(0);
     let remote = cluster.cli(2);
     local.ok("gpio set m0/pump on");
@@ -169,7 +166,7 @@ fn other_boards_can_command_only_the_safe_level() {
 
 #[test]
 fn a_put_can_command_only_the_safe_level() {
-    let Some(cluster) = start_cluster() else { return };
+    let cluster = start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");
     cluster.cli(0).ok("gpio set m0/fan off");
     wait_for_state(&cluster, "m0/pump", "on");
@@ -194,7 +191,7 @@ fn a_put_can_command_only_the_safe_level() {
 
 #[test]
 fn redundant_commands_cannot_use_up_the_reserve() {
-    let Some(cluster) = start_cluster() else { return };
+    let cluster = start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");
     wait_for_state(&cluster, "m0/pump", "on");
     fill_store(&cluster);

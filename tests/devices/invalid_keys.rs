@@ -14,7 +14,7 @@ fn config(lamp: &str) -> String {
     [output_config(lamp, 17), output_config("pump", 18), input_config("float", 4)].concat()
 }
 
-fn start() -> Option<DeviceServer> {
+fn start() -> DeviceServer {
     DeviceServer::start("hall", &config("lamp"), NOON)
 }
 
@@ -55,7 +55,7 @@ fn assert_pump_works(board: &DeviceServer) {
 
 #[test]
 fn oversized_keys_affect_only_their_device() {
-    let Some(mut board) = start() else { return };
+    let mut board = start();
     board.cli.ok("gpio set hall/lamp on");
 
     let large = "x".repeat(LARGE_BYTES);
@@ -79,7 +79,7 @@ fn oversized_keys_affect_only_their_device() {
 
 #[test]
 fn many_keys_under_one_prefix_do_not_hide_the_limit_of_another_output() {
-    let Some(mut board) = start() else { return };
+    let mut board = start();
     let value = "x".repeat(8000);
     put_many(&board, "devices/hall/lamp#/schedule", 6, &value);
     put_many(&board, "devices/hall/lamp/wire/hall/lamp#", 6, &value);
@@ -93,7 +93,7 @@ fn many_keys_under_one_prefix_do_not_hide_the_limit_of_another_output() {
 
 #[test]
 fn a_wire_that_was_left_out_runs_once_the_others_are_deleted() {
-    let Some(board) = start() else { return };
+    let board = start();
     put_many(&board, "devices/hall/lamp/wire/attic/button#", 3, "paused toggle");
     put(&board, "devices/hall/lamp/wire/hall/float", "follow");
     wait_for_status(&board, "too many");
@@ -106,7 +106,7 @@ fn a_wire_that_was_left_out_runs_once_the_others_are_deleted() {
 
 #[test]
 fn a_rename_keeps_an_oversized_limit_tripped() {
-    let Some(mut board) = start() else { return };
+    let mut board = start();
     put(&board, "devices/hall/lamp/limit", &"x".repeat(LARGE_BYTES));
     put(&board, "devices/hall/lamp/notes", "newer than every key that the board reads");
 
@@ -119,7 +119,7 @@ fn a_rename_keeps_an_oversized_limit_tripped() {
 
 #[test]
 fn invalid_keys_of_a_service_do_not_affect_other_services() {
-    let Some(mut board) = start() else { return };
+    let mut board = start();
     put(&board, "services/web/attic", "127.0.0.1:80");
     for number in 0..7 {
         put(&board, &format!("services/big/board{number}"), &"x".repeat(LARGE_BYTES));

@@ -11,9 +11,9 @@ use std::fs;
 use serde_json::json;
 use solder_base::logging::now_s;
 use solder_devices::{DeviceHistory, Sample, import_history};
-use test_support::program::{skip_on_etcd, write_script};
+use test_support::program::write_script;
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Server, assert_contains, assert_fields};
+use test_support::{Server, assert_contains, assert_fields, require};
 
 use super::fixture::{
     cli_for, expand_dir, run_fail_safe_with_flags, start_simulated_cluster, wait_for_state,
@@ -47,11 +47,9 @@ command = "$DIR/pump"
 failsafe = "off"
 "#;
 
-/// Starts the board `hall`. Returns `None` if the test must be skipped.
-fn start_server() -> Option<Server> {
-    if skip_on_etcd() {
-        return None;
-    }
+/// Starts the board `hall`.
+fn start_server() -> Server {
+    require::solder();
     // With `--trust-clock`, schedules run even if NTP has not confirmed the time.
     let server = Server::new().args("--name=hall --trust-clock");
     fs::write(server.path("temp"), "21.5").unwrap();
@@ -62,12 +60,12 @@ fn start_server() -> Option<Server> {
     for device in ["hall/lamp", "hall/door", "hall/button", "hall/temp", "hall/pump"] {
         server.cli().retry(["gpio", "get", device]);
     }
-    Some(server)
+    server
 }
 
 #[test]
 fn commands_report_the_state_and_the_end_of_an_override() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     // Header pin 11 is GPIO17, the lamp.
@@ -101,7 +99,7 @@ fn commands_report_the_state_and_the_end_of_an_override() {
 
 #[test]
 fn each_kind_of_command_has_one_result_per_device() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     let several = cli.json_lines("gpio set hall/lamp hall/pump off");
@@ -117,7 +115,7 @@ fn each_kind_of_command_has_one_result_per_device() {
 
 #[test]
 fn only_a_current_reading_has_a_value() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     let reading = json!({"device": "hall/temp", "state": "21.5", "value": 21.5, "unit": "°C"});
@@ -130,7 +128,7 @@ fn only_a_current_reading_has_a_value() {
 
 #[test]
 fn errors_have_specific_codes() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     for (command, code) in [
@@ -149,7 +147,7 @@ fn errors_have_specific_codes() {
 
 #[test]
 fn every_text_format_switches_a_lamp() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     for (format, level) in [("table", "on"), ("fields", "off"), ("simple", "on")] {
@@ -164,7 +162,7 @@ fn every_text_format_switches_a_lamp() {
 
 #[test]
 fn editing_a_rule_returns_the_same_fields_as_listing_it() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     let wire = cli.json("gpio wire hall/temp hall/lamp --below 20 --until 21");
@@ -191,7 +189,7 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
 
 #[test]
 fn a_limit_reports_each_condition() {
-    let Some(server) = start_server() else { return };
+    let server = start_server();
     let cli = server.cli();
 
     let added = cli.json("gpio limit hall/lamp --while 'hall/button on'");
@@ -214,7 +212,7 @@ fn a_limit_reports_each_condition() {
 
 #[test]
 fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
-    let Some(mut cluster) = start_simulated_cluster() else { return };
+    let mut cluster = start_simulated_cluster();
     cluster.cli(0).ok("gpio set m0/GPIO6 off");
     wait_for_state(&cluster, "m0/GPIO6", "off");
     cluster.kill(0);
@@ -237,7 +235,7 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
 /// systemd runs these commands with whatever output format the environment selects.
 #[test]
 fn commands_for_systemd_work_in_any_format() {
-    let Some(mut server) = start_server() else { return };
+    let mut server = start_server();
     let cli = server.cli();
     let config_flag = format!("--config-file={}", server.path("solder.toml").display());
     let data_dir_flag = format!("--data-dir={}", server.data_dir().display());
@@ -275,7 +273,7 @@ fn commands_for_systemd_work_in_any_format() {
 
 #[test]
 fn history_lists_the_measurements_of_a_sensor() {
-    let Some(mut server) = start_server() else { return };
+    let mut server = start_server();
     server.terminate();
     let samples = vec![(now_s().unwrap() as i64, Sample { last: 21.5, low: 20.0, high: 22.0 })];
     let history = DeviceHistory { samples, changes: Vec::new() };

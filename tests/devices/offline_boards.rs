@@ -8,7 +8,7 @@ use super::fixture::{
 fn values_of_a_dead_board_count_nowhere_although_its_keys_remain() {
     let tank = format!("gpio = 'simulated'\n{}", input_config("dry", 5));
     let house = format!("gpio = 'simulated'\n{}", output_config("pump", 17));
-    let Some(mut cluster) = start_cluster(3, &house) else { return };
+    let mut cluster = start_cluster(3, &house);
 
     // With the real TTL, the tank's keys outlive it by at least 40 seconds.
     cluster.server_mut(1).use_real_time();

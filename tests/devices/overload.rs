@@ -3,9 +3,8 @@
 
 use solder_cluster::access::AccessUrl;
 use test_support::http::{Connection, Response};
-use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
-use test_support::{Cli, Cluster, Server, skip};
+use test_support::{Cli, Cluster, Server, require};
 
 use super::fixture::connections::{EVENT_STREAM, ExhaustedConnections, limit_connections};
 use super::fixture::copying::CopyingBoard;
@@ -51,9 +50,7 @@ fn assert_essentials_work(server: &Server) {
 
 #[test]
 fn waiting_and_silent_clients_do_not_lock_out_short_requests() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = single_board();
     limit_connections(&mut server);
     server.start();
@@ -79,9 +76,7 @@ fn waiting_and_silent_clients_do_not_lock_out_short_requests() {
 
 #[test]
 fn slow_requests_do_not_lock_out_commands_or_the_status() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = single_board();
     limit_connections(&mut server);
     server.start();
@@ -96,10 +91,10 @@ fn slow_requests_do_not_lock_out_commands_or_the_status() {
 }
 
 #[test]
+#[ignore = "needs prlimit"]
 fn clients_cannot_use_up_the_file_descriptors() {
-    if skip_on_etcd() || !skip::require_programs(&["prlimit"]) {
-        return;
-    }
+    require::solder();
+    require::programs(&["prlimit"]);
     let server = single_board().wrapper("prlimit --nofile=256").started();
 
     let _clients = [EVENT_STREAM; 2].map(|request| ExhaustedConnections::with(&server, request));
@@ -108,7 +103,7 @@ fn clients_cannot_use_up_the_file_descriptors() {
 
 #[test]
 fn a_board_that_copies_the_store_serves_its_own_outputs() {
-    let Some(mut cluster) = start_cluster(3, &config()) else { return };
+    let mut cluster = start_cluster(3, &config());
     let cli = cluster.cli(0);
     cli.retry("gpio wire m0/button m0/pump --toggle");
 
@@ -142,7 +137,7 @@ fn serve_https(cluster: &mut Cluster, member: usize) {
 
 #[test]
 fn access_rules_survive_a_restart_in_the_middle_of_a_copy() {
-    let Some(mut cluster) = start_cluster(3, &config()) else { return };
+    let mut cluster = start_cluster(3, &config());
     let cli = cluster.cli(0);
     serve_https(&mut cluster, 0);
     let created = cli.json("access new guest --prefix devices/m0/lamp");

@@ -45,23 +45,22 @@ const ARM: u32 = 12;
 const UNUSED_LINE: u32 = 5;
 
 /// Starts a board with [`CONFIG`], and returns its pigpio address.
-/// Returns `None` if the test is skipped, because the suite runs against a real etcd.
-fn start_board() -> Option<(Cluster, SocketAddr)> {
+fn start_board() -> (Cluster, SocketAddr) {
     let address = free_address();
-    let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{CONFIG}"))?;
-    Some((cluster, address))
+    let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{CONFIG}"));
+    (cluster, address)
 }
 
 /// Starts three boards. Returns a client that is connected to `m0`, but uses the lines of `m1`.
-fn start_with_remote_client() -> Option<(Cluster, PigpioClient)> {
+fn start_with_remote_client() -> (Cluster, PigpioClient) {
     let local = free_address();
     let remote = free_address();
     // `m0` serves its own lines at `local`, and the lines of `m1` at `remote`.
     let config = format!("gpio = 'simulated'\npigpio = '{local},{remote}=m1'");
-    let mut cluster = start_cluster(3, &config)?;
+    let mut cluster = start_cluster(3, &config);
     // `start_cluster` configures only `m0`, but `m1` needs simulated lines too.
     restart_with_config(&mut cluster, 1, "gpio = 'simulated'");
-    Some((cluster, PigpioClient::connect(remote)))
+    (cluster, PigpioClient::connect(remote))
 }
 
 /// Returns a line's bit in a set of levels.
@@ -72,7 +71,7 @@ fn bit(line: u32) -> u32 {
 #[test]
 fn reports_level_changes_and_watchdog_timeouts() {
     const WATCHDOG_FLAG: u16 = 1 << 5;
-    let Some((cluster, address)) = start_board() else { return };
+    let (cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
     let mut reports = PigpioClient::connect(address);
     let handle = reports.open_reports();
@@ -96,7 +95,7 @@ fn reports_level_changes_and_watchdog_timeouts() {
 /// Otherwise, a web page could make a browser switch lines.
 #[test]
 fn closes_a_connection_that_sends_http() {
-    let Some((_cluster, address)) = start_board() else { return };
+    let (_cluster, address) = start_board();
     let mut stream = PigpioClient::connect(address).stream;
 
     stream.write_all(b"POST / HTTP/1.1\r\n").unwrap();
@@ -109,7 +108,7 @@ fn closes_a_connection_that_sends_http() {
 /// previous report. This test does the same.
 #[test]
 fn a_client_sees_the_first_edge_after_setting_a_pull() {
-    let Some((_cluster, address)) = start_board() else { return };
+    let (_cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
     let mut reports = PigpioClient::connect(address);
     let input_level = |levels: u32| if levels & bit(CABLE_IN) == 0 { LOW } else { HIGH };
@@ -141,7 +140,7 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
 
 #[test]
 fn pwm_and_servo_settings_can_be_read_back() {
-    let Some((cluster, address)) = start_board() else { return };
+    let (cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
     // A line has a duty cycle or a servo pulse only if that was the last thing set, never both.
     assert_eq!(client.get(GetDutyCycle, UNUSED_LINE), NOT_PWM_GPIO);
@@ -188,7 +187,7 @@ fn pwm_and_servo_settings_can_be_read_back() {
 /// for an output. So the line must look like an input, but only to that client.
 #[test]
 fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
-    let Some((cluster, address)) = start_board() else { return };
+    let (cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
     let mut other_client = PigpioClient::connect(address);
     client.ok(SetMode, LAMP, OUTPUT);
@@ -213,7 +212,7 @@ fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
 #[test]
 fn a_client_reads_its_own_writes_to_another_board() {
     const LED: u32 = 5;
-    let Some((cluster, mut client)) = start_with_remote_client() else { return };
+    let (cluster, mut client) = start_with_remote_client();
     client.retry_write(LED, HIGH);
     wait_for_state(&cluster, "m1/GPIO5", "on");
 
@@ -233,7 +232,7 @@ fn a_client_reads_its_own_writes_to_another_board() {
 fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     const LED: u32 = 5;
     const BUTTON: u32 = 7;
-    let Some((mut cluster, mut client)) = start_with_remote_client() else { return };
+    let (mut cluster, mut client) = start_with_remote_client();
     client.retry_write(LED, HIGH);
     wait_for_state(&cluster, "m1/GPIO5", "on");
     assert_eq!(client.call(SetMode, 31, INPUT), BAD_GPIO, "the board has only 28 lines");

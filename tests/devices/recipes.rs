@@ -34,8 +34,8 @@ fn code_blocks(heading: &str, language: &str) -> Vec<&'static str> {
     blocks
 }
 
-/// Starts the board `name` with a recipe's config. Returns `None` if the test must be skipped.
-fn start_board(heading: &str, name: &str, time_of_day: i64) -> Option<DeviceServer> {
+/// Starts the board `name` with a recipe's config.
+fn start_board(heading: &str, name: &str, time_of_day: i64) -> DeviceServer {
     DeviceServer::start(name, code_blocks(heading, "toml")[0], time_of_day)
 }
 
@@ -53,7 +53,7 @@ fn run_commands(board: &DeviceServer, heading: &str) -> String {
 fn dusk_lamp_is_on_only_in_the_evening() {
     // The lamp is on from shortly before sunset, which is at about 18:00, until 23:00.
     for (hour, state, next_change) in [(21, "on", "T23:00:00"), (12, "off", "T17:")] {
-        let Some(board) = start_board("Dusk lamp", "porch", hour * HOUR) else { return };
+        let board = start_board("Dusk lamp", "porch", hour * HOUR);
         run_commands(&board, "Dusk lamp");
         board.wait_for_output("gpio automations", &format!("  {state} until "));
         // The list shows the next change as a timestamp, in which `T` precedes the time of day.
@@ -64,7 +64,7 @@ fn dusk_lamp_is_on_only_in_the_evening() {
 
 #[test]
 fn thermostat_heats_when_it_is_cold_and_the_window_is_closed() {
-    let Some(board) = start_board("Thermostat", "office", MIDNIGHT) else { return };
+    let board = start_board("Thermostat", "office", MIDNIGHT);
     run_commands(&board, "Thermostat");
 
     // The heater runs from below 20 degrees until 21. A broken thermometer reads -127, which is
@@ -84,9 +84,7 @@ fn thermostat_heats_when_it_is_cold_and_the_window_is_closed() {
 #[test]
 fn motion_light_reacts_only_after_dark() {
     for (hour, state) in [(22, "on"), (12, "off")] {
-        let Some(board) = start_board("Motion light after dark", "yard", hour * HOUR) else {
-            return;
-        };
+        let board = start_board("Motion light after dark", "yard", hour * HOUR);
         run_commands(&board, "Motion light after dark");
         // Wait until the board has loaded the rule, or it would miss the motion.
         board.wait_for_output("gpio get yard/lamp -w json", r#""wants":"off""#);
@@ -103,7 +101,7 @@ fn motion_light_reacts_only_after_dark() {
 /// The recipe switches holiday mode on. In that mode, the lamp is on from 19:00 to 22:30.
 #[test]
 fn a_button_ends_holiday_mode() {
-    let Some(board) = start_board("Holiday mode", "hall", 20 * HOUR) else { return };
+    let board = start_board("Holiday mode", "hall", 20 * HOUR);
     run_commands(&board, "Holiday mode");
     board.wait_for_state("hall/lamp", "on");
 
@@ -116,7 +114,7 @@ fn a_button_ends_holiday_mode() {
 #[test]
 fn thermostat_has_a_lower_target_at_night() {
     for (hour, state_at_18_degrees) in [(12, "on"), (2, "off")] {
-        let Some(board) = start_board("Thermostat", "office", hour * HOUR) else { return };
+        let board = start_board("Thermostat", "office", hour * HOUR);
         run_commands(&board, "Thermostat");
         run_commands(&board, "Day and night temperatures");
 
@@ -130,7 +128,7 @@ fn thermostat_has_a_lower_target_at_night() {
 
 #[test]
 fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
-    let Some(board) = start_board("Shared boiler", "house", MIDNIGHT) else { return };
+    let board = start_board("Shared boiler", "house", MIDNIGHT);
     run_commands(&board, "Shared boiler");
 
     // The boiler runs while any room is cold, unless the floor is too warm. The floor's limit stops
@@ -154,7 +152,7 @@ fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
 /// The float switch `high` runs the pump, and the limit needs the lower switch `wet`.
 #[test]
 fn sump_pump_does_not_run_dry() {
-    let Some(board) = start_board("Sump pump", "cellar", MIDNIGHT) else { return };
+    let board = start_board("Sump pump", "cellar", MIDNIGHT);
     run_commands(&board, "Sump pump");
 
     board.set_input("cellar/wet", "on");
@@ -170,7 +168,7 @@ fn sump_pump_does_not_run_dry() {
 fn sump_pump_runs_again_after_its_rest() {
     // Shorten the pump's longest run and its rest.
     let config = code_blocks("Sump pump", "toml")[0].replace("10m", "3s").replace("5m", "3s");
-    let Some(board) = DeviceServer::start("cellar", &config, MIDNIGHT) else { return };
+    let board = DeviceServer::start("cellar", &config, MIDNIGHT);
     run_commands(&board, "Sump pump");
 
     board.set_input("cellar/wet", "on");
@@ -186,7 +184,7 @@ fn sump_pump_runs_again_after_its_rest() {
 #[test]
 fn master_valve_is_open_while_any_zone_is() {
     const HEADING: &str = "Irrigation zones with a master valve";
-    let Some(mut board) = start_board(HEADING, "garden", 6 * HOUR + 1) else { return };
+    let mut board = start_board(HEADING, "garden", 6 * HOUR + 1);
     run_commands(&board, HEADING);
     board.wait_for_state("garden/master", "on");
 
@@ -206,7 +204,7 @@ fn master_valve_is_open_while_any_zone_is() {
 /// The valve is scheduled from 06:00 to 06:20, and it is 06:01.
 #[test]
 fn irrigation_stops_for_rain_and_accepts_timed_commands() {
-    let Some(board) = start_board("Irrigation", "garden", 6 * HOUR + 1) else { return };
+    let board = start_board("Irrigation", "garden", 6 * HOUR + 1);
     run_commands(&board, "Irrigation");
     board.wait_for_state("garden/valve", "on");
 
@@ -225,7 +223,7 @@ fn irrigation_stops_for_rain_and_accepts_timed_commands() {
 
 #[test]
 fn garage_door_opens_by_button_and_has_a_reminder_at_night() {
-    let Some(board) = start_board("Garage door", "garage", 2 * HOUR) else { return };
+    let board = start_board("Garage door", "garage", 2 * HOUR);
     run_commands(&board, "Garage door");
 
     // Holding the button (a long press) pulses the opener, which is two changes: on and off.
@@ -241,7 +239,7 @@ fn garage_door_opens_by_button_and_has_a_reminder_at_night() {
 
 #[test]
 fn water_meter_keeps_its_count_across_a_restart() {
-    let Some(mut board) = start_board("Water meter", "cellar", MIDNIGHT) else { return };
+    let mut board = start_board("Water meter", "cellar", MIDNIGHT);
     assert_eq!(run_commands(&board, "Water meter"), "412.35 m³\n");
 
     // The recipe's count starts at 412.35 m³, and each pulse is one liter.
@@ -260,7 +258,7 @@ fn freezer_alarm_runs_when_it_is_warm_or_the_sensor_fails() {
     let config = code_blocks("Freezer alarm", "toml")[0]
         .replace("/usr/local/bin/freezer-alarm", program.to_str().unwrap());
 
-    let Some(board) = DeviceServer::start("pantry", &config, MIDNIGHT) else { return };
+    let board = DeviceServer::start("pantry", &config, MIDNIGHT);
     board.set_temperature("-18");
     board.wait_for_state("pantry/freezer", "-18");
     run_commands(&board, "Freezer alarm");

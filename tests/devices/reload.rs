@@ -21,7 +21,7 @@ const SIMULATED: &str = "gpio = 'simulated:GPIO5=GPIO6'\n";
 
 #[test]
 fn reloads_neither_drive_an_unchanged_output_nor_restart_its_timer() {
-    let Some(board) = ReloadFixture::start(PUMP) else { return };
+    let board = ReloadFixture::start(PUMP);
     board.wait_for_state("pump", "off");
     board.cli.ok("gpio set m0/pump on --for 1h");
 
@@ -44,7 +44,7 @@ fn reloads_neither_drive_an_unchanged_output_nor_restart_its_timer() {
 #[test]
 fn a_longer_interlock_pause_does_not_interrupt_the_running_output() {
     let config = format!("{PUMP}interlock = 'power'\n{LAMP}interlock = 'power'\n");
-    let Some(board) = ReloadFixture::start(&config) else { return };
+    let board = ReloadFixture::start(&config);
     board.switch_on("pump");
 
     let fan = LAMP.replace("lamp", "fan") + "interlock = 'power'\ninterlock-pause = '30s'\n";
@@ -56,7 +56,7 @@ fn a_longer_interlock_pause_does_not_interrupt_the_running_output() {
 
 #[test]
 fn a_redefined_output_is_switched_off_by_its_old_program() {
-    let Some(board) = ReloadFixture::start(PUMP) else { return };
+    let board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
 
     board.reload(&PUMP.replace("relay pump", "relay other"));
@@ -67,7 +67,7 @@ fn a_redefined_output_is_switched_off_by_its_old_program() {
 
 #[test]
 fn a_slow_program_finishes_before_its_output_is_removed() {
-    let Some(board) = ReloadFixture::start(&format!("{PUMP}{LAMP}")) else { return };
+    let board = ReloadFixture::start(&format!("{PUMP}{LAMP}"));
     board.wait_for_state("pump", "off");
     board.switch_on("lamp");
     board.block_relay("pump");
@@ -89,7 +89,7 @@ fn a_slow_program_finishes_before_its_output_is_removed() {
 
 #[test]
 fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
-    let Some(board) = ReloadFixture::start(PUMP) else { return };
+    let board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
     board.break_relay("pump");
 
@@ -107,7 +107,7 @@ fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
 
 #[test]
 fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
-    let Some(board) = ReloadFixture::start(&PUMP.replace("relay", "rely")) else { return };
+    let board = ReloadFixture::start(&PUMP.replace("relay", "rely"));
     wait::until("a command fails with the path of the missing program", || {
         board.cli.run("gpio set m0/pump on").stderr.contains("/rely")
     });
@@ -120,7 +120,7 @@ fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
 #[test]
 fn lines_can_change_their_direction_and_polarity() {
     let config = [SIMULATED, &input_config("b", 6), &output_config("a", 5)].concat();
-    let Some(board) = ReloadFixture::start(&config) else { return };
+    let board = ReloadFixture::start(&config);
     board.wait_for_state("b", "off");
 
     // An active-low output that is off drives the cable high.
@@ -146,7 +146,7 @@ fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
         ]
         .concat()
     };
-    let Some(board) = ReloadFixture::start(&config(10, 11)) else { return };
+    let board = ReloadFixture::start(&config(10, 11));
     board.wait_for_state("door", "off");
     board.cli.ok("gpio limit m0/a --while 'm0/door on'");
 
@@ -163,7 +163,7 @@ fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
 #[test]
 fn a_limit_follows_two_renames_without_a_quorum() {
     let config = |name| [SIMULATED, &output_config(name, 10), &input_config("door", 7)].concat();
-    let Some(mut board) = ReloadFixture::start_cluster(2, &config("first")) else { return };
+    let mut board = ReloadFixture::start_cluster(2, &config("first"));
     board.wait_for_state("door", "off");
     board.cli.ok("gpio limit m0/first --while 'm0/door on'");
     // One of two voters is not a quorum. The board must enforce the limit under each new name
@@ -184,7 +184,7 @@ fn a_limit_follows_two_renames_without_a_quorum() {
 #[test]
 fn removing_the_sensor_of_a_limit_switches_its_output_off() {
     let config = format!("{PUMP}[devices.tank]\nsensor-command = '/bin/echo 50'\n");
-    let Some(board) = ReloadFixture::start(&config) else { return };
+    let board = ReloadFixture::start(&config);
     board.wait_for_state("tank", "50");
     board.cli.ok("gpio limit m0/pump --while 'm0/tank above 20 until 10'");
     board.switch_on("pump");
@@ -199,7 +199,7 @@ fn removing_the_sensor_of_a_limit_switches_its_output_off() {
 fn a_late_read_of_a_redefined_sensor_is_discarded() {
     let sensor =
         |command| format!("[devices.tank]\nsensor-command = '{command}'\ninterval = '1h'\n");
-    let Some(board) = ReloadFixture::start("") else { return };
+    let board = ReloadFixture::start("");
 
     // The first sensor program blocks, then records its process ID and prints 1.
     let script = "#!/bin/sh\n\"$(dirname \"$0\")/relay\" tank $$\necho 1\n";
@@ -225,7 +225,7 @@ fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
     const TAKEN_LINE: u32 = 11;
     let address = free_address();
     let config = format!("{SIMULATED}pigpio = '{address}'\n");
-    let Some(board) = ReloadFixture::start(&config) else { return };
+    let board = ReloadFixture::start(&config);
     let mut client = PigpioClient::connect(address);
     client.ok(Command::Write, KEPT_LINE, HIGH);
     client.ok(Command::Write, TAKEN_LINE, HIGH);
@@ -241,7 +241,7 @@ fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
 /// The command was written before the output existed, so it must not apply to the new output.
 #[test]
 fn an_old_command_does_not_switch_on_the_first_output_of_a_board() {
-    let Some(board) = ReloadFixture::start("") else { return };
+    let board = ReloadFixture::start("");
     board.cluster.put(0, "devices/m0/pump/set", "on");
 
     board.reload(PUMP);

@@ -1,7 +1,6 @@
 //! Tests the line in which `solder status` counts the cluster's devices by their health.
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use super::fixture::{output_config, restart_with_config, wait_for_state};
 
@@ -16,9 +15,7 @@ fn wait_for_totals(cluster: &Cluster, expected: &str) {
 
 #[test]
 fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(4);
     let config = format!("gpio = 'simulated'\n{}", output_config("lamp", 17));
     for member in [1, 2] {

@@ -8,8 +8,8 @@
 use std::fs;
 
 use serde_json::json;
-use test_support::program::{skip_on_etcd, write_script};
-use test_support::{Cluster, assert_contains, assert_fields, golden, wait};
+use test_support::program::write_script;
+use test_support::{Cluster, assert_contains, assert_fields, golden, require, wait};
 
 use super::fixture::{
     install_recording_relay, read_lines, recorded_levels, restart_with_config, run_fail_safe,
@@ -33,10 +33,8 @@ pulse = '50ms'
 run-at-startup = false
 ";
 
-fn start_cluster() -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+fn start_cluster() -> Cluster {
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     install_recording_relay(cluster.server(0));
     restart_with_config(&mut cluster, 0, CONFIG);
@@ -46,7 +44,7 @@ fn start_cluster() -> Option<Cluster> {
 
     // m1 also receives commands, and looks up their devices in its own store.
     cluster.wait_until_serving(1);
-    Some(cluster)
+    cluster
 }
 
 /// Returns the levels that an output was set to, separated by spaces.
@@ -88,7 +86,7 @@ fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
 
 #[test]
 fn timed_commands_and_pulses_work_from_any_board() {
-    let Some(cluster) = start_cluster() else { return };
+    let cluster = start_cluster();
 
     // The recorded levels accumulate, so the second round adds "on off" to those of the first.
     for (member, pump_levels) in [(0, "off on off"), (1, "off on off on off")] {
@@ -125,7 +123,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
 
 #[test]
 fn a_clean_stop_switches_off_only_timed_outputs() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     switch_outputs_on(&cluster);
 
     // systemd also runs `fail-safe` after a clean stop. It must not switch anything a second time.
@@ -138,7 +136,7 @@ fn a_clean_stop_switches_off_only_timed_outputs() {
 
 #[test]
 fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
     switch_outputs_on(&cluster);
     // `fail-safe` learns of the pump's timer from a state file, so the server must have written
     // that file before the crash. The valve's maximum on time is in the config.
@@ -153,7 +151,7 @@ fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
 
 #[test]
 fn a_running_program_is_killed_with_the_server() {
-    let Some(mut cluster) = start_cluster() else { return };
+    let mut cluster = start_cluster();
 
     // The new relay script starts a child, records the child's process ID, and hangs.
     let dir = cluster.dir(0);

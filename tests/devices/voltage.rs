@@ -4,8 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use test_support::program::skip_on_etcd;
-use test_support::{Server, skip};
+use test_support::{Server, require};
 
 /// The Raspberry Pi's driver for its power supply.
 const SUPPLY_DRIVER: &str = "rpi_volt";
@@ -27,13 +26,11 @@ fn write_monitor(dir: &Path, driver: &str, voltage: Voltage) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn low_supply_voltage_is_a_warning() {
-    if skip_on_etcd()
-        || !skip::require_root("for bind mounts")
-        || !skip::require_programs(&["unshare", "mount"])
-    {
-        return;
-    }
+    require::solder();
+    require::root("for bind mounts");
+    require::programs(&["unshare", "mount"]);
     let server = Server::new();
     let sys_class = server.path("class");
     let supply_monitor = sys_class.join("hwmon/hwmon1");

@@ -8,8 +8,8 @@ use solder_http::{
 };
 use test_support::random;
 
-/// A normal run uses the first third of the seeds, and `THOROUGH=1` uses all of them. `SEED=N` or
-/// `SEEDS=A..B` selects other seeds.
+/// A normal run uses the first third of the seeds, and `--include-ignored` uses all of them.
+/// `SEED=N` or `SEEDS=A..B` selects other seeds.
 const SEEDS: std::ops::Range<u64> = 0..60_000;
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::cli::Output;
 use test_support::server::free_address;
 use test_support::{
-    Process, Server, assert_contains, failure, golden, program, random, repo_path, wait,
+    Process, Server, assert_contains, golden, program, random, repo_path, require, wait,
 };
 
 use super::files::{files_with_extension, read};
@@ -24,8 +24,8 @@ fn is_child() -> bool {
 /// Runs the current test in a child process, where it must fail. The test runner prints the output
 /// of a failed test to its standard output.
 fn run_failing_child() -> Output {
-    let mut command = program::command(env::current_exe().unwrap());
-    command.args(["--exact", &failure::test_name().unwrap()]).env(IS_CHILD, "1");
+    let mut command = program::current_test();
+    command.env(IS_CHILD, "1");
     // These variables would fix the child's seed, make it record wrong messages, or change where
     // its output goes.
     for name in ["SEED", "UPDATE_GOLDENFILES", "RUST_TEST_NOCAPTURE"] {
@@ -34,6 +34,7 @@ fn run_failing_child() -> Output {
 
     let output = Process::spawn(command).wait();
     assert!(!output.is_success(), "{output:?}");
+    assert_contains(&output.stdout, " 1 failed;");
     output
 }
 
@@ -84,10 +85,21 @@ fn failed_test_prints_its_server_log_and_repeat_command() {
     // It has the command that repeats the test.
     let seed = between(&report, "failing with seed <", ">");
     let test = "project::harness::failed_test_prints_its_server_log_and_repeat_command";
+    let switch = if random::is_thorough() { " --include-ignored" } else { "" };
     assert_contains(
         &report,
-        &format!("SEED={seed} cargo test --test integration -- --exact {test} "),
+        &format!("SEED={seed} cargo test --test integration -- --exact {test}{switch}\n"),
     );
+}
+
+#[test]
+fn missing_prerequisite_fails_the_test() {
+    let result = random::catch_panic(|| {
+        require::programs(&["sh", "no-such-program"]);
+        Ok(())
+    });
+
+    assert_contains(&result.unwrap_err(), "needs the program no-such-program");
 }
 
 /// Returns a message with empty and indented lines, whose directory and port differ in each call.

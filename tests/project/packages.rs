@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use tempfile::TempDir;
-use test_support::{Cli, assert_contains, repo_path};
+use test_support::{Cli, assert_contains, repo_path, require};
 
 use super::files::{all_files, read};
 
@@ -95,6 +95,7 @@ fn file_list_is_valid_and_includes_all_systemd_files() {
 /// Creates a repository with version 1.2.3 and one commit, and runs these Git commands in it.
 /// Returns what the function `version` of `packaging/build` prints there.
 fn package_version_after(git_commands: &[&str]) -> String {
+    require::programs(&["git"]);
     let repository = TempDir::new().unwrap();
     fs::write(repository.path().join("Cargo.toml"), "version = \"1.2.3\"\n").unwrap();
 
@@ -118,6 +119,7 @@ fn package_version_after(git_commands: &[&str]) -> String {
 /// GitHub creates lightweight tags for releases, and its checkout action turns annotated tags into
 /// lightweight tags. So both kinds must work. The suffix `-1` is the Debian revision.
 #[test]
+#[ignore = "needs git"]
 fn tagged_commit_has_the_plain_version() {
     assert_eq!(package_version_after(&["tag v1.2.3"]), "1.2.3-1\n");
     assert_eq!(package_version_after(&["tag -a -m release v1.2.3"]), "1.2.3-1\n");
@@ -125,6 +127,7 @@ fn tagged_commit_has_the_plain_version() {
 
 /// In Debian's order, `1.2.3~git` is before `1.2.3`, and `1.2.3+git` is after it.
 #[test]
+#[ignore = "needs git"]
 fn untagged_commit_sorts_before_or_after_the_release() {
     let commit = "commit --allow-empty -m second";
 

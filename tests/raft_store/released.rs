@@ -18,7 +18,7 @@ use solder_base::types::{
 };
 use solder_raft_store::store::{Lmdb, LmdbOptions, Options, RevRecord};
 use tempfile::TempDir;
-use test_support::{golden, repo_path, skip};
+use test_support::{golden, repo_path, require};
 
 use crate::store::commands::{
     clear_alarm, compact, delete, grant_lease, put, put_with_lease, raise_alarm,
@@ -29,10 +29,9 @@ const CLUSTER: ClusterId = ClusterId(0x50_1d);
 const LEASE: LeaseId = LeaseId(7);
 
 #[test]
+#[ignore = "needs 4 KiB pages"]
 fn reads_the_database_of_0_1_0() {
-    if !require_sample_layout() {
-        return;
-    }
+    require_sample_layout();
     if env::var_os("UPDATE_GOLDENFILES").is_some() && !sample_file(usize::BITS).exists() {
         create_sample();
     }
@@ -67,10 +66,9 @@ fn reads_the_database_of_0_1_0() {
 }
 
 #[test]
+#[ignore = "needs 4 KiB pages"]
 fn writes_to_and_compacts_the_database_of_0_1_0() {
-    if !require_sample_layout() {
-        return;
-    }
+    require_sample_layout();
     let dir = copy_sample(usize::BITS);
     let mut fixture = open(dir.path());
 
@@ -168,13 +166,11 @@ fn copy_sample(word_bits: u32) -> TempDir {
     dir
 }
 
-/// Returns whether this machine has the samples' page size and byte order. If not, skips the test.
-fn require_sample_layout() -> bool {
-    let is_compatible = rustix::param::page_size() == 4096 && cfg!(target_endian = "little");
-    if !is_compatible {
-        skip::unsupported("the sample database needs 4 KiB pages and little-endian numbers");
+/// Requires that this machine has the samples' page size and byte order.
+fn require_sample_layout() {
+    if rustix::param::page_size() != 4096 || cfg!(target_endian = "big") {
+        require::missing_kernel_feature("4 KiB pages and little-endian numbers");
     }
-    is_compatible
 }
 
 fn lmdb_options() -> LmdbOptions {

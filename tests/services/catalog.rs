@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::cluster::Cluster;
 use test_support::http::{Connection, Response};
-use test_support::program::skip_on_etcd;
+use test_support::require;
 use test_support::server::Server;
 use test_support::wait::until;
 
@@ -42,9 +42,7 @@ fn index_of_web(server: &Server) -> i64 {
 
 #[test]
 fn lookup_index_follows_the_last_write_and_survives_a_restart() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = Server::new().started();
     let mut client = server.client();
     assert_eq!(get(&server, "/services"), json!({}));
@@ -71,9 +69,7 @@ fn lookup_index_follows_the_last_write_and_survives_a_restart() {
 
 #[test]
 fn a_client_that_watches_all_keys_does_not_see_drains() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().args(["--name=hall"]).started();
     let all_keys = json!({"key": b64(b"\0"), "range_end": b64(b"\0")});
     let mut watch = open_watch(server.address(), &all_keys);
@@ -89,9 +85,7 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
 
 #[test]
 fn the_instances_and_drains_of_a_removed_board_disappear() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::named(&["hall", "attic"]);
     cluster.flags.push("--no-mdns".to_owned());
     let cluster = cluster.bootstrap();
@@ -117,9 +111,7 @@ fn the_instances_and_drains_of_a_removed_board_disappear() {
 
 #[test]
 fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     let mut client = server.client();
     let first_index = index_of_web(&server);

@@ -3,8 +3,7 @@
 
 use std::net::TcpListener;
 
-use test_support::program::skip_on_etcd;
-use test_support::{Server, wait};
+use test_support::{Server, require, wait};
 
 /// Logged at debug level for each rebuild of the service keys.
 const REBUILD_LOG: &str = "rebuilding the keys";
@@ -17,9 +16,7 @@ fn accept_checks(listener: &TcpListener) -> usize {
 #[test]
 fn health_checks_with_unchanged_results_rebuild_no_keys() {
     const SERVICES: usize = 50;
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -10,9 +10,8 @@ use serde_json::{Value, json};
 use solder_base::input::percent_encode;
 use test_support::client::{b64, prefix_end};
 use test_support::http::{Connection, Response};
-use test_support::program::skip_on_etcd;
 use test_support::wait::{TIMEOUT, until};
-use test_support::{Cluster, Server, golden};
+use test_support::{Cluster, Server, golden, require};
 
 const REGISTER: &str = "/v1/agent/service/register";
 
@@ -61,9 +60,7 @@ fn start_blocking_query(server: &Server, path: &str) -> (Connection, u64) {
 
 #[test]
 fn a_registered_service_is_checked_and_survives_a_restart() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = Server::new().started();
 
     // Register a service with a TCP check. No other test listens at this address, so the port stays
@@ -89,9 +86,7 @@ fn a_registered_service_is_checked_and_survives_a_restart() {
 
 #[test]
 fn a_blocking_query_wakes_only_when_its_result_changes() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     put(&server, REGISTER, r#"{"Name": "job", "Check": {"TTL": "1h"}}"#);
     until("the check is published", || get(&server, "/v1/health/checks/job")[0]["Type"] == "ttl");
@@ -117,9 +112,7 @@ fn a_blocking_query_wakes_only_when_its_result_changes() {
 
 #[test]
 fn removing_the_last_instance_raises_the_index() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     put(&server, "/kv/services/web/nas", "127.0.0.1:80");
     let (mut waiter, first_index) = start_blocking_query(&server, "/v1/catalog/service/web");
@@ -134,9 +127,7 @@ fn removing_the_last_instance_raises_the_index() {
 /// After a restore, a client may send an index that is newer than the store. It must not block.
 #[test]
 fn an_index_from_before_a_restore_does_not_hide_the_result() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     // A blocked query would wait for ten minutes, and exceed the timeout of the connection.
@@ -145,9 +136,7 @@ fn an_index_from_before_a_restore_does_not_hide_the_result() {
 
 #[test]
 fn a_large_result_is_sent_in_small_chunks() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     for number in 0..50 {
         put(&server, &format!("/kv/services/web/nas-{number}"), "127.0.0.1:80");
@@ -164,9 +153,7 @@ fn a_large_result_is_sent_in_small_chunks() {
 
 #[test]
 fn an_offline_board_stays_listed_with_a_critical_check() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     put(cluster.server(2), REGISTER, r#"{"Name": "web", "Tags": ["v2"]}"#);
     wait_for_count(cluster.server(0), "/v1/health/service/web?passing", 1);
@@ -195,9 +182,7 @@ fn an_offline_board_stays_listed_with_a_critical_check() {
 
 #[test]
 fn a_user_reaches_only_the_services_that_its_role_covers() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     put(&server, REGISTER, r#"{"Name": "db", "ID": "db-1", "Check": {"TTL": "1h"}}"#);
     let header = format!("X-Consul-Token: {}", log_in_for_prefix(&server, b"services/web/"));
@@ -249,9 +234,7 @@ fn log_in_for_prefix(server: &Server, prefix: &[u8]) -> String {
 
 #[test]
 fn unsupported_calls_are_not_implemented() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     for path in ["kv/a", "session/list", "acl/tokens", "health/connect/web", "catalog/register"] {
@@ -262,9 +245,7 @@ fn unsupported_calls_are_not_implemented() {
 
 #[test]
 fn rejects_invalid_and_unsupported_registrations() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     // A script check, a gRPC check, an HTTP check without a URL, an invalid duration, a service
@@ -286,9 +267,7 @@ fn rejects_invalid_and_unsupported_registrations() {
 
 #[test]
 fn an_invalid_filter_is_an_error_even_if_the_result_is_empty() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     for (mistake, filter) in [

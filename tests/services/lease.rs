@@ -6,8 +6,7 @@
 
 use serde_json::json;
 use test_support::client::b64;
-use test_support::program::skip_on_etcd;
-use test_support::{Server, wait};
+use test_support::{Server, require, wait};
 
 /// Returns the TTL of the lease that the instance of `web` is attached to.
 fn granted_ttl_s(server: &Server) -> Option<u64> {
@@ -21,9 +20,7 @@ fn granted_ttl_s(server: &Server) -> Option<u64> {
 
 #[test]
 fn lease_ttl_follows_the_election_timeout() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = Server::new().args("--no-mdns --name=hall");
     server.use_real_time();
     server.start();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use test_support::http::{Connection, Response, shut_down};
-use test_support::program::skip_on_etcd;
+use test_support::require;
 use test_support::server::Server;
 use test_support::wait::{TIMEOUT, until};
 
@@ -80,9 +80,7 @@ fn assert_memory_is_bounded(server: &Server, idle_bytes: u64) {
 
 #[test]
 fn many_instances_and_blocking_queries_need_little_memory_and_no_writes() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     // The long election timeout gives a lease that does not expire on a busy machine.
     let flags = ["--no-mdns", "--name=hall", "--heartbeat-interval=500", "--election-timeout=5000"];
     let mut server = Server::new().args(flags);
@@ -112,9 +110,7 @@ fn many_instances_and_blocking_queries_need_little_memory_and_no_writes() {
 
 #[test]
 fn continuous_pipelining_does_not_block_other_clients() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
     let socket = TcpStream::connect(server.address()).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();

@@ -1,15 +1,12 @@
 //! `GET /singletons`, which lists the systemd units that run on only one board at a time.
 
 use serde_json::Value;
-use test_support::Server;
 use test_support::http::Connection;
-use test_support::program::skip_on_etcd;
+use test_support::{Server, require};
 
 #[test]
 fn a_singleton_is_listed_before_its_board_has_published_its_name() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     // A new board publishes its name at its first Raft tick, which these flags delay.
     let server = Server::new()
         .args("--name=hall --heartbeat-interval=5000 --election-timeout=50000")

@@ -16,8 +16,8 @@
 //! A `Config` sets a run's cluster size, workload and faults. `simulator::run` returns an error if
 //! a guarantee was broken, and otherwise counts of what happened. The lower bounds on those counts
 //! only detect a simulator that has stopped reaching a situation. They are not limits of Solder.
-//! Without `THOROUGH=1`, `random::seed_range` and `random::seeds` use only the first third of their
-//! range.
+//! Without `--include-ignored`, `random::seed_range` and `random::seeds` use only the first third
+//! of their range.
 
 mod checker_tests;
 mod simulator;
@@ -122,7 +122,7 @@ fn finds_every_deliberate_bug() {
     let mut missed = Vec::new();
     thread::scope(|scope| {
         let mut searches = Vec::new();
-        for bug in bugs::STORE_BUGS.into_iter().filter(|&bug| bugs::is_selected(bug)) {
+        for bug in bugs::select(&bugs::STORE_BUGS, |bug| bug) {
             searches.push((bug, scope.spawn(move || search_for_bug(bug))));
         }
         for (bug, search) in searches {
@@ -139,7 +139,7 @@ fn finds_every_deliberate_bug() {
 /// A rollback is a fault that replaces a node's storage with the older backup.
 /// `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
-#[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
+#[ignore = "slow"]
 fn random_configs_find_a_rare_bug() {
     let seeds = random::seed_range(0..1000);
     let finds_bug = |seed| {

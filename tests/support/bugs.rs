@@ -7,9 +7,6 @@ use std::env;
 
 use solder_base::types::Bug;
 
-/// The source of `enum Bug`, which is the only list of all bugs.
-const BUG_ENUM_SOURCE: &str = include_str!("../../src/base/types/bugs.rs");
-
 /// The bugs that the cluster simulator in `tests/simulation` must find.
 pub const STORE_BUGS: [Bug; 17] = [
     Bug::VoteNotSynced,
@@ -31,15 +28,18 @@ pub const STORE_BUGS: [Bug; 17] = [
     Bug::CommitUnmatched,
 ];
 
-/// Returns whether `BUG` is unset or names this bug.
+/// Returns the cases for the bug that `BUG` names, or all cases if `BUG` is unset.
 ///
-/// Panics if `BUG` is misspelled, because a test would otherwise pass without looking for any bug.
-/// Another simulator's bug is valid, so that one command can run several test programs.
-pub fn is_selected(bug: Bug) -> bool {
-    let Ok(name) = env::var("BUG") else { return true };
-
-    let variant = format!("{name},");
-    let exists = BUG_ENUM_SOURCE.lines().any(|line| line.trim() == variant);
-    assert!(exists, "BUG={name} is not a deliberate bug. See src/base/types/bugs.rs");
-    name == format!("{bug:?}")
+/// Panics if no case is left, because the test would otherwise pass without looking for any bug.
+#[track_caller]
+pub fn select<T: Copy>(cases: &[T], bug_of: impl Fn(T) -> Bug) -> Vec<T> {
+    let mut selected = cases.to_vec();
+    if let Ok(name) = env::var("BUG") {
+        selected.retain(|&case| name == format!("{:?}", bug_of(case)));
+        assert!(
+            !selected.is_empty(),
+            "this test does not look for BUG={name}. Check the spelling, or select another test"
+        );
+    }
+    selected
 }

@@ -5,23 +5,14 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::{env, fs, io, panic, thread};
 
-use crate::program;
+use crate::{program, random};
 
 /// Enough to show what led to a failure. The whole log is saved in a file.
 const LOG_TAIL_LINES: usize = 50;
 
 /// The variables that change what a test does.
-const TEST_VARIABLES: [&str; 9] = [
-    "BUG",
-    "ETCD",
-    "LEARNERS",
-    "ROUNDS",
-    "SOLDER_RUNNER",
-    "SOLDER_UNDER_TEST",
-    "STEPS",
-    "THOROUGH",
-    "TRACE",
-];
+const TEST_VARIABLES: [&str; 8] =
+    ["BUG", "ETCD", "LEARNERS", "ROUNDS", "SOLDER_RUNNER", "SOLDER_UNDER_TEST", "STEPS", "TRACE"];
 
 thread_local! {
     /// The seed that this thread's test is using.
@@ -66,7 +57,10 @@ pub fn repeat_command(seed: Option<u64>) -> String {
 
     words.push("cargo test".to_owned());
     words.push(target_flag());
-    words.push(format!("-- --exact {} --include-ignored", test_name().unwrap_or_default()));
+    words.push(format!("-- --exact {}", test_name().unwrap_or_default()));
+    if random::is_thorough() {
+        words.push("--include-ignored".to_owned());
+    }
     words.join(" ")
 }
 

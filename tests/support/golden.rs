@@ -70,7 +70,8 @@ fn compare_file(path: &Path, actual: &str, advice: &str) {
     assert!(expected == actual, "{} differs:\n{}{advice}", path.display(), diff(&expected, actual));
 }
 
-fn should_update() -> bool {
+/// Returns whether `UPDATE_GOLDENFILES=1` is set.
+pub fn should_update() -> bool {
     env::var("UPDATE_GOLDENFILES").as_deref() == Ok("1")
 }
 

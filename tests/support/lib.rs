@@ -24,7 +24,7 @@
 //! | Check the wording of a message | [`golden`] |
 //! | Choose the seeds and the length of a random test | [`random`] |
 //! | Check a recorded run | [`checkers`] |
-//! | Skip a test that cannot run here | [`skip`] |
+//! | Check a prerequisite, such as root | [`require`] |
 //! | Create TLS certificates | `certificates`, `tls_setup` |
 //! | Run an async test | `runtime` |
 //! | Find the path of a program to run | `program` |
@@ -36,7 +36,8 @@
 //! A failed test prints the logs of its servers, and the command that repeats it (`failure`).
 //!
 //! `SOLDER_UNDER_TEST=/usr/bin/etcd` starts etcd instead of Solder. That checks the tests
-//! themselves: a test of etcd's API that fails against etcd expects the wrong behaviour.
+//! themselves: a test of etcd's API that fails against etcd expects the wrong behaviour. Select
+//! such tests by name, because the tests of Solder's own features fail against etcd.
 
 pub mod bugs;
 pub mod certificates;
@@ -55,12 +56,12 @@ pub mod process;
 pub mod program;
 pub mod prometheus;
 pub mod random;
+pub mod require;
 pub mod runtime;
 pub mod server;
 pub mod service;
 mod setup;
 pub mod sim_disk;
-pub mod skip;
 pub mod stop_flag;
 pub mod tls_setup;
 pub mod usage;
@@ -68,6 +69,7 @@ pub mod wait;
 pub mod wal;
 pub mod watch;
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub use cli::Cli;
@@ -98,4 +100,10 @@ pub fn assert_fields(actual: &Value, expected: &Value) {
     for (name, value) in expected.as_object().expect("an object") {
         assert_eq!(actual.get(name), Some(value), "{name} in {actual}");
     }
+}
+
+/// Prints a line even if the test passes.
+pub fn print_uncaptured(line: &str) {
+    // One write, so that lines of different tests do not mix.
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }

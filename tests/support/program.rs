@@ -7,7 +7,7 @@ use std::{env, thread};
 
 use rustix::process::Signal;
 
-use crate::skip;
+use crate::random;
 
 /// Returns the directory of Cargo's current profile, such as `target/debug`.
 pub(crate) fn build_dir() -> PathBuf {
@@ -31,12 +31,10 @@ pub fn is_etcd() -> bool {
     is_etcd_binary(&server_binary())
 }
 
-/// Returns whether the server under test is etcd, and reports the test as skipped if so.
-pub fn skip_on_etcd() -> bool {
-    if is_etcd() {
-        skip::unsupported("this test is for Solder only");
-    }
-    is_etcd()
+/// Returns whether measurements run at full length. Benchmarks select an optimized server with
+/// `SOLDER_UNDER_TEST`. Otherwise the figures mean little, and a short run checks the scenario.
+pub fn is_benchmark() -> bool {
+    env::var_os("SOLDER_UNDER_TEST").is_some()
 }
 
 pub(crate) fn is_etcd_binary(binary: &Path) -> bool {
@@ -107,13 +105,28 @@ pub fn in_own_process() -> bool {
         return true;
     }
 
+    assert_test_passes(current_test().env(MARKER, "1"));
+    false
+}
+
+/// Returns a command that runs only the calling test, in a new process.
+pub fn current_test() -> Command {
     let mut test = command(env::current_exe().expect("the path of this program"));
     test.args(["--exact", thread::current().name().expect("the name of the test")]);
-    let output = test.env(MARKER, "1").output().expect("this program starts");
+    // The calling test may be an ignored test, and the child must use as many seeds as its parent.
+    if random::is_thorough() {
+        test.arg("--include-ignored");
+    }
+    test
+}
+
+/// Runs a command from [`current_test`], and asserts that exactly one test ran and passed.
+#[track_caller]
+pub fn assert_test_passes(test: &mut Command) {
+    let output = test.output().expect("this program starts");
 
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
-    // The runner also succeeds if the name matches no test, so check that one test ran.
+    // The runner also succeeds if the test is ignored, or if the name matches no test.
     assert!(output.status.success() && stdout.contains(" 1 passed;"), "{stdout}{stderr}");
-    false
 }

@@ -5,7 +5,8 @@
 //! | `SEED=17` | Runs only this seed |
 //! | `SEEDS=0..5000` | Runs these seeds |
 //! | `ROUNDS=50` | Sets the length of a test with real servers |
-//! | `THOROUGH=1` | Runs about three times as many seeds and rounds. CI sets it |
+//!
+//! A [thorough](is_thorough) run uses about three times as many seeds and rounds.
 
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
@@ -25,11 +26,12 @@ pub fn env_number<T: FromStr>(name: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
+/// Returns whether this run includes the ignored tests, as `cargo test -- --include-ignored` does.
 pub fn is_thorough() -> bool {
-    env::var_os("THOROUGH").is_some()
+    env::args_os().any(|arg| arg == "--include-ignored" || arg == "--ignored")
 }
 
-/// Returns `ROUNDS` if it is set. Otherwise, `THOROUGH=1` selects the second number.
+/// Returns `ROUNDS` if it is set. Otherwise, a thorough run uses the second number.
 pub fn rounds(plain: u64, thorough: u64) -> u64 {
     env_number("ROUNDS").unwrap_or(if is_thorough() { thorough } else { plain })
 }
@@ -42,7 +44,7 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// Returns the seeds that the environment selects. `thorough` is the range for `THOROUGH=1`. By
+/// Returns the seeds that the environment selects. `thorough` is the range for a thorough run. By
 /// default, only its first third is used.
 pub fn seed_range(thorough: Range<u64>) -> Range<u64> {
     if let Some(seed) = env_number::<u64>("SEED") {

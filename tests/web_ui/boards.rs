@@ -10,8 +10,9 @@ use super::browser::{Browser, Key, PHONE, element, elements};
 use super::fixtures::post;
 
 #[test]
+#[ignore = "needs chromium"]
 fn board_shows_its_address_and_version() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().args("--name=kitchen").started();
     let members = post(&server, "/v3/cluster/member/list", &json!({}));
     let peer_url = members["members"][0]["peerURLs"][0].as_str().unwrap();
@@ -53,8 +54,9 @@ fn wait_for_offline_advice(browser: &mut Browser, container: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn twenty_boards_fit_on_a_laptop_with_offline_boards_first() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let mut cluster = start_twenty_boards();
     cluster.kill("n12");
     cluster.kill("n3");

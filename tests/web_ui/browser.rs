@@ -63,9 +63,9 @@ pub(super) struct Browser {
 
 /// The DevTools protocol.
 impl Browser {
-    /// Opens an empty tab. If Chromium is not installed, skips the test and returns `None`.
-    pub(super) fn start() -> Option<Browser> {
-        let chromium = Chromium::acquire()?;
+    /// Opens an empty tab.
+    pub(super) fn start() -> Browser {
+        let chromium = Chromium::acquire();
         let mut browser =
             Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
 
@@ -80,7 +80,7 @@ impl Browser {
         for method in ["Page.enable", "Runtime.enable", "Log.enable", "Accessibility.enable"] {
             browser.call(method, json!({}));
         }
-        Some(browser)
+        browser
     }
 
     /// Calls a method of the DevTools protocol, and returns its result.

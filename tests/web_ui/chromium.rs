@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, TryLockError};
 
 use serde_json::{Value, json};
-use test_support::{skip, wait};
+use test_support::{require, wait};
 
 const PROGRAM_NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -44,12 +44,10 @@ pub(super) struct Chromium {
 }
 
 impl Chromium {
-    /// Waits for a Chromium that no other test is using. If Chromium is not installed, reports the
-    /// test as skipped and returns `None`.
-    pub(super) fn acquire() -> Option<PoolEntry> {
+    /// Waits for a Chromium that no other test is using.
+    pub(super) fn acquire() -> PoolEntry {
         let Some(program) = find_program() else {
-            skip::missing("the program chromium");
-            return None;
+            require::missing_software("the program chromium");
         };
 
         // Many other tests may get their turn first.
@@ -59,7 +57,7 @@ impl Chromium {
         if entry.is_none() {
             *entry = Some(Chromium::start(&program));
         }
-        Some(entry)
+        entry
     }
 
     fn start(program: &Path) -> Chromium {

@@ -29,8 +29,9 @@ fn text_of(selector: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn cluster_is_shown_as_healthy_only_without_problems() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     browser.open(&server, "boards");
     for selector in [STATUS_LINE, HEADLINE] {
@@ -49,8 +50,9 @@ fn cluster_is_shown_as_healthy_only_without_problems() {
 
 /// Next to a problem, "1 board may fail" would read like a prediction.
 #[test]
+#[ignore = "needs chromium"]
 fn failed_device_replaces_the_fault_tolerance_in_the_headline() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let cluster = Cluster::with_voters(3);
     let server = cluster.server(0);
     browser.open(server, "boards");
@@ -67,8 +69,9 @@ fn failed_device_replaces_the_fault_tolerance_in_the_headline() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn failed_task_is_shown_with_its_error_and_board() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     add_failed_hall_blinds(&server);
     // A task is a long-running command, such as `solder render`. It reports its error in the key
@@ -82,8 +85,9 @@ fn failed_task_is_shown_with_its_error_and_board() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn lost_quorum_is_shown_as_an_error_and_prevents_adding_a_board() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().args("--name=kitchen").started();
     let can_add_board =
         format!("{}.some(button => button.innerText === 'Add a board')", elements("main button"));
@@ -115,6 +119,7 @@ fn lost_quorum_is_shown_as_an_error_and_prevents_adding_a_board() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn board_without_a_quorum_shows_only_the_fix() {
     // The board m0 has a service that is down, because nothing listens at its address. The key
     // `demo/cut-off` makes the web UI show the controls of `solder demo`. Then m0 loses the quorum.
@@ -135,7 +140,7 @@ fn board_without_a_quorum_shows_only_the_fix() {
         response.text().contains(&service_down) && response.text().contains(board_offline)
     });
 
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     browser.set_width(SMALL_PHONE);
     browser.open(server, "boards");
     browser.wait_until("document.body.textContent.includes('start m1 or m2.')");

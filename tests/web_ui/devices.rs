@@ -20,8 +20,9 @@ use super::fixtures::{
 const HALL_LAMP: &str = "[role=switch][aria-label='Lamp, Hall']";
 
 #[test]
+#[ignore = "needs chromium"]
 fn lamp_can_be_switched_with_the_keyboard() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     browser.open(&server, "");
     browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
@@ -48,8 +49,9 @@ fn lamp_can_be_switched_with_the_keyboard() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn devices_are_marked_as_outdated_while_the_server_is_unreachable() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let mut server = start_kitchen();
     browser.open(&server, "");
     browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
@@ -72,8 +74,9 @@ fn devices_are_marked_as_outdated_while_the_server_is_unreachable() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn pending_command_survives_a_reload_and_can_be_cancelled() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().args("--name=kitchen").started();
     add_hall_outputs(&server, &["lamp"]);
     browser.open(&server, "");
@@ -99,8 +102,9 @@ fn pending_command_survives_a_reload_and_can_be_cancelled() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn removed_device_disappears_even_if_it_has_the_focus() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     add_hall_outputs(&server, &["fan", "lamp"]);
     browser.open(&server, "");
@@ -116,8 +120,9 @@ fn removed_device_disappears_even_if_it_has_the_focus() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn failed_device_shows_its_error_instead_of_a_switch() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     add_hall_outputs(&server, &["lamp"]);
     browser.open(&server, "");
@@ -135,8 +140,9 @@ fn failed_device_shows_its_error_instead_of_a_switch() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn device_with_a_failed_program_is_shown_as_failed_although_its_state_is_known() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     add_failed_hall_blinds(&server);
 

@@ -23,8 +23,9 @@ fn type_value(browser: &mut Browser, value: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn saving_does_not_overwrite_a_change_by_another_client() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     put(&server, "greeting", "hello");
     browser.open(&server, "keys");
@@ -55,8 +56,9 @@ fn saving_does_not_overwrite_a_change_by_another_client() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn long_key_is_shortened_so_that_its_dialog_fits_on_a_phone() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     let key = "0123456789".repeat(50);
     put(&server, &key, "hello");

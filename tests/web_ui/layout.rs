@@ -35,8 +35,9 @@ fn show_section(browser: &mut Browser, section: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn every_section_fits_the_screen_and_names_its_controls() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     // A long key and value try to make the page wider than the screen.
     put(&server, &"long".repeat(60), &"value ".repeat(100));
@@ -65,8 +66,9 @@ fn every_section_fits_the_screen_and_names_its_controls() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     put(&server, "a/b", "value");
     let port = free_address().port();
@@ -98,8 +100,9 @@ fn phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn long_sensor_name_leaves_the_value_visible_on_a_phone() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new();
     let config = thermometer_config(&server, "temp", "21");
     let server = start_as_kitchen(server.config(&config));
@@ -132,8 +135,9 @@ const TILE_AT_TOP: &str = "main > .tiles .tile";
 const TILE_IN_LIST: &str = ".room .tile";
 
 #[test]
+#[ignore = "needs chromium"]
 fn phone_hides_a_room_that_has_only_favourites() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     put(&server, "devices/kitchen/GPIO17/label", r#"{"room":"Garden","favourite":true}"#);
     let rooms = format!("{}.map(heading => heading.innerText).join()", elements(".room h3"));
@@ -148,8 +152,9 @@ fn phone_hides_a_room_that_has_only_favourites() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn room_summary_counts_only_the_devices_shown_in_the_room() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     put(&server, "devices/kitchen/GPIO17/label", r#"{"favourite":true}"#);
     put(&server, "devices/kitchen/GPIO17/set", "on");

@@ -49,8 +49,9 @@ fn wait_until_logged_in_as_phone(browser: &mut Browser) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn login_link_gives_a_phone_access_until_its_token_is_revoked() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen_with_https();
     let url = format!("https://{}/", server.address());
     let code = create_phone_token(&server);
@@ -88,8 +89,9 @@ fn session_cookie(browser: &mut Browser, url: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn opening_the_web_ui_renews_a_cookie_that_is_about_to_expire() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen_with_https();
     let url = format!("https://{}/", server.address());
     browser.open_url(&format!("{url}#{}", create_phone_token(&server)));
@@ -117,8 +119,9 @@ fn opening_the_web_ui_renews_a_cookie_that_is_about_to_expire() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn user_sees_only_the_tabs_that_their_permissions_allow() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_as_kitchen(Server::new().args("--bcrypt-cost=4"));
     // Each token is limited to the keys with a prefix, or to reading.
     let app = create_token(&server, json!({"name": "app", "prefix": b64(b"app/")}));

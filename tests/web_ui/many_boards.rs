@@ -51,8 +51,9 @@ fn wait_for_only_result(browser: &mut Browser, room: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn search_finds_a_device_among_fifty_boards() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     add_fake_boards(&server, 0);
     browser.set_width(PHONE);
@@ -91,8 +92,9 @@ fn search_finds_a_device_among_fifty_boards() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn key_search_reports_that_nothing_matches() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     add_fake_boards(&server, 0);
     browser.open(&server, "keys");
@@ -114,8 +116,9 @@ const TRACK_FEWEST_ROOMS: &str = "
     }).observe(document.querySelector('main'), { childList: true, subtree: true });";
 
 #[test]
+#[ignore = "needs chromium"]
 fn no_board_disappears_while_a_long_device_list_is_reloaded() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     // With this padding, the server sends the device list in several parts.
     add_fake_boards(&server, 4000);

@@ -1,8 +1,7 @@
 //! Tests the web UI against real servers.
 //!
-//! Most tests drive a headless Chromium through [`browser::Browser`], and are skipped if Chromium
-//! is not installed. The tests in `requests` and `sessions` send the web UI's HTTP requests without
-//! a browser.
+//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `requests` and
+//! `sessions` send the web UI's HTTP requests without a browser.
 
 // Helpers.
 mod browser;

@@ -9,7 +9,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 use test_support::http::{Connection, Request, Stream};
-use test_support::{Cli, Server, golden, skip, wait};
+use test_support::{Cli, Server, golden, require, wait};
 
 use super::client::WebUiClient;
 use super::fixtures::{delete, post, put, send, start_kitchen};
@@ -206,7 +206,7 @@ fn event_streams_use_little_memory() {
     let server = start_kitchen();
     drop(open_event_stream(&server));
     let Some(before) = server.usage().anonymous_bytes() else {
-        return skip::unsupported("the kernel does not report private memory");
+        require::missing_kernel_feature("anonymous memory figures in /proc");
     };
 
     let _streams: Vec<Stream> = (0..STREAMS).map(|_| open_event_stream(&server)).collect();

@@ -24,8 +24,9 @@ fn wait_for_rows(browser: &mut Browser, texts: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn each_instance_shows_its_address_tags_and_health() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().args("--name=kitchen").started();
 
     // The board `nas` does not exist, so no health check changes these two instances.

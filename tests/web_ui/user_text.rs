@@ -34,8 +34,9 @@ fn start_server_with_markup() -> Server {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn html_is_shown_as_text_in_every_section() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_server_with_markup();
 
     for section in ["home", "boards", "services", "keys"] {
@@ -53,8 +54,9 @@ fn html_is_shown_as_text_in_every_section() {
 
 /// The web UI formats the backticks in Solder's own messages as code, but not those of a task.
 #[test]
+#[ignore = "needs chromium"]
 fn error_of_a_failed_task_is_shown_as_plain_text() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     let error = format!("run `reboot` {MARKUP}");
     // A task is a long-running command, such as `solder render`. It reports its error in the key
@@ -77,8 +79,9 @@ fn wait_for_direction(browser: &mut Browser, selector: &str, direction: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn right_to_left_text_keeps_its_direction() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = Server::new().started();
     add_hall_outputs(&server, &["lamp"]);
     fail_hall_lamp(&server, "no line");

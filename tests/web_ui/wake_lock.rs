@@ -30,8 +30,9 @@ fn tap_background(browser: &mut Browser) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn tap_requests_a_wake_lock_unless_one_is_held() {
-    let Some(mut browser) = Browser::start() else { return };
+    let mut browser = Browser::start();
     let server = start_kitchen();
     browser.call("Page.addScriptToEvaluateOnNewDocument", json!({"source": SAFARI_APP}));
     browser.set_width(DESKTOP);

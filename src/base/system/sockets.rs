@@ -132,28 +132,39 @@ mod tests {
 
     use super::*;
 
-    /// Uses addresses reserved for documentation (RFC 5737, RFC 3849), which no board has.
+    fn require_ipv6() {
+        TcpListener::bind((Ipv6Addr::LOCALHOST, 0))
+            .expect("this test needs IPv6. Enable it, or exclude the test with --skip");
+    }
+
+    /// Uses an address reserved for documentation (RFC 5737), which no board has.
     #[test]
     fn binds_an_address_that_is_not_assigned_yet() {
-        for address in ["192.0.2.20:0", "[2001:db8::20]:0"] {
-            let address: SocketAddr = address.parse().expect("an address");
-            if address.is_ipv6() && TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-                continue;
-            }
-
-            assert!(!is_own_address(address.ip()));
-            let error = listen(address).expect_err("no board has the address");
-            assert_eq!(error.kind(), ErrorKind::AddrNotAvailable);
-
-            let listener = listen_freebind(address).expect("the address need not be assigned");
-            let bound = listener.local_addr().expect("bound");
-            assert_eq!(bound.ip(), address.ip());
-
-            let taken = listen_freebind(bound).expect_err("the port is in use");
-            assert_eq!(taken.kind(), ErrorKind::AddrInUse);
-        }
-
+        check_unassigned_address("192.0.2.20:0");
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));
+    }
+
+    /// Uses an address reserved for documentation (RFC 3849), which no board has.
+    #[test]
+    #[ignore = "needs IPv6"]
+    fn binds_an_ipv6_address_that_is_not_assigned_yet() {
+        require_ipv6();
+        check_unassigned_address("[2001:db8::20]:0");
+    }
+
+    fn check_unassigned_address(address: &str) {
+        let address: SocketAddr = address.parse().expect("an address");
+
+        assert!(!is_own_address(address.ip()));
+        let error = listen(address).expect_err("no board has the address");
+        assert_eq!(error.kind(), ErrorKind::AddrNotAvailable);
+
+        let listener = listen_freebind(address).expect("the address need not be assigned");
+        let bound = listener.local_addr().expect("bound");
+        assert_eq!(bound.ip(), address.ip());
+
+        let taken = listen_freebind(bound).expect_err("the port is in use");
+        assert_eq!(taken.kind(), ErrorKind::AddrInUse);
     }
 
     #[test]
@@ -164,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ipv6_wildcard_accepts_ipv4_and_ipv6() {
+    fn the_ipv6_wildcard_accepts_ipv4() {
         let listener = listen((Ipv6Addr::UNSPECIFIED, 0).into()).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
 
@@ -172,12 +183,17 @@ mod tests {
         let (_, from) = listener.accept().expect("a connection");
         assert!(from.ip().to_canonical().is_ipv4(), "{from}");
 
-        // Some machines have no IPv6.
-        if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-            TcpStream::connect((Ipv6Addr::LOCALHOST, port)).expect("by IPv6");
-        }
-
         let taken = listen((Ipv6Addr::UNSPECIFIED, port).into()).expect_err("it is taken");
         assert_eq!(taken.kind(), ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    #[ignore = "needs IPv6"]
+    fn the_ipv6_wildcard_accepts_ipv6() {
+        require_ipv6();
+        let listener = listen((Ipv6Addr::UNSPECIFIED, 0).into()).expect("a free port");
+        let port = listener.local_addr().expect("bound").port();
+
+        TcpStream::connect((Ipv6Addr::LOCALHOST, port)).expect("by IPv6");
     }
 }

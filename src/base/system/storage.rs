@@ -178,16 +178,25 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_volatile_and_a_disk_is_not() {
-        if Path::new("/dev/shm").is_dir() {
-            assert_eq!(probe("/dev/shm"), (TMPFS, Some(VolatileStorage::Memory)));
-        }
+    #[ignore = "needs /dev/shm"]
+    fn memory_is_volatile() {
+        assert!(Path::new("/dev/shm").is_dir(), "this test needs /dev/shm. Mount a tmpfs there");
+        assert_eq!(probe("/dev/shm"), (TMPFS, Some(VolatileStorage::Memory)));
+    }
 
+    #[test]
+    #[ignore = "needs the repository on a disk"]
+    fn a_disk_is_not_volatile() {
         let (kind, volatile) = probe(env!("CARGO_MANIFEST_DIR"));
-        if ![TMPFS, RAMFS, OVERLAYFS].contains(&kind) {
-            assert_eq!(volatile, None, "file system type {kind:x}");
-        }
+        assert!(
+            ![TMPFS, RAMFS, OVERLAYFS].contains(&kind),
+            "this test needs the repository on a disk. Move it, or exclude the test with --skip"
+        );
+        assert_eq!(volatile, None, "file system type {kind:x}");
+    }
 
+    #[test]
+    fn a_missing_path_and_the_root_directory_cause_no_warning() {
         assert_eq!(detect_volatile(Path::new("/nowhere/at/all")), None);
         assert_eq!(detect_unsuitable(Path::new("/")), None);
     }

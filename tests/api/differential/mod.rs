@@ -9,7 +9,8 @@
 //! Every 50 requests, the test also opens the same random watch on both servers. It starts at an
 //! old revision, and the past events that it receives are compared.
 //!
-//! The test needs etcd: `ETCD=/usr/bin/etcd cargo test --test integration differential::`.
+//! The test needs etcd:
+//! `ETCD=/usr/bin/etcd cargo test --test integration differential:: -- --include-ignored`.
 //! `STEPS=1000` sets the number of requests for each seed, which is 400 by default. `MEMBERS=3`
 //! starts two clusters, and sends the requests to a follower of each.
 
@@ -18,13 +19,13 @@ mod encoding;
 mod generator;
 mod watch;
 
+use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::{env, io};
+use std::path::Path;
 
 use test_support::http::{Connection, Request};
 use test_support::random::{self, env_number};
-use test_support::{Cluster, Server, skip};
+use test_support::{Cluster, Server, require};
 
 use self::compare::NormalizedResponse;
 use self::generator::{Call, Generator};
@@ -35,11 +36,9 @@ const DIFFERENCES_MAX: usize = 12;
 const STEPS_PER_WATCH: u64 = 50;
 
 #[test]
+#[ignore = "needs etcd"]
 fn solder_responds_like_etcd() {
-    let Some(etcd_binary) = env::var_os("ETCD").map(PathBuf::from) else {
-        return skip::missing("ETCD=/path/to/etcd");
-    };
-    assert!(etcd_binary.is_file(), "ETCD={}: no such file", etcd_binary.display());
+    let etcd_binary = require::etcd();
 
     for seed in random::seeds(1..13) {
         let (etcd, solder) = start_stores(&etcd_binary);

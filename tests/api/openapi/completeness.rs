@@ -11,8 +11,7 @@ use std::fs;
 use serde_json::{Map, Value};
 use test_support::http::Connection;
 use test_support::openapi::{self, Operation};
-use test_support::program::skip_on_etcd;
-use test_support::{Server, repo_path};
+use test_support::{Server, repo_path, require};
 
 use super::document::DOCUMENT;
 
@@ -133,9 +132,7 @@ fn every_service_setting_is_described() {
 
 #[test]
 fn the_server_accepts_exactly_the_described_methods() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let server = Server::new().started();
 
     for (template, operations) in described_paths() {

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::thread;
 
 use test_support::http::{Connection, Request, Stream};
-use test_support::{golden, openapi, skip};
+use test_support::{golden, openapi, require};
 
 const RANGE_REQUEST: &str = "POST /v3/kv/range";
 
@@ -15,12 +15,11 @@ const JSON_OK: &str = "200 OK\r\nContent-Type: application/json";
 const JSON_ERROR: &str = "400 Bad Request\r\nContent-Type: application/json";
 const JSON_LINES_OK: &str = "200 OK\r\nContent-Type: application/x-ndjson";
 
-/// Returns whether the client checks responses. If not, the test is skipped.
-fn require_response_check() -> bool {
+/// The client checks responses only for the binary that Cargo builds.
+fn require_response_check() {
     if !openapi::is_enabled() {
-        skip::unsupported("responses are checked only for the binary that Cargo builds");
+        require::missing("the binary that Cargo builds", "Unset SOLDER_UNDER_TEST");
     }
-    openapi::is_enabled()
 }
 
 /// Runs `client` against the mock server, which responds with `head` (the status and the headers)
@@ -61,9 +60,7 @@ fn validation_error(request: &str, head: &str, body: &str) -> Option<String> {
 
 #[test]
 fn accepts_responses_that_match_the_description() {
-    if !require_response_check() {
-        return;
-    }
+    require_response_check();
 
     // In this API, keys are base64 and 64-bit integers are strings.
     let keys = r#"{"kvs":[{"key":"YQ==","version":"1"}],"count":"1"}"#;
@@ -76,9 +73,7 @@ fn accepts_responses_that_match_the_description() {
 
 #[test]
 fn ignores_etcd_and_undescribed_paths() {
-    if !require_response_check() {
-        return;
-    }
+    require_response_check();
 
     // Only etcd sends a `Date` header.
     // The client does not check etcd's responses, so it accepts the unknown field `colour`.
@@ -89,9 +84,7 @@ fn ignores_etcd_and_undescribed_paths() {
 
 #[test]
 fn rejects_json_that_contradicts_its_schema() {
-    if !require_response_check() {
-        return;
-    }
+    require_response_check();
 
     for (mistake, request, body) in [
         ("unknown field", RANGE_REQUEST, r#"{"kvs":[{"colour":"red"}]}"#),
@@ -114,9 +107,7 @@ fn rejects_json_that_contradicts_its_schema() {
 
 #[test]
 fn rejects_wrong_statuses_headers_errors_and_lines() {
-    if !require_response_check() {
-        return;
-    }
+    require_response_check();
 
     // The second line lacks the required field `rev`.
     let lines = "{\"key\":\"a\",\"rev\":1}\n{\"key\":\"b\"}\n";
@@ -134,9 +125,7 @@ fn rejects_wrong_statuses_headers_errors_and_lines() {
 
 #[test]
 fn checks_every_message_of_a_stream() {
-    if !require_response_check() {
-        return;
-    }
+    require_response_check();
     let messages = "{\"result\":{\"created\":true}}\n{\"result\":{\"created\":1}}\n";
 
     let panic = panic_message_of_client(JSON_OK, messages, |connection| {

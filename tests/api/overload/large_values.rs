@@ -11,12 +11,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use test_support::Server;
 use test_support::client::b64;
 use test_support::fault::MemoryLimit;
 use test_support::http::Connection;
 use test_support::program::is_etcd;
 use test_support::watch::ResumingWatch;
-use test_support::{Server, skip};
 
 use super::monitor::Monitor;
 use super::{connect, lock_out_other_overload_tests, post_without_reading, prefix_range};
@@ -41,6 +41,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const SERVER_QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs root"]
 fn serves_many_readers() {
     let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
@@ -62,6 +63,7 @@ fn serves_many_readers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn serves_many_writers() {
     let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
@@ -74,6 +76,7 @@ fn serves_many_writers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stalled_watchers_do_not_block_other_clients() {
     let _lock = lock_out_other_overload_tests();
     let limited = LimitedServer::start();
@@ -103,25 +106,17 @@ fn stalled_watchers_do_not_block_other_clients() {
     limited.check_memory(monitor, "256 watchers of values of 1.4 MB do not read");
 }
 
-/// A server that is configured like a board with 512 MB. If possible, it runs in a control group
-/// with a memory limit.
+/// A server that is configured like a board with 512 MB, in a control group with a memory limit.
 struct LimitedServer {
     // This field is dropped first, because only an empty control group can be removed.
     server: Server,
-    cgroup: Option<MemoryLimit>,
+    cgroup: MemoryLimit,
 }
 
 impl LimitedServer {
     fn start() -> LimitedServer {
         let cgroup = MemoryLimit::new(CGROUP_LIMIT_BYTES);
-        if cgroup.is_none() && skip::require_root("for a control group") {
-            skip::unsupported("no control group, so only the server's own memory is measured");
-        }
-
-        let mut server = Server::new();
-        if let Some(cgroup) = &cgroup {
-            server = server.wrapper(cgroup.wrapper());
-        }
+        let mut server = Server::new().wrapper(cgroup.wrapper());
         if !is_etcd() {
             server = server.args("--max-connections=600 --pending-bytes-max=4MiB");
         }
@@ -132,7 +127,7 @@ impl LimitedServer {
     fn check_memory(&self, monitor: Monitor, workload: &str) {
         let process_bytes = monitor.assert_memory_and_latency(workload, PROCESS_LIMIT_BYTES);
 
-        if let Some(socket_bytes) = self.cgroup.as_ref().and_then(MemoryLimit::peak_socket_bytes) {
+        if let Some(socket_bytes) = self.cgroup.peak_socket_bytes() {
             println!("{workload}: {} KB in buffers of sockets", socket_bytes / 1024);
             assert!(
                 is_etcd() || process_bytes + socket_bytes <= CGROUP_LIMIT_BYTES,

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 
 use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
 use test_support::program::is_etcd;
-use test_support::{Server, skip};
+use test_support::{Server, require};
 
 use super::monitor::Monitor;
 use super::{BASE_MEMORY_BYTES, connect, lock_out_other_overload_tests};
@@ -85,9 +85,8 @@ const TXN_DEPTH: usize = 30_000;
 #[test]
 fn survives_deeply_nested_json() {
     let _lock = lock_out_other_overload_tests();
-    if is_etcd() {
-        return skip::unsupported("etcd exits on such a document");
-    }
+    // etcd exits on such a document.
+    require::solder();
     let server = Server::new().started();
     let monitor = Monitor::start(&server);
 

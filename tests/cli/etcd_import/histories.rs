@@ -1,7 +1,7 @@
 //! Writes data to a real etcd, imports a snapshot of it with `solder snapshot restore`, and checks
 //! that Solder gives the same responses as etcd. A *history* is a random sequence of writes.
 //!
-//! These tests are skipped unless the variable `ETCD` has the path of etcd.
+//! These tests need the path of etcd in the variable `ETCD`.
 
 use fastrand::Rng;
 use serde_json::{Value, json};
@@ -26,9 +26,10 @@ const ZERO_KEY: &str = "AA==";
 const LAST_KEY: &[u8] = b"last";
 
 #[test]
+#[ignore = "needs etcd"]
 fn every_read_of_a_random_history_is_the_same_after_the_import() {
     for seed in random::seeds(0..6) {
-        let Some(etcd) = Etcd::start_or_skip() else { return };
+        let etcd = Etcd::start();
         let mut rng = Rng::with_seed(seed);
         let mut client = etcd.server.client();
         for lease in LEASES {
@@ -64,9 +65,10 @@ fn every_read_of_a_random_history_is_the_same_after_the_import() {
 /// database. `--mark-compacted` records a compaction at that revision, but deletes nothing. Solder
 /// must keep the revision, and delete the old versions itself.
 #[test]
+#[ignore = "needs etcd"]
 fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
     const VALUE_BYTES: usize = 100_000;
-    let Some(etcd) = Etcd::start_or_skip() else { return };
+    let etcd = Etcd::start();
     // Write revisions 2 to 11.
     for version in 0..10 {
         etcd.server.client().put(b"a", &[version; VALUE_BYTES]).unwrap();
@@ -92,8 +94,9 @@ fn a_bumped_revision_is_kept_and_its_compaction_is_finished() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn imported_members_form_a_cluster_and_pass_the_data_to_a_new_member() {
-    let Some(etcd) = Etcd::start_with_flags_or_skip("--max-request-bytes=3000000") else { return };
+    let etcd = Etcd::start_with_flags("--max-request-bytes=3000000");
     // This value is larger than any request that Solder accepts by default.
     let large = vec![7; 2 << 20];
     let revision = etcd.server.client().put(b"large", &large).unwrap();

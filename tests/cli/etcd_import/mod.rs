@@ -1,17 +1,16 @@
 //! Importing snapshots of etcd with `snapshot status`, `snapshot restore` and `restore`.
 //!
-//! Some tests use the saved snapshots in `tests/data/etcd`. The others run a real etcd, and are
-//! skipped unless the variable `ETCD` has its path.
+//! Some tests use the saved snapshots in `tests/data/etcd`. The others run a real etcd, whose path
+//! is in the variable `ETCD`.
 
 mod histories;
 mod rejections;
 mod samples;
 
-use std::env;
 use std::path::{Path, PathBuf};
 
 use test_support::cli::Args;
-use test_support::{Cli, Server, repo_path, skip};
+use test_support::{Cli, Server, repo_path, require};
 
 /// Returns the path of a snapshot that this version of etcd has saved. `tests/data/README.md` lists
 /// its content.
@@ -54,18 +53,14 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn start_or_skip() -> Option<Etcd> {
-        Etcd::start_with_flags_or_skip("")
+    fn start() -> Etcd {
+        Etcd::start_with_flags("")
     }
 
-    fn start_with_flags_or_skip(flags: &str) -> Option<Etcd> {
-        let Some(binary) = env::var_os("ETCD").map(PathBuf::from) else {
-            skip::missing("ETCD, the path of etcd");
-            return None;
-        };
-
+    fn start_with_flags(flags: &str) -> Etcd {
+        let binary = require::etcd();
         let server = Server::new().binary(binary.clone()).args("--unsafe-no-fsync").args(flags);
-        Some(Etcd { server: server.started(), binary })
+        Etcd { server: server.started(), binary }
     }
 
     fn etcdctl(&self) -> Cli {

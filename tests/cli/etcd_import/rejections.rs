@@ -1,7 +1,7 @@
 //! An import of a damaged etcd snapshot, or of data that Solder cannot hold, fails with a clear
 //! error and creates no files. The command for an import is `solder snapshot restore`.
 //!
-//! The tests that need a real etcd are skipped unless the variable `ETCD` has its path.
+//! The tests that need a real etcd read its path from the variable `ETCD`.
 
 use std::fs;
 use std::ops::Range;
@@ -109,8 +109,9 @@ fn rejects_data_beyond_the_quota() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn names_an_unsupported_key_and_suggests_a_fix_that_works() {
-    let Some(etcd) = Etcd::start_or_skip() else { return };
+    let etcd = Etcd::start();
     let mut client = etcd.server.client();
     // The long key has one byte more than Solder's limit of 1024. The other key is below
     // `/_solder/`, which Solder reserves for itself.
@@ -128,8 +129,9 @@ fn names_an_unsupported_key_and_suggests_a_fix_that_works() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn accepts_the_database_of_etcd_only_after_etcd_stops() {
-    let Some(mut etcd) = Etcd::start_or_skip() else { return };
+    let mut etcd = Etcd::start();
     etcd.server.client().put(b"a", b"1").unwrap();
     let database = etcd.server.data_dir().join("member/snap/db");
 

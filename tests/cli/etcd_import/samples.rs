@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 
 use serde_json::json;
 use tempfile::TempDir;
-use test_support::{Cli, Server, Service, assert_contains, golden, skip};
+use test_support::{Cli, Server, Service, assert_contains, golden, require};
 
 use super::{
     cli_without_server, import_into_new_server, import_with_flags, sample_snapshot,
@@ -98,11 +98,10 @@ fn members_that_import_different_data_get_different_cluster_ids() {
 /// An administrator imports with `sudo`, but the server runs as another user and must own its
 /// files.
 #[test]
+#[ignore = "needs root"]
 fn root_gives_the_files_to_the_owner_of_the_nearest_existing_directory() {
     const OWNER: u32 = 1234;
-    if !skip::require_root("to change the owner of files") {
-        return;
-    }
+    require::root("to change the owner of files");
 
     for subdir in ["", "default", "new/default"] {
         let parent = TempDir::new().unwrap();

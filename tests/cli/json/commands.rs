@@ -12,7 +12,7 @@
 
 use serde_json::json;
 use test_support::server::free_address;
-use test_support::{Cli, Cluster, Server, skip};
+use test_support::{Cli, Cluster, Server, require};
 
 use super::json_cli;
 use super::script::Step::{Client, Local, RetriedClient, Streaming};
@@ -162,10 +162,9 @@ fn administrative_commands_print_json() {
 const RELOAD: Step = Local("reload");
 
 #[test]
+#[ignore = "needs root"]
 fn reload_prints_json() {
-    if !skip::require_root("to reload the service") {
-        return;
-    }
+    require::root("to reload the service");
 
     let service = start_board("kitchen");
     Script::new(service.cli()).run(RELOAD);

@@ -15,7 +15,7 @@ use test_support::client::{CallError, KeyValue, b64};
 use test_support::fault::Network;
 use test_support::random::env_number;
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Client, Process, Server, skip};
+use test_support::{Client, Process, Server};
 
 use super::{
     Batch, NO_LEASE, compact_history, mirror_once_with_flags, spawn_mirror, wait_for_event,
@@ -53,17 +53,17 @@ const FAULTS: [Fault; 6] = [
     Fault::KillMirrorAndCompact,
 ];
 
-/// Starts the source and the target in a new network. Returns `None` if the test must be skipped.
-fn start_servers() -> Option<(Network, [Server; 2])> {
+/// Starts the source and the target in a new network.
+fn start_servers() -> (Network, [Server; 2]) {
     let source = Server::new();
     let target = Server::new();
-    let net = Network::create(2)?;
+    let net = Network::create(2);
 
     let start = |server: Server, position| {
         server.listen_at(net.address(position, 2379)).wrapper(net.wrapper(position)).started()
     };
     let servers = [start(source, SOURCE), start(target, TARGET)];
-    Some((net, servers))
+    (net, servers)
 }
 
 /// Two servers with a running mirror between them. The network is dropped last.
@@ -74,12 +74,12 @@ struct MirrorFixture {
 }
 
 impl MirrorFixture {
-    fn start() -> Option<MirrorFixture> {
-        let (net, servers) = start_servers()?;
+    fn start() -> MirrorFixture {
+        let (net, servers) = start_servers();
         let mirror = spawn_mirror(&servers[SOURCE], &servers[TARGET]);
         wait_for_event(&mirror, "synced");
         servers[TARGET].cli().ok(["put", TARGET_ONLY_KEY, ""]);
-        Some(MirrorFixture { mirror, servers, net })
+        MirrorFixture { mirror, servers, net }
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -173,8 +173,9 @@ fn delete_keys_before(client: &mut Client, end: &str) -> Result<Value, CallError
 /// By default, each fault is injected once. The variable `ROUNDS` sets more rounds, and
 /// `ROUNDS=200` takes ten minutes.
 #[test]
+#[ignore = "needs root"]
 fn the_target_converges_after_kills_and_partitions_of_both_sides() {
-    let Some(mut fixture) = MirrorFixture::start() else { return };
+    let mut fixture = MirrorFixture::start();
     let mut rng = Rng::with_seed(1);
 
     for round in 0..env_number("ROUNDS").unwrap_or(FAULTS.len()) {
@@ -200,16 +201,15 @@ fn the_target_converges_after_kills_and_partitions_of_both_sides() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn large_values_cross_a_slow_link_in_both_directions() {
-    let Some((net, [source, target])) = start_servers() else { return };
+    let (net, [source, target]) = start_servers();
     for index in 0..4 {
         source.client().put(format!("s/{index}").as_bytes(), &vec![b'x'; 400_000]).unwrap();
     }
     // The values are 1.6 MB, or 17 Mbit in base64. At this rate they take over 4 s together, which
     // is twice the command's timeout of 2 s. One value alone fits within the timeout.
-    if !net.limit_bandwidth(SOURCE, "4mbit") {
-        return skip::unsupported("the kernel cannot limit a link's rate");
-    }
+    net.limit_bandwidth(SOURCE, "4mbit");
 
     // On the source's machine, the mirror sends the values over the link. On the target's machine,
     // it receives them.

@@ -4,13 +4,12 @@
 //! The tests run the command at the target. Its JSON result counts the `written` and `deleted`
 //! keys, and the `leases`.
 
-use std::env;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::client::{b64, number};
 use test_support::random::env_number;
-use test_support::{Server, assert_fields, skip};
+use test_support::{Server, assert_fields, require};
 
 use super::{Batch, NO_LEASE, mirror_once_from, mirrored_keys};
 
@@ -37,15 +36,6 @@ fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
     }
 }
 
-/// Starts the etcd that `ETCD` names, or else Solder.
-fn start_etcd_or_solder() -> Server {
-    let Some(etcd) = env::var_os("ETCD") else {
-        skip::missing("ETCD=/path/to/etcd. Using Solder as the source instead");
-        return Server::new().started();
-    };
-    Server::new().binary(etcd.into()).started()
-}
-
 /// Returns the name, the value and the lease of each key below `s/`.
 fn keys_with_leases(server: &Server) -> Vec<Value> {
     let request = json!({"key": b64(b"s/"), "range_end": b64(b"s0")});
@@ -55,24 +45,33 @@ fn keys_with_leases(server: &Server) -> Vec<Value> {
     kvs.iter().map(|kv| json!([kv["key"], kv["value"], kv["lease"]])).collect()
 }
 
-/// `ROUNDS` sets the number of batches, so `ROUNDS=1000` moves 100 000 keys.
 #[test]
 fn a_store_moves_in_with_its_leases_while_clients_write() {
-    let source = start_etcd_or_solder();
+    check_move_while_clients_write(&Server::new().started());
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn an_etcd_store_moves_in_with_its_leases_while_clients_write() {
+    check_move_while_clients_write(&Server::new().binary(require::etcd()).started());
+}
+
+/// `ROUNDS` sets the number of batches, so `ROUNDS=1000` moves 100 000 keys.
+fn check_move_while_clients_write(source: &Server) {
     let target = Server::new().started();
     let mut client = source.client();
 
     // Each batch has a lease, but only the odd batches attach their keys to it.
     let batches: i64 = env_number("ROUNDS").unwrap_or(10);
     for batch in 1..=batches {
-        grant_lease(&source, batch, Duration::from_hours(1));
+        grant_lease(source, batch, Duration::from_hours(1));
         let lease = if batch % 2 == 1 { batch } else { NO_LEASE };
         let dir = format!("s/{batch}");
         Batch { dir: &dir, key_count: 100, value: "value", lease }.put(&mut client).unwrap();
     }
 
     // The source keeps changing during the first run.
-    let mut first_run = target.cli().spawn(mirror_once_from(&source));
+    let mut first_run = target.cli().spawn(mirror_once_from(source));
     for step in 0..1_000_000 {
         if !first_run.is_running() {
             break;
@@ -85,8 +84,8 @@ fn a_store_moves_in_with_its_leases_while_clients_write() {
     assert!(output.is_success(), "{output:?}");
 
     // The second run completes the move.
-    assert_eq!(target.cli().json(mirror_once_from(&source))["leases"], batches);
-    assert!(keys_with_leases(&source) == keys_with_leases(&target));
+    assert_eq!(target.cli().json(mirror_once_from(source))["leases"], batches);
+    assert!(keys_with_leases(source) == keys_with_leases(&target));
 
     // Even a lease without keys has moved, with its TTL.
     assert_eq!(target.cli().json("lease keep-alive --once 2")["TTL"], 3600);

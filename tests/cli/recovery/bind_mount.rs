@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use test_support::files::file_names;
-use test_support::{Cli, skip};
+use test_support::{Cli, require};
 
 /// A directory that is bind-mounted onto itself. It keeps its parent's device number, so this is
 /// the hardest kind of mount point to detect.
@@ -14,21 +14,17 @@ pub(super) struct BindMount {
 }
 
 impl BindMount {
-    /// Returns `None` if the test must be skipped.
-    pub(super) fn new(dir: &Path, options: &str) -> Option<BindMount> {
-        if !skip::require_root("to mount a file system") {
-            return None;
-        }
+    pub(super) fn new(dir: &Path, options: &str) -> BindMount {
+        require::root("to mount a file system");
         let path = dir.to_str().unwrap();
         if !Cli::new().program("mount").run(["-o", options, path, path]).is_success() {
-            skip::unsupported("the kernel does not allow bind mounts");
-            return None;
+            require::missing_kernel_feature("bind mounts");
         }
-        Some(BindMount { dir: dir.to_owned() })
+        BindMount { dir: dir.to_owned() }
     }
 
     /// Makes `dir` a mount point that also has files which are not Solder's.
-    pub(super) fn partition(dir: &Path) -> Option<BindMount> {
+    pub(super) fn partition(dir: &Path) -> BindMount {
         fs::create_dir_all(dir.join("lost+found/#12")).unwrap();
         fs::write(dir.join("notes.txt"), "mine").unwrap();
         BindMount::new(dir, "bind")

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::{chown, symlink};
 
 use test_support::fault::CRASH_AT;
-use test_support::{Service, assert_contains, skip, wait};
+use test_support::{Service, assert_contains, require, wait};
 
 use super::safe_outputs::{Relays, switch, wait_for_value};
 use super::{
@@ -131,11 +131,10 @@ fn a_board_joins_under_the_name_that_it_had() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_restore_does_not_copy_another_users_files_through_a_link() {
     const OTHER_USER: u32 = 65534;
-    if !skip::require_root("to give a file away") {
-        return;
-    }
+    require::root("to give a file away");
 
     let shed = start_board("shed");
     let backup = save_backup(&shed, "backup");

@@ -72,9 +72,10 @@ fn move_data(service: &Service, target: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn restores_and_rolls_back_at_a_mount_point() {
     let (service, backup) = service_with_backup();
-    let Some(partition) = BindMount::partition(&service.path("data")) else { return };
+    let partition = BindMount::partition(&service.path("data"));
 
     service.fail_next_start();
     golden::assert_message("failed start", &service.cli().fails(["restore", &backup]));
@@ -89,10 +90,11 @@ fn restores_and_rolls_back_at_a_mount_point() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn recovers_and_rejoins_at_a_mount_point() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
     hall.cli().ok("put key first-cluster");
-    let Some(partition) = BindMount::partition(&hall.path("data")) else { return };
+    let partition = BindMount::partition(&hall.path("data"));
 
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
@@ -140,9 +142,10 @@ fn a_crash_while_exchanging_directories_leaves_the_old_or_the_new_data() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
     let (service, backup) = service_with_backup();
-    let Some(partition) = BindMount::partition(&service.path("data")) else { return };
+    let partition = BindMount::partition(&service.path("data"));
 
     for step in UNCOMMITTED_STEPS {
         assert_eq!(value_after_crash(&service, &backup, step), "current", "{step}");
@@ -165,8 +168,9 @@ fn a_crash_while_swapping_files_leaves_the_old_or_the_new_data() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_partition_keeps_its_data() {
-    let Some(disk) = SmallDisk::mount(256 << 20) else { return };
+    let disk = SmallDisk::mount(256 << 20);
     let (service, backup) = service_with_backup();
     move_data(&service, disk.path());
 
@@ -188,6 +192,7 @@ fn a_full_partition_keeps_its_data() {
 
 /// A board may have a read-only root file system, with only its data partition writable.
 #[test]
+#[ignore = "needs root"]
 fn restores_below_a_read_only_parent() {
     let parent = TempDir::new().unwrap();
     let dir = parent.path().join("solder");
@@ -195,8 +200,8 @@ fn restores_below_a_read_only_parent() {
     move_data(&service, &dir);
     service.write("solder.toml", &format!("data-dir = {dir:?}\n{}", service.read("solder.toml")));
 
-    let Some(partition) = BindMount::partition(&dir) else { return };
-    let Some(_read_only) = BindMount::new(parent.path(), "rbind,ro") else { return };
+    let partition = BindMount::partition(&dir);
+    let _read_only = BindMount::new(parent.path(), "rbind,ro");
     assert!(fs::write(parent.path().join("file"), "").is_err());
 
     restore_backup(&service, &backup);
@@ -215,10 +220,11 @@ fn create_private_dir(service: &Service) -> PathBuf {
 /// The service's user owns the data directory, but root runs the restore. A link must not make
 /// root read or change other files.
 #[test]
+#[ignore = "needs root"]
 fn root_does_not_follow_links_in_the_data_directory() {
     let (service, backup) = service_with_backup();
     let data = service.path("data");
-    let Some(partition) = BindMount::partition(&data) else { return };
+    let partition = BindMount::partition(&data);
     service.systemctl("stop");
     chown(&data, Some(NOBODY), Some(NOBODY)).unwrap();
 

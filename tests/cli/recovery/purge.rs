@@ -51,9 +51,10 @@ fn purge_deletes_only_solders_files_behind_a_link() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn purge_empties_a_mount_point() {
     let parent = temp_dir_with(&["solder/db", "solder/solder.old-2026-12-24/db"]);
-    let Some(_partition) = BindMount::partition(&parent.path().join("solder")) else { return };
+    let _partition = BindMount::partition(&parent.path().join("solder"));
 
     purge(parent.path());
 

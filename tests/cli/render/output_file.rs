@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 
 use rustix::fs::{FlockOperation, flock};
 use test_support::golden::assert_message;
-use test_support::{assert_contains, skip, wait};
+use test_support::{assert_contains, require, wait};
 
 use super::RenderFixture;
 use crate::cli::helpers::wait_for_stderr;
@@ -124,13 +124,23 @@ fn fails_if_another_process_keeps_the_directory_locked() {
 
 #[test]
 fn keeps_the_link_the_mode_and_the_owner() {
+    check_link_mode_and_owner(None, None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn keeps_another_user_as_the_owner() {
+    require::root("to change the owner of a file");
+    // Any IDs other than root's will do.
+    check_link_mode_and_owner(Some(33), Some(34));
+}
+
+/// `None` leaves the output file with the test's own user or group.
+fn check_link_mode_and_owner(uid: Option<u32>, gid: Option<u32>) {
     let fixture = fixture_with_linked_output();
     let real = fixture.path("real");
     fs::set_permissions(&real, Permissions::from_mode(0o640)).unwrap();
-    if rustix::process::geteuid().is_root() {
-        // Any IDs other than root's will do.
-        chown(&real, Some(33), Some(34)).unwrap();
-    }
+    chown(&real, uid, gid).unwrap();
     let before = fs::metadata(&real).unwrap();
 
     // Neither a rollback nor an update may change the link, the mode or the owner. `@FILE` reads
@@ -203,10 +213,10 @@ fn in_place_overwrites_the_same_inode() {
 
 /// A mount point cannot be replaced by a rename.
 #[test]
+#[ignore = "needs root"]
 fn overwrites_a_mount_point_in_place() {
-    if !skip::require_root("bind mounts") || !skip::require_programs(&["unshare", "mount"]) {
-        return;
-    }
+    require::root("bind mounts");
+    require::programs(&["unshare", "mount"]);
     let fixture = RenderFixture::with_template("new");
     fixture.write_file("real", "old");
     fixture.write_file("out", "");

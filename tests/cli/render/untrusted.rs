@@ -7,7 +7,7 @@
 
 use serde_json::json;
 use test_support::golden::assert_message;
-use test_support::{assert_contains, skip};
+use test_support::{assert_contains, require};
 
 use super::RenderFixture;
 
@@ -189,10 +189,9 @@ fn invalid_instances_are_skipped_and_add_no_lines() {
 }
 
 #[test]
+#[ignore = "needs git"]
 fn git_reads_back_what_the_ini_filter_writes() {
-    if !skip::require_programs(&["git"]) {
-        return;
-    }
+    require::programs(&["git"]);
     let fixture = RenderFixture::with_template("[a]\nb = {{ get('v') | ini }}\n");
     let git = fixture.cli().program("git");
 

@@ -44,8 +44,9 @@ fn respond_with_ok(mut stream: &TcpStream) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_path_is_checked_at_the_address_that_clients_get() {
-    let Some(mut network) = Network::create(2) else { return };
+    let mut network = Network::create(2);
     let config = "
         [service]
         loopback = {port = 9000, check = '/health', interval = 1}
@@ -82,8 +83,9 @@ fn a_path_is_checked_at_the_address_that_clients_get() {
 /// The setting `check-networks` lists the networks that a check from an HTTP request may connect
 /// to. Without that restriction, any client could make the board probe other hosts.
 #[test]
+#[ignore = "needs root"]
 fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
-    let Some(network) = Network::create(2) else { return };
+    let network = Network::create(2);
     let other_host = network.run_inside(OTHER_HOST, || TcpListener::bind("10.77.0.2:80").unwrap());
     other_host.set_nonblocking(true).unwrap();
 

@@ -5,9 +5,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use test_support::Cluster;
 use test_support::fault::SmallDisk;
-use test_support::skip::print_uncaptured;
+use test_support::{Cluster, print_uncaptured};
 
 use super::availability::{measure_downtime, wait_for_write};
 use super::slow_disk::SlowDisk;
@@ -24,10 +23,11 @@ const FREQUENT_FLUSHES: [&str; 3] =
     ["--flush-interval=50ms", "--pending-bytes-max=262144", "--wal-segment-bytes=2097152"];
 
 #[test]
+#[ignore = "needs root"]
 fn cluster_survives_a_full_disk_on_a_follower_or_the_leader() {
     let flags = [FAST_ELECTIONS.as_slice(), &FREQUENT_FLUSHES].concat();
-    let Some(mut cluster) = stopped_cluster(3, &flags) else { return };
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let mut cluster = stopped_cluster(3, &flags);
+    let disk = SmallDisk::mount(64 * MIB);
     cluster.keep_data_on(FAULTY, disk.path());
     cluster.start_all();
     let seed = 2;
@@ -79,9 +79,10 @@ fn grow_database(cluster: &Cluster, prefix: &str) {
 }
 
 #[test]
+#[ignore = "needs root and mkfs.ext4"]
 fn cluster_survives_a_slow_disk_on_the_leader() {
-    let Some(mut cluster) = stopped_cluster(3, &FAST_ELECTIONS) else { return };
-    let Some(disk) = SlowDisk::mount() else { return };
+    let mut cluster = stopped_cluster(3, &FAST_ELECTIONS);
+    let disk = SlowDisk::mount();
     cluster.keep_data_on(FAULTY, &disk.path());
     cluster.start_all();
     let seed = 3;

@@ -8,8 +8,7 @@
 use std::thread;
 use std::time::Duration;
 
-use test_support::skip::print_uncaptured;
-use test_support::{Cluster, random};
+use test_support::{Cluster, print_uncaptured, random};
 
 use super::availability::{NOISE_FACTOR, measure_downtime, median, wait_for_write};
 use super::{operations, start_cluster};
@@ -18,8 +17,9 @@ const ATTEMPTS: u64 = 3;
 
 /// The kernel closes the leader's connections, so the followers need not wait for a timeout.
 #[test]
+#[ignore = "needs root"]
 fn writes_resume_soon_after_the_leader_is_killed() {
-    let Some(mut cluster) = start_cluster(3, &[]) else { return };
+    let mut cluster = start_cluster(3, &[]);
 
     let time = fastest_failover(&mut cluster, "killed", |cluster, leader| cluster.kill(leader));
 
@@ -28,8 +28,9 @@ fn writes_resume_soon_after_the_leader_is_killed() {
 
 /// The connections stay open, so the followers notice only that the heartbeats have stopped.
 #[test]
+#[ignore = "needs root"]
 fn writes_resume_soon_after_the_leader_is_unplugged() {
-    let Some(mut cluster) = start_cluster(3, &[]) else { return };
+    let mut cluster = start_cluster(3, &[]);
 
     let unplug = |cluster: &mut Cluster, leader| cluster.net().unplug(leader);
     let time = fastest_failover(&mut cluster, "unplugged", unplug);
@@ -39,9 +40,10 @@ fn writes_resume_soon_after_the_leader_is_unplugged() {
 
 /// A leader that shuts down transfers its leadership first, so no election timeout has to expire.
 #[test]
+#[ignore = "needs root"]
 fn rolling_restart_does_not_wait_for_an_election_timeout() {
     let slow_elections = ["--heartbeat-interval=500", "--election-timeout=5000"];
-    let Some(mut cluster) = start_cluster(3, &slow_elections) else { return };
+    let mut cluster = start_cluster(3, &slow_elections);
 
     let mut downtimes = Vec::new();
     for _ in 0..ATTEMPTS {

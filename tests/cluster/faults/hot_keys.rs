@@ -13,8 +13,9 @@ const FILLER_VALUES: usize = 100;
 const FILLER_VALUE_BYTES: usize = 32 << 10;
 
 #[test]
+#[ignore = "needs root"]
 fn copied_store_replaces_the_cached_keys() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let leader = cluster.newest_leader();
     let follower = cluster.all_but(leader)[0];
     cluster.put(leader, "changed", "old");

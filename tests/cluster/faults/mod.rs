@@ -1,7 +1,7 @@
 //! Tests real clusters under load while faults are injected, in the style of Jepsen.
 //!
 //! Each member is a process in its own network namespace, so a test can drop the packets between
-//! any two members. The tests need root and `ip`, and are skipped without them.
+//! any two members. The tests need root and `ip`.
 //!
 //! | Module | Purpose |
 //! |---|---|
@@ -35,17 +35,17 @@ use test_support::Cluster;
 /// Short Raft timeouts, so that a test gets through many elections.
 const FAST_ELECTIONS: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
 
-/// Starts a cluster whose members all have these flags. Returns `None` if the test must be skipped.
-fn start_cluster(size: usize, flags: &[&str]) -> Option<Cluster> {
-    stopped_cluster(size, flags).map(Cluster::bootstrap)
+/// Starts a cluster whose members all have these flags.
+fn start_cluster(size: usize, flags: &[&str]) -> Cluster {
+    stopped_cluster(size, flags).bootstrap()
 }
 
 /// Like [`start_cluster`], but only configures the members.
-fn stopped_cluster(size: usize, flags: &[&str]) -> Option<Cluster> {
-    let mut cluster = Cluster::in_namespaces(size)?;
+fn stopped_cluster(size: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::in_namespaces(size);
     cluster.flags = flags.iter().map(|flag| flag.to_string()).collect();
     cluster.configure_all();
-    Some(cluster)
+    cluster
 }
 
 /// Rotates the addresses so that the one at `first` comes first. `first` wraps around, so clients

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use fastrand::Rng;
-use test_support::{Cluster, skip};
+use test_support::Cluster;
 
 use super::operations::{self, JoinAs};
 
@@ -233,10 +233,7 @@ fn partial_partition(cluster: &Cluster, rng: &mut Rng) {
 }
 
 fn throttle(cluster: &Cluster, member: usize) {
-    let is_supported = cluster.net().limit_bandwidth(member, "512kbit");
-    if !is_supported {
-        skip::unsupported("the kernel cannot limit bandwidth");
-    }
+    cluster.net().limit_bandwidth(member, "512kbit");
 }
 
 fn make_lossy(cluster: &Cluster, rng: &mut Rng) {

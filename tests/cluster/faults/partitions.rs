@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use test_support::client::b64;
-use test_support::skip::print_uncaptured;
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Client, Cluster};
+use test_support::{Client, Cluster, print_uncaptured};
 
 use super::availability::{measure_downtime, wait_for_write};
 use super::{FAST_ELECTIONS, operations, start_cluster};
@@ -18,9 +17,10 @@ use super::{FAST_ELECTIONS, operations, start_cluster};
 /// A follower that cannot reach the leader, but can reach other members, must not disrupt the
 /// cluster with one election after another.
 #[test]
+#[ignore = "needs root"]
 fn partial_partition_does_not_cause_repeated_elections() {
     for size in [3, 5] {
-        let Some(mut cluster) = start_cluster(size, &FAST_ELECTIONS) else { return };
+        let mut cluster = start_cluster(size, &FAST_ELECTIONS);
         let leader = cluster.newest_leader();
         let term_before = cluster.wait_for_status(leader).term;
 
@@ -53,8 +53,9 @@ fn cut_off_follower(cluster: &Cluster, leader: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn isolated_leader_serves_only_serializable_reads() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let leader = cluster.newest_leader();
     cluster.put(leader, "k", "old");
 

@@ -30,12 +30,14 @@ const STORAGE_FLAGS: [(&str, &[&str]); 4] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn three_members_stay_consistent() {
     let members = 3;
     run_with_random_faults(members, random::rounds(ROUNDS, THOROUGH_ROUNDS));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn five_members_stay_consistent() {
     let members = 5;
     run_with_random_faults(members, random::rounds(ROUNDS / 2, THOROUGH_ROUNDS / 2));
@@ -44,7 +46,7 @@ fn five_members_stay_consistent() {
 fn run_with_random_faults(size: usize, rounds: u64) {
     let seed = random::seed();
     let mut rng = Rng::with_seed(seed);
-    let Some(mut cluster) = start_random_cluster(size, &mut rng) else { return };
+    let mut cluster = start_random_cluster(size, &mut rng);
 
     let workload = Workload::new(&cluster, seed);
     workload.run_during(&mut cluster, |cluster| inject_faults(cluster, rng, rounds));
@@ -56,8 +58,8 @@ fn run_with_random_faults(size: usize, rounds: u64) {
     workload.assert_consistent(&cluster);
 }
 
-fn start_random_cluster(size: usize, rng: &mut Rng) -> Option<Cluster> {
-    let mut cluster = stopped_cluster(size, &FAST_ELECTIONS)?;
+fn start_random_cluster(size: usize, rng: &mut Rng) -> Cluster {
+    let mut cluster = stopped_cluster(size, &FAST_ELECTIONS);
     if rng.bool() {
         cluster.use_tls();
     }
@@ -66,7 +68,7 @@ fn start_random_cluster(size: usize, rng: &mut Rng) -> Option<Cluster> {
     }
 
     println!("flags: {:?}", cluster.flags);
-    Some(cluster.bootstrap())
+    cluster.bootstrap()
 }
 
 fn inject_faults(cluster: &mut Cluster, rng: Rng, rounds: u64) {

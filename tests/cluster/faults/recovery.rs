@@ -13,8 +13,9 @@ use super::{FAST_ELECTIONS, start_cluster};
 const ERR_ALREADY_BOOTSTRAPPED: &str = "has already been bootstrapped";
 
 #[test]
+#[ignore = "needs root"]
 fn lagging_member_catches_up_from_a_snapshot_under_load() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     // The seeds in this file are arbitrary. They fix the clients' random choices.
     let seed = 1;
     let workload = Workload::new(&cluster, seed);
@@ -38,8 +39,9 @@ fn lagging_member_catches_up_from_a_snapshot_under_load() {
 
 /// The member has forgotten its votes, so it could vote twice in a term if it kept its id.
 #[test]
+#[ignore = "needs root"]
 fn member_with_wiped_disk_cannot_rejoin_with_its_old_id() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let follower = cluster.all_but(cluster.newest_leader())[0];
 
     cluster.kill(follower);
@@ -53,8 +55,9 @@ fn member_with_wiped_disk_cannot_rejoin_with_its_old_id() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_member_can_be_replaced_under_load() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let seed = 4;
     let workload = Workload::new(&cluster, seed);
 

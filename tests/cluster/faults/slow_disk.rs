@@ -10,8 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use test_support::StopFlag;
-use test_support::skip;
+use test_support::{StopFlag, require};
 
 const SIZE_BYTES: u64 = 256 << 20;
 
@@ -21,12 +20,10 @@ pub(super) struct SlowDisk {
 }
 
 impl SlowDisk {
-    /// Mounts a disk that works normally for now. Returns `None` if the test must be skipped.
-    pub(super) fn mount() -> Option<SlowDisk> {
-        if !skip::require_root("to mount a file system") || !skip::require_programs(&["mkfs.ext4"])
-        {
-            return None;
-        }
+    /// Mounts a disk that works normally for now.
+    pub(super) fn mount() -> SlowDisk {
+        require::root("to mount a file system");
+        require::programs(&["mkfs.ext4"]);
 
         let disk = SlowDisk { dir: TempDir::new().unwrap() };
         let image = disk.dir.path().join("image");
@@ -36,10 +33,9 @@ impl SlowDisk {
         let is_mounted = succeeds(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))
             && succeeds(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path()));
         if !is_mounted {
-            skip::unsupported("the kernel cannot mount ext4 on a loop device");
-            return None;
+            require::missing_kernel_feature("ext4 on a loop device");
         }
-        Some(disk)
+        disk
     }
 
     pub(super) fn path(&self) -> PathBuf {

@@ -16,8 +16,8 @@ const NAMES: [&str; 5] = ["n1", "n2", "n3", "n10", "n11"];
 const LEARNER: usize = 3;
 const OTHER_LEARNER: usize = 4;
 
-fn start_cluster() -> Option<LanFixture> {
-    let mut lan = LanFixture::with_host_names(&NAMES)?;
+fn start_cluster() -> LanFixture {
+    let mut lan = LanFixture::with_host_names(&NAMES);
     lan.start_with(0, &[]);
     // A new cluster rejects settings until it has raised its feature level. The feature level says
     // which Raft commands all members support.
@@ -30,7 +30,7 @@ fn start_cluster() -> Option<LanFixture> {
 
     lan.join(LEARNER, &url);
     lan.join(OTHER_LEARNER, &url);
-    Some(lan)
+    lan
 }
 
 fn run_json(lan: &LanFixture, board: usize, command: &str) -> Output {
@@ -66,8 +66,9 @@ fn wait_for_leader(lan: &LanFixture) -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_board_reports_on_all_boards() {
-    let Some(lan) = start_cluster() else { return };
+    let lan = start_cluster();
 
     for board in lan.all() {
         assert_status_describes_all_boards(&lan, board);
@@ -115,9 +116,10 @@ fn assert_status_describes_all_boards(lan: &LanFixture, queried: usize) {
 
 /// In the JSON status, the state `away` means offline.
 #[test]
+#[ignore = "needs root"]
 fn reports_list_a_frozen_and_a_stopped_board_first() {
     const FAILED: [&str; 2] = ["n3", "n11"];
-    let Some(mut lan) = start_cluster() else { return };
+    let mut lan = start_cluster();
     lan.kill(OTHER_LEARNER);
     lan.pause(2);
 
@@ -155,8 +157,9 @@ fn reports_list_a_frozen_and_a_stopped_board_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_follower_and_a_learner_can_move_the_leader() {
-    let Some(lan) = start_cluster() else { return };
+    let lan = start_cluster();
 
     let leader = wait_for_leader(&lan);
     let target = next_voter(leader);

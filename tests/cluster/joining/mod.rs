@@ -12,10 +12,10 @@
 //! | [`clocks`] | Clocks that are corrected after boot |
 //! | [`sources`] | Watches on a learner when the member that relays entries to it fails |
 //! | [`rolling_restarts`] | Requests to a learner while the voters restart cleanly |
-//! | [`scale`] | The cost of large clusters. Run by hand |
+//! | [`scale`] | The cost of large clusters |
 //!
 //! Most tests use [`fixture::LanFixture`], which gives each board its own network namespace. They
-//! need root and `ip`, and are skipped otherwise.
+//! need root and `ip`.
 //!
 //! A *board* is a machine that runs a Solder server. It joins an existing cluster with an invite
 //! URL, or forms a new cluster with other boards that have the same discovery URL. Only such

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::http::Request;
-use test_support::program::skip_on_etcd;
-use test_support::{Client, Cluster, wait};
+use test_support::{Client, Cluster, require, wait};
 
 use crate::cluster::helpers::requests::{ApiResponse, post, send};
 
@@ -42,9 +41,7 @@ fn post_as(token: &str, address: SocketAddr, path: &str, body: &Value) -> ApiRes
 
 #[test]
 fn tokens_and_revocations_apply_at_all_members() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::with_voters(3);
     let leader = cluster.address(cluster.leader());
     let follower = cluster.address(cluster.follower());

@@ -5,8 +5,7 @@
 //! reason for each member's role only as text, so these tests match the constants below.
 
 use serde_json::{Value, json};
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, wait};
+use test_support::{Cluster, assert_contains, require, wait};
 
 use crate::cluster::helpers::requests::{elements, post};
 use crate::cluster::helpers::{cli_for_all, other_two_members};
@@ -74,9 +73,7 @@ fn three_voters_and_a_learner(flags: &[&str]) -> Cluster {
 
 #[test]
 fn reports_roles_replaces_a_dead_voter_and_follows_the_setting() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = three_voters_and_a_learner(&["--replace-after=5s"]);
     let cli = cli_for_all(&cluster);
     assert_eq!(
@@ -154,9 +151,7 @@ fn assert_member_list_shows_reasons(cluster: &Cluster) {
 /// Only a leader connects to learners, so without a leader their state is unknown.
 #[test]
 fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = three_voters_and_a_learner(&[]);
     let learner_id = cluster.id(LEARNER);
     let leader = cluster.leader();
@@ -176,9 +171,7 @@ fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
 /// as unreachable while the reason still says that no response is known yet.
 #[test]
 fn new_leader_gives_a_learner_time_to_respond() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = three_voters_and_a_learner(&[]);
     let learner_id = cluster.id(LEARNER);
     let leader = cluster.leader();

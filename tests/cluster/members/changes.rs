@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use test_support::cluster::id;
-use test_support::program::{is_etcd, skip_on_etcd};
+use test_support::program::is_etcd;
 use test_support::server::scaled;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::requests::{ApiResponse, elements, post};
 use crate::cluster::helpers::{
@@ -150,9 +150,7 @@ fn rejects_a_removal_that_would_lose_the_quorum() {
 #[test]
 fn leader_removes_itself_and_exits() {
     // etcd may exit before it has responded.
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     cluster.put(0, "key", "before");
     wait_for_stable_connections();

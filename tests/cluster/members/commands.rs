@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use solder_base::types::notes::MISSING_VOTERS;
-use test_support::program::{is_etcd, skip_on_etcd};
-use test_support::{Cli, Cluster, assert_contains, assert_fields, wait};
+use test_support::program::is_etcd;
+use test_support::{Cli, Cluster, assert_contains, assert_fields, require, wait};
 
 use crate::cluster::helpers::messages::assert_golden;
 use crate::cluster::helpers::requests::post;
@@ -71,9 +71,7 @@ fn list_and_endpoint_commands_cover_all_members() {
 /// only in clusters whose boards join by URL.
 #[test]
 fn invite_suggests_member_add_for_a_static_cluster() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::with_voters(3);
 
     let output = cli_for_all(&cluster).run("invite");
@@ -186,9 +184,7 @@ fn collapse_spaces(output: &str) -> String {
 
 #[test]
 fn cluster_set_changes_the_timeouts_of_all_members() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let cli = cli_for_all(&cluster);
     assert_eq!(cli.ok("cluster get"), "heartbeat-interval 100 ms\nelection-timeout 1000 ms\n");
@@ -221,9 +217,7 @@ fn cluster_set_changes_the_timeouts_of_all_members() {
 #[test]
 fn cluster_set_rejects_invalid_settings() {
     const INVALID_ARGUMENT: i64 = 3;
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&["--election-timeout=500"]);
 
     // The election timeout must be at least five heartbeat intervals.

@@ -4,8 +4,7 @@
 //! The members are called `m0`, `m1` and so on. `pause` freezes a member with SIGSTOP.
 
 use serde_json::Value;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::messages::assert_golden;
 use crate::cluster::helpers::requests::elements;
@@ -47,9 +46,7 @@ fn wait_for_all_online(cluster: &Cluster) {
 
 #[test]
 fn leader_and_follower_report_frozen_voters() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     wait_for_all_online(&cluster);
 
@@ -71,9 +68,7 @@ fn leader_and_follower_report_frozen_voters() {
 
 #[test]
 fn voters_and_learners_report_each_other() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let voters = cluster.all();
     let (learner, _) = cluster.join_learner();

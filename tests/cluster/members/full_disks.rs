@@ -12,8 +12,7 @@ use std::{fs, thread};
 use serde_json::{Value, json};
 use test_support::client::{b64, prefix_end};
 use test_support::fault::SmallDisk;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, wait};
+use test_support::{Cluster, assert_contains, require, wait};
 
 use crate::cluster::helpers::disks::{MIB, restart_with_full_disk, stop_and_move_data};
 use crate::cluster::helpers::messages::{assert_golden, log_message};
@@ -30,9 +29,9 @@ const FULL: usize = 2;
 /// The member of a cluster that has a single voter.
 const ONLY_VOTER: usize = 0;
 
-/// Returns `None` if the test must be skipped.
-fn mount_disk(size_bytes: u64) -> Option<SmallDisk> {
-    if skip_on_etcd() { None } else { SmallDisk::mount(size_bytes) }
+fn mount_disk(size_bytes: u64) -> SmallDisk {
+    require::solder();
+    SmallDisk::mount(size_bytes)
 }
 
 /// Starts three members. `FULL` gets the flags, and has its data on the disk, which is not full
@@ -87,8 +86,9 @@ fn rejected_put(cluster: &Cluster, member: usize) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
-    let Some(disk) = mount_disk(64 * MIB) else { return };
+    let disk = mount_disk(64 * MIB);
     let mut cluster = three_members_with_small_disk(&disk, &[]);
     put(&cluster, LEADER).ok();
 
@@ -123,8 +123,9 @@ fn cluster_excludes_a_full_member_and_raises_an_alarm_only_when_it_is_needed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn alarm_clears_when_space_is_freed() {
-    let Some(disk) = mount_disk(64 * MIB) else { return };
+    let disk = mount_disk(64 * MIB);
     let mut cluster = Cluster::with_voters(1);
     put(&cluster, ONLY_VOTER).ok();
     stop_and_move_data(&mut cluster, ONLY_VOTER, &disk);
@@ -148,10 +149,11 @@ fn alarm_clears_when_space_is_freed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deletes_and_compactions_work_on_a_full_disk() {
     // Each delete takes a block of the WAL, so this many need more than the WAL has reserved.
     const SMALL_KEYS: usize = 2500;
-    let Some(disk) = mount_disk(48 * MIB) else { return };
+    let disk = mount_disk(48 * MIB);
     let mut cluster = Cluster::with_voters(1);
     stop_and_move_data(&mut cluster, ONLY_VOTER, &disk);
     cluster.start_all();
@@ -181,10 +183,11 @@ fn deletes_and_compactions_work_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
     // Only the condition of a blocked transfer suggests this flag.
     const SUGGESTED_FLAG: &str = "--db-map-bytes";
-    let Some(disk) = mount_disk(96 * MIB) else { return };
+    let disk = mount_disk(96 * MIB);
     let mut cluster = Cluster::with_voters(1);
     let value = "v".repeat(200_000);
     for number in 0..200 {
@@ -226,8 +229,9 @@ const HEATER_CONFIG: &str = r#"
 
 /// An excluded member receives no writes, so it must not act on its stale data.
 #[test]
+#[ignore = "needs root"]
 fn excluded_member_behaves_as_if_it_had_no_leader() {
-    let Some(disk) = mount_disk(64 * MIB) else { return };
+    let disk = mount_disk(64 * MIB);
     let config = tempfile::NamedTempFile::new().unwrap();
     fs::write(config.path(), HEATER_CONFIG).unwrap();
     let config_flag = format!("--config-file={}", config.path().display());
@@ -279,8 +283,9 @@ fn cluster_that_needs_the_full_member(disk: &SmallDisk, missed_mb: usize) -> Clu
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deletes_succeed_if_the_needed_member_can_catch_up() {
-    let Some(disk) = mount_disk(64 * MIB) else { return };
+    let disk = mount_disk(64 * MIB);
     // The full member can still store this little, so it catches up and acknowledges the delete.
     let missed_mb = 2;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);
@@ -292,8 +297,9 @@ fn deletes_succeed_if_the_needed_member_can_catch_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn deletes_fail_if_the_needed_member_has_no_space_to_catch_up() {
-    let Some(disk) = mount_disk(64 * MIB) else { return };
+    let disk = mount_disk(64 * MIB);
     // The full member cannot store this much, so no quorum can commit even a delete.
     let missed_mb = 30;
     let cluster = cluster_that_needs_the_full_member(&disk, missed_mb);

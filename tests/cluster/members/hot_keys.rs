@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use test_support::client::b64;
 use test_support::program::is_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::metrics::Metrics;
 use crate::cluster::helpers::requests::{get, post};
@@ -124,9 +124,7 @@ fn hot_key_still_has_its_history_and_read_options() {
 /// A probe that the cache answered would pass while the store hangs on a broken disk.
 #[test]
 fn health_probes_bypass_the_cache() {
-    if is_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&[]);
     let rounds = 20;
     let reads_before = cached_reads(&cluster, 0);

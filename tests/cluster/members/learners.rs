@@ -9,8 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::http::{Connection, Request, Stream};
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::metrics::Metrics;
 use crate::cluster::helpers::requests::{elements, get, post};
@@ -102,9 +101,7 @@ fn promotion_makes_a_learner_a_voter() {
     cluster.put(learner, "key", "value");
 
     // etcd counts promotions at the leader instead of the member that received the request.
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let metrics = Metrics::scrape(&cluster, follower);
     let reason = errors::NOT_A_LEARNER.message;
     let failures = format!(r#"etcd_server_learner_promote_failures{{Reason="{reason}"}}"#);
@@ -117,9 +114,7 @@ fn promotion_makes_a_learner_a_voter() {
 /// that arrives earlier must wait for that, and then be rejected.
 #[test]
 fn rejects_a_request_that_arrives_before_the_learner_knows_its_role() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(1);
     cluster.put(0, "key", "value");
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use solder_cluster::access::AccessUrl;
 use test_support::client::b64;
 use test_support::cluster::Cluster;
-use test_support::program::skip_on_etcd;
+use test_support::require;
 
 use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 
@@ -32,9 +32,7 @@ fn report_five_errors_with_secret(cluster: &Cluster, long_host: &str) {
 
 #[test]
 fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&[]);
 
     let long_host = "é".repeat(500);
@@ -63,9 +61,7 @@ fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
 
 #[test]
 fn unhealthy_services_keep_their_series_when_the_limit_is_exceeded() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&[]);
 
     // 1100 healthy services exceed the limit of 1000 series. The unhealthy service sorts last. A
@@ -90,9 +86,7 @@ fn unhealthy_services_keep_their_series_when_the_limit_is_exceeded() {
 
 #[test]
 fn client_sees_only_the_metrics_of_keys_that_it_may_read() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&[]);
     for service in ["shop", "vault"] {
         cluster.put(0, &format!("services/{service}/m0"), r#"{"port":80,"healthy":false}"#);

@@ -7,7 +7,7 @@
 
 use serde_json::json;
 use test_support::cluster::Cluster;
-use test_support::program::skip_on_etcd;
+use test_support::require;
 use test_support::wait::until;
 
 use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
@@ -28,9 +28,7 @@ fn wait_for_send_failures(cluster: &Cluster, member: usize, to: u64) {
 
 #[test]
 fn every_voter_reports_a_dead_learner_until_it_is_removed() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let (learner, id) = cluster.join_learner();
     until("the learner has published its name", || cluster.member_ids(0).contains_key("m3"));
@@ -64,9 +62,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
 
 #[test]
 fn a_follower_counts_send_failures_to_a_dead_voter() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let [leader, follower, dead] = [0, 1, 2];
     cluster.move_leader_to(leader);
@@ -80,9 +76,7 @@ fn a_follower_counts_send_failures_to_a_dead_voter() {
 
 #[test]
 fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     // Member 0 is then a follower that loses its leader.
     cluster.move_leader_to(1);

@@ -7,8 +7,8 @@
 use serde_json::{Value, json};
 use test_support::client::b64;
 use test_support::http::Request;
-use test_support::program::{is_etcd, skip_on_etcd};
-use test_support::{Cluster, assert_contains, assert_fields, wait};
+use test_support::program::is_etcd;
+use test_support::{Cluster, assert_contains, assert_fields, require, wait};
 
 use crate::cluster::helpers::errors::{self, NO_LEADER};
 use crate::cluster::helpers::messages::{assert_golden, redact};
@@ -162,9 +162,7 @@ fn requests_that_require_a_leader_fail_while_other_watches_wait() {
 
 #[test]
 fn commands_that_need_a_quorum_explain_their_failure() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = cluster_without_quorum();
     // The timeout also limits the request for the explanation, so it must not be too short.
     let cli = cluster.cli(SURVIVOR).env("SOLDER_COMMAND_TIMEOUT", "2s");
@@ -191,9 +189,7 @@ fn commands_that_need_a_quorum_explain_their_failure() {
 
 #[test]
 fn commands_that_show_local_data_succeed_with_a_warning() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = cluster_without_quorum();
     let cli = cluster.cli(SURVIVOR);
 

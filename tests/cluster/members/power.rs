@@ -6,8 +6,7 @@
 use serde_json::json;
 use test_support::client::{RangeResult, b64, prefix_end};
 use test_support::fault::Hold;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, golden, wait};
+use test_support::{Cluster, assert_contains, golden, require, wait};
 
 use crate::cluster::helpers::messages::{log_message, redact_numbers};
 use crate::cluster::helpers::requests::get;
@@ -72,9 +71,7 @@ fn member_without_a_quorum_serves_acknowledged_writes_after_a_restart() {
 
 #[test]
 fn reports_progress_while_it_replays_the_wal() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     // With only two members running, each put waits until member 0 has synced it.
     cluster.kill(2);
@@ -128,9 +125,7 @@ fn total_wal_bytes(cluster: &Cluster) -> u64 {
 /// The commit index is written together with the next put. A separate write would double the bytes.
 #[test]
 fn recording_the_commit_index_needs_no_extra_wal_writes() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let alone = wal_bytes_per_member(1);
     let replicated = wal_bytes_per_member(3);
 

@@ -4,7 +4,7 @@
 use serde_json::json;
 use test_support::client::b64;
 use test_support::cluster::Cluster;
-use test_support::program::skip_on_etcd;
+use test_support::require;
 
 use crate::cluster::helpers::metrics::Metrics;
 use crate::cluster::helpers::requests::post;
@@ -27,9 +27,7 @@ fn latency_series(method_labels: &str) -> String {
 /// A lock request may wait for any time, so its duration would distort the latency alerts.
 #[test]
 fn request_counters_start_at_zero_and_latency_excludes_locks() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let cluster = Cluster::single_member(&[]);
 
     let metrics = Metrics::scrape(&cluster, 0);

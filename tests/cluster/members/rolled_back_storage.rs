@@ -10,8 +10,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, wait};
+use test_support::{Cluster, assert_contains, require, wait};
 
 use crate::cluster::helpers::messages::{assert_golden, redact_numbers};
 use crate::cluster::helpers::requests::get;
@@ -56,9 +55,7 @@ fn replicate(cluster: &Cluster, value: &str) {
 
 #[test]
 fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let follower = cluster.follower();
     save_images(&mut cluster, &[follower]);
@@ -83,9 +80,7 @@ fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
 
 #[test]
 fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     save_images(&mut cluster, &[1, 2]);
     replicate(&cluster, "1");
@@ -134,9 +129,7 @@ fn member_with_the_newest_data_wins_after_a_power_cut() {
 
 #[test]
 fn only_voter_rejects_writes_if_its_learner_has_newer_data() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(1);
     let (learner, _) = cluster.join_learner();
     replicate(&cluster, "1");

@@ -1,5 +1,5 @@
 //! A benchmark of a board that serves DNS for 100 boards with ten services each. It prints figures
-//! for `benches/figures` and checks nothing. To run it:
+//! for `benches/figures`, and checks that every query is answered. To run it at full length:
 //!
 //! ```text
 //! cargo build --release
@@ -15,9 +15,10 @@ use std::net::{SocketAddr, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use domain::base::{MessageBuilder, Name, Rtype};
+use domain::base::{Message, MessageBuilder, Name, Rtype};
 use serde_json::json;
 use test_support::http::{Connection, RESPONSE_TIMEOUT, Request};
+use test_support::program::is_benchmark;
 use test_support::server::{Server, free_address};
 
 const BOARDS: usize = 100;
@@ -25,7 +26,10 @@ const SERVICES: usize = 10;
 const LATENCY_SAMPLES: usize = 20_000;
 
 /// Each round counts puts for this long without DNS load, and then for this long with it.
-const ROUND_DURATION: Duration = Duration::from_secs(5);
+fn round_duration() -> Duration {
+    if is_benchmark() { Duration::from_secs(5) } else { Duration::from_millis(500) }
+}
+
 const ROUNDS: usize = 5;
 
 /// The DNS load is 1000 queries per second.
@@ -50,16 +54,21 @@ impl DnsClient {
     fn query(&mut self) -> Duration {
         let start = Instant::now();
         self.socket.send(&self.queries[self.sent % SERVICES]).unwrap();
-        self.socket.recv(&mut [0; 1500]).unwrap();
+        let mut buffer = [0; 1500];
+        let length = self.socket.recv(&mut buffer).unwrap();
+        let latency = start.elapsed();
+
+        let response = Message::from_slice(&buffer[..length]).unwrap();
+        assert!(response.no_error(), "{:?}", response.header().rcode());
         self.sent += 1;
-        start.elapsed()
+        latency
     }
 
     /// Sends queries at a fixed rate for one round.
     fn generate_load(&mut self) {
         let start = Instant::now();
         let mut next_query_at = start;
-        while start.elapsed() < ROUND_DURATION {
+        while start.elapsed() < round_duration() {
             self.query();
             next_query_at += QUERY_INTERVAL;
             thread::sleep(next_query_at.saturating_duration_since(Instant::now()));
@@ -92,7 +101,7 @@ fn add_instances(connection: &mut Connection) {
 fn count_puts_in_one_round(connection: &mut Connection) -> u32 {
     let start = Instant::now();
     let mut count = 0;
-    while start.elapsed() < ROUND_DURATION {
+    while start.elapsed() < round_duration() {
         put(connection, "/kv/a", "1");
         count += 1;
     }
@@ -110,8 +119,11 @@ fn measure_put_slowdown(connection: &mut Connection, dns: &mut DnsClient) -> f64
 }
 
 #[test]
-#[ignore = "prints figures"]
+#[ignore = "slow"]
 fn what_services_cost() {
+    let samples = if is_benchmark() { LATENCY_SAMPLES } else { 100 };
+    let rounds = if is_benchmark() { ROUNDS } else { 1 };
+
     let dns_address = free_address();
     let server = Server::new().args(format!("--no-mdns --dns={dns_address}")).started();
     let memory_kb = || server.usage().anonymous_bytes().unwrap() / 1024;
@@ -121,26 +133,28 @@ fn what_services_cost() {
     // The server loads its cache only at the first query. Let it become idle before that, so that
     // the growth of its memory is due to the cache and not to the puts.
     add_instances(&mut connection);
-    thread::sleep(Duration::from_secs(10));
+    if is_benchmark() {
+        thread::sleep(Duration::from_secs(10));
+    }
     let idle_kb = memory_kb();
 
-    let mut latencies: Vec<Duration> = (0..LATENCY_SAMPLES).map(|_| dns.query()).collect();
+    let mut latencies: Vec<Duration> = (0..samples).map(|_| dns.query()).collect();
     latencies.sort_unstable();
     println!(
         "a DNS response takes {:?}, p99 {:?}; the cache of {} instances takes {} KB",
-        latencies[LATENCY_SAMPLES / 2],
-        latencies[LATENCY_SAMPLES * 99 / 100],
+        latencies[samples / 2],
+        latencies[samples * 99 / 100],
         BOARDS * SERVICES,
         memory_kb().saturating_sub(idle_kb)
     );
 
     let mut slowdowns = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         slowdowns.push(measure_put_slowdown(&mut connection, &mut dns));
     }
     slowdowns.sort_by(f64::total_cmp);
     println!(
-        "during 1000 DNS queries per second, a put takes {:.2} times as long (median of {ROUNDS})",
-        slowdowns[ROUNDS / 2]
+        "during 1000 DNS queries per second, a put takes {:.2} times as long (median of {rounds})",
+        slowdowns[rounds / 2]
     );
 }

@@ -3,8 +3,7 @@
 //! too short reports that in `solder status`.
 
 use serde_json::json;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, assert_contains, wait};
+use test_support::{Cluster, assert_contains, require, wait};
 
 use crate::cluster::helpers::requests::post;
 
@@ -55,9 +54,7 @@ fn assert_suggests(cluster: &Cluster, member: usize, timeouts: &Timeouts) {
 
 #[test]
 fn slow_board_raises_the_timeouts_once_it_votes() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::single_member(&["--board=rpi-5", "--voters=3"]);
 
     let pi_zero = join_with_profile(&mut cluster, "rpi-zero-w");
@@ -85,9 +82,7 @@ fn slow_board_raises_the_timeouts_once_it_votes() {
 /// way.
 #[test]
 fn keeps_timeouts_that_the_founder_set_with_flags() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     // The flag equals the timeout of `PI_5`, and counts as an operator's choice.
     let mut cluster = Cluster::single_member(&["--election-timeout=1000", "--voters=3"]);
 

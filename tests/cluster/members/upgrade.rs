@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cli, Client, Cluster, StopFlag, assert_contains, golden, wait};
+use test_support::{Cli, Client, Cluster, StopFlag, assert_contains, golden, require, wait};
 
 /// Selects the version that a server imitates. The values below are selectors, not version numbers.
 const VERSION_VARIABLE: &str = "SOLDER_TEST_LEVEL";
@@ -108,9 +107,7 @@ fn wal_has_new_command(cluster: &Cluster, member: usize) -> bool {
 
 #[test]
 fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     let load = WriteLoad::start(&cluster);
 
@@ -145,9 +142,7 @@ fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
 
 #[test]
 fn member_that_is_downgraded_after_a_crash_exits_at_the_new_command() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     restart_as(&mut cluster, 0, FUTURE_VERSION);
     restart_as(&mut cluster, 1, FUTURE_VERSION);

@@ -42,7 +42,7 @@ pub(crate) use self::observation::Observation;
 pub(crate) use self::observer::Observer;
 use crate::sim::cluster::NO_RESERVE;
 use crate::sim::invariants::Invariant;
-use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use crate::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
 use crate::sim::{Counts, RunResult, World};
 use crate::time::{millis, secs};
 
@@ -147,7 +147,7 @@ fn assert_model_is_strict(counts: &Counts) {
 /// Each deliberate bug in the controller must contradict a particular row of the model.
 #[test]
 fn finds_every_deliberate_bug() {
-    for (bug, invariant) in [
+    let cases = [
         (Bug::OverrideBeatsLimit, Invariant::ModelRequiresOff(Row::Limit)),
         (Bug::UnknownLimitHolds, Invariant::ModelRequiresOff(Row::Limit)),
         (Bug::LimitForgottenAtStart, Invariant::ModelRequiresOff(Row::Limit)),
@@ -156,9 +156,8 @@ fn finds_every_deliberate_bug() {
         (Bug::WithdrawnRuleStaysOn, Invariant::ModelRequiresOff(Row::NoRules)),
         (Bug::RestSkipped, Invariant::ModelRequiresOff(Row::Rest)),
         (Bug::BlockedSilently, Invariant::BlockIsReported),
-    ] {
-        assert_bug_is_found(bug, invariant, simulate);
-    }
+    ];
+    assert_bugs_are_found(&cases, simulate);
 }
 
 // The tests below run seeds with situations that are too rare to occur in `SEEDS`.

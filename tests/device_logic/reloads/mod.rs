@@ -26,7 +26,7 @@ use test_support::random;
 pub(crate) use self::counter::counter_role;
 pub(crate) use self::workload::ReloadState;
 use crate::sim::invariants::Invariant;
-use crate::sim::runner::{assert_bug_is_found, assert_coverage, run_seeds};
+use crate::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
 use crate::sim::{RunResult, World};
 
 const SEEDS: Range<u64> = 0..200;
@@ -75,7 +75,7 @@ fn invariants_hold_across_random_reloads() {
 /// Each deliberate bug in the controller must violate a particular invariant.
 #[test]
 fn finds_every_deliberate_bug() {
-    for (bug, invariant) in [
+    let cases = [
         // A reload also switches the outputs that it does not change.
         (Bug::ReloadDrivesAll, Invariant::ReloadSparesOtherDevices),
         // A reload drops the old driver of an output that is still on.
@@ -84,7 +84,6 @@ fn finds_every_deliberate_bug() {
         (Bug::ReloadLosesCount, Invariant::ReloadKeepsCount),
         // The published state of a removed device stays if the first attempt to delete it fails.
         (Bug::RemovedReportStays, Invariant::RemovedDeviceHasNoReport),
-    ] {
-        assert_bug_is_found(bug, invariant, simulate);
-    }
+    ];
+    assert_bugs_are_found(&cases, simulate);
 }

@@ -46,13 +46,15 @@ pub(crate) fn assert_coverage(counts: &Counts, events: &[&str], min: u64) {
     }
 }
 
-/// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug. If
-/// the environment variable `BUG` names another bug, this does nothing.
-pub(crate) fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
-    if !bugs::is_selected(bug) {
-        return;
+/// Asserts that each bug violates its invariant. The environment variable `BUG` selects one bug.
+pub(crate) fn assert_bugs_are_found(cases: &[(Bug, Invariant)], simulate: Simulation) {
+    for (bug, invariant) in bugs::select(cases, |(bug, _)| bug) {
+        assert_bug_is_found(bug, invariant, simulate);
     }
+}
 
+/// Asserts that some seed violates `invariant` with the bug enabled, and passes without the bug.
+fn assert_bug_is_found(bug: Bug, invariant: Invariant, simulate: Simulation) {
     for seed in 0..SEEDS_PER_BUG_MAX {
         if let Err(violation) = simulate(seed, Bugs::only(bug))
             && violation.invariant == invariant

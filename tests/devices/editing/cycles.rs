@@ -10,7 +10,7 @@ use super::{THERMOSTAT, assert_rejected, start_board};
 
 #[test]
 fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // The heater would switch the fan on, and the fan would switch the heater off.
     board.cli.ok("gpio wire house/heater house/fan");
@@ -28,7 +28,7 @@ fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
 /// the others off.
 #[test]
 fn accepts_outputs_that_exclude_each_other() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     let outputs = ["house/heater", "house/lamp", "house/fan"];
     for output in outputs {
         for other in outputs {
@@ -47,7 +47,7 @@ fn accepts_outputs_that_exclude_each_other() {
 /// keeps the fan on for ten minutes, and `--set on` only ever switches it on.
 #[test]
 fn accepts_lockouts_and_edits_of_stored_cycles() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     let thermostat = "gpio wire house/temp house/heater";
     board.cli.ok(format!("{thermostat} --below 5 --until 6 --while 'house/fan off'"));
 

@@ -14,7 +14,7 @@ use super::{LIMIT_KEY, WINDOW_LIMIT, assert_prints, assert_rejected, run, start_
 
 #[test]
 fn editing_a_limit_keeps_its_other_conditions() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     assert_prints(&board, WINDOW_LIMIT);
 
     // A threshold without `until` causes a warning. The next threshold on the sensor replaces it.
@@ -38,7 +38,7 @@ fn editing_a_limit_keeps_its_other_conditions() {
 
 #[test]
 fn lists_and_removes_the_limit_of_a_missing_output() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok(WINDOW_LIMIT);
 
     // Keys are case-sensitive, so this limit belongs to no output.
@@ -55,7 +55,7 @@ fn lists_and_removes_the_limit_of_a_missing_output() {
 /// A limit that expires with its lease would silently stop protecting the output.
 #[test]
 fn rejects_a_limit_with_a_lease() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     assert_eq!(board.http("POST", "/v3/lease/grant", r#"{"ID":7,"TTL":600}"#).status, 200);
 
     assert_rejected(&board, &format!("put --lease 7 {LIMIT_KEY} x"));
@@ -70,7 +70,7 @@ fn rejects_a_limit_with_a_lease() {
 
 #[test]
 fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     // The guest may read and write only the heater's keys.
     for command in [
         WINDOW_LIMIT,

@@ -35,10 +35,10 @@ const WINDOW_LIMIT: &str = "gpio limit house/heater --while 'house/window off'";
 const LIMIT_KEY: &str = "devices/house/heater/limit";
 
 /// Starts a board at noon, with the window closed ("off") and a temperature of 22.
-fn start_board() -> Option<DeviceServer> {
-    let board = DeviceServer::start("house", CONFIG, NOON)?;
+fn start_board() -> DeviceServer {
+    let board = DeviceServer::start("house", CONFIG, NOON);
     board.wait_for_state("house/temp", "22");
-    Some(board)
+    board
 }
 
 /// Runs a command that must succeed. Returns its output, followed by its warnings and notes.

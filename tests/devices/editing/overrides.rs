@@ -13,7 +13,7 @@ use super::{THERMOSTAT, assert_prints, assert_rejected, run, start_board};
 
 #[test]
 fn one_failing_output_does_not_stop_the_others() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     // An unknown name is rejected before any output is switched.
     assert_contains(&board.cli.fails("gpio set house/lamp house/typo on"), "typo");
@@ -34,7 +34,7 @@ fn one_failing_output_does_not_stop_the_others() {
 
 #[test]
 fn commands_report_when_their_override_ends() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok(THERMOSTAT);
     board.wait_for_state("house/heater", "on");
 
@@ -63,7 +63,7 @@ fn without_timestamps(text: &str) -> String {
 
 #[test]
 fn the_error_for_a_mistyped_level_lists_auto() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
 
     assert_rejected(&board, "gpio set house/lamp atuo");
 }

@@ -13,7 +13,7 @@ use crate::devices::fixture::server::DeviceServer;
 
 #[test]
 fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     assert_prints(&board, &format!("{THERMOSTAT} --while 'house/WINDOW off'"));
 
     let warmer = "gpio wire house/temp house/heater --below 27 --until 28";
@@ -27,7 +27,7 @@ fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
 
 #[test]
 fn editing_a_schedule_keeps_its_conditions() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     assert_prints(&board, "gpio schedule house/lamp --from 01:00 --to 02:00");
     assert_prints(&board, "gpio schedule house/lamp --while 'house/window off'");
 
@@ -42,7 +42,7 @@ fn editing_a_schedule_keeps_its_conditions() {
 
 #[test]
 fn a_short_name_must_be_unique() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     assert_prints(&board, "gpio wire window lamp --toggle");
     board.cli.ok(WINDOW_LIMIT);
     assert_prints(&board, "gpio automations remove limit heater");
@@ -55,7 +55,7 @@ fn a_short_name_must_be_unique() {
 /// `gpio combine` sets the mode that merges several rules for one output.
 #[test]
 fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
     board.cli.ok(THERMOSTAT);
     golden::assert_message("second rule", &run(&board, schedule));
@@ -69,7 +69,7 @@ fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
 
 #[test]
 fn only_related_commands_mention_a_wire_from_a_missing_device() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok("put devices/house/lamp/wire/house/ghost toggle");
 
     // The list of automations shows the wire's input in any case, so look for the note itself.
@@ -92,7 +92,7 @@ fn only_related_commands_mention_a_wire_from_a_missing_device() {
 
 #[test]
 fn a_wire_to_a_removed_output_can_be_removed_in_any_letter_case() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok("put devices/house/Ghost/wire/house/window toggle");
 
     let printed = run(&board, "gpio wire house/window house/ghost --remove");
@@ -103,7 +103,7 @@ fn a_wire_to_a_removed_output_can_be_removed_in_any_letter_case() {
 
 #[test]
 fn commands_check_both_ends_of_wires_between_boards() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     // Fake a second board, whose keys sort between the list and the devices of `house`.
     board.cli.ok(["put", "devices/house-2", &board.board_record("house").to_string()]);
     board.cli.ok("put devices/house/lamp/wire/house-2/window toggle");
@@ -120,7 +120,7 @@ fn commands_check_both_ends_of_wires_between_boards() {
 
 #[test]
 fn why_explains_unknown_inputs_of_rules() {
-    let Some(board) = start_board() else { return };
+    let board = start_board();
     board.cli.ok(THERMOSTAT);
     board.cli.ok("gpio wire house/window house/lamp --while 'house/temp below 5 until 6'");
 

@@ -24,7 +24,7 @@ fn check_pulse_during_stall(stalled: usize, leader: usize, send_pulse: fn(&House
         .flags
         .extend(["--heartbeat-interval=250", "--election-timeout=2500"].map(str::to_owned));
     let disk = Hold::new(cluster.server_mut(stalled), "WAL sync");
-    let Some(house) = House::start_with(OTHER, cluster) else { return };
+    let house = House::start_with(OTHER, cluster);
     house.cluster.move_leader_to(leader);
     // The sender now has a lease for its commands, so its next write is the pulse.
     house.wait_for_owner();
@@ -71,7 +71,7 @@ fn a_pulse_does_not_outlast_a_stall_of_its_board() {
 
 #[test]
 fn pigpio_calls_fail_for_a_board_that_has_just_died() {
-    let Some(mut house) = House::start(OTHER) else { return };
+    let mut house = House::start(OTHER);
     let mut client = PigpioClient::connect(house.pigpio[OTHER]);
     client.ok(Command::Write, PUMP_LINE, LOW);
     house.kill_owner();
@@ -101,7 +101,7 @@ fn a_local_pigpio_write_waits_for_the_hardware() {
         output_config("slow", 5),
         output_config("fast", 6),
     );
-    let Some(_cluster) = start_cluster(1, &config) else { return };
+    let _cluster = start_cluster(1, &config);
     let mut client = PigpioClient::connect(address);
 
     for line in [5, 6] {
@@ -116,7 +116,7 @@ fn a_local_pigpio_write_waits_for_the_hardware() {
 
 #[test]
 fn other_mqtt_commands_do_not_crowd_out_off() {
-    let Some(house) = House::start(OWNER) else { return };
+    let house = House::start(OWNER);
     let mut probe = house.probe();
     probe.set_pump(true);
 
@@ -133,7 +133,7 @@ fn other_mqtt_commands_do_not_crowd_out_off() {
 
 #[test]
 fn a_rejected_mqtt_command_does_not_replace_off() {
-    let Some(house) = House::start(OTHER) else { return };
+    let house = House::start(OTHER);
     let mut probe = house.probe();
     probe.set_pump(true);
 

@@ -12,9 +12,8 @@ mod toggles;
 
 use std::net::SocketAddr;
 
-use test_support::Cluster;
-use test_support::program::skip_on_etcd;
 use test_support::server::free_address;
+use test_support::{Cluster, require};
 
 use self::probe::Probe;
 use super::fixture::{read_device_info, set_config, wait_for_lines, wait_for_state};
@@ -56,16 +55,14 @@ struct House {
 }
 
 impl House {
-    /// Starts three boards. Returns `None` if the test must be skipped.
-    fn start(via: usize) -> Option<House> {
+    /// Starts three boards.
+    fn start(via: usize) -> House {
         House::start_with(via, Cluster::named(&["m0", "m1", "m2"]))
     }
 
     /// Configures and starts the boards of `cluster`.
-    fn start_with(via: usize, mut cluster: Cluster) -> Option<House> {
-        if skip_on_etcd() {
-            return None;
-        }
+    fn start_with(via: usize, mut cluster: Cluster) -> House {
+        require::solder();
 
         let broker = MockBroker::start();
         let pigpio = [free_address(), free_address()];
@@ -83,7 +80,7 @@ impl House {
         broker.wait_for_retained("solder/bridge", "online");
 
         let csrf_header = interfaces::read_csrf_header(cluster.address(via));
-        Some(House { cluster, via, broker, csrf_header, pigpio })
+        House { cluster, via, broker, csrf_header, pigpio }
     }
 
     fn probe(&self) -> Probe {

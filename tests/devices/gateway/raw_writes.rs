@@ -9,7 +9,7 @@ use super::{House, OTHER, OWNER};
 
 #[test]
 fn every_waiting_command_is_listed_and_can_be_cancelled() {
-    let Some(mut house) = House::start(OTHER) else { return };
+    let mut house = House::start(OTHER);
     let cli = house.cluster.cli(OTHER);
     cli.ok("put devices/m0/typo/set on");
     house.wait_for_owner();
@@ -41,7 +41,7 @@ fn every_waiting_command_is_listed_and_can_be_cancelled() {
 
 #[test]
 fn a_nested_transaction_records_its_client_without_changing_its_response() {
-    let Some(house) = House::start(OTHER) else { return };
+    let house = House::start(OTHER);
     let cli = house.cluster.cli(OTHER);
     cli.ok("user add root:secret");
     cli.ok("user grant-role root root");

@@ -101,13 +101,13 @@ fn without_store(interface: Interface, command: &str) -> Expected {
 
 #[test]
 fn a_local_output() {
-    let Some(house) = House::start(OWNER) else { return };
+    let house = House::start(OWNER);
     check_all(&house, &mut house.probe(), |_, _| Expected::Switches);
 }
 
 #[test]
 fn a_remote_output() {
-    let Some(house) = House::start(OTHER) else { return };
+    let house = House::start(OTHER);
     check_all(&house, &mut house.probe(), |_, _| Expected::Switches);
 }
 
@@ -115,7 +115,7 @@ fn a_remote_output() {
 fn a_dead_board() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.set_env(OWNER, "SOLDER_TEST_SPEEDUP", "10");
-    let Some(mut house) = House::start_with(OTHER, cluster) else { return };
+    let mut house = House::start_with(OTHER, cluster);
     let cli = house.cluster.cli(OTHER);
     house.kill_owner();
     wait::until("m0 is offline", || {
@@ -143,7 +143,7 @@ fn a_full_store() {
     for via in [OWNER, OTHER] {
         let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
         cluster.flags.push("--quota-backend-bytes=1000000".to_owned());
-        let Some(house) = House::start_with(via, cluster) else { return };
+        let house = House::start_with(via, cluster);
         let mut probe = house.probe();
         fill_store(&house.cluster);
 
@@ -157,7 +157,7 @@ fn a_full_store() {
 #[test]
 fn a_tripped_limit() {
     for via in [OWNER, OTHER] {
-        let Some(house) = House::start(via) else { return };
+        let house = House::start(via);
         for output in ["pump", "door"] {
             house.cluster.cli(OWNER).ok(format!("gpio limit m0/{output} --while 'm0/valve on'"));
         }
@@ -176,25 +176,25 @@ fn a_tripped_limit() {
 }
 
 /// Starts four boards, and kills the two that have no clients.
-fn start_without_quorum(via: usize) -> Option<House> {
-    let mut house = House::start_with(via, Cluster::named(&["m0", "m1", "m2", "m3"]))?;
+fn start_without_quorum(via: usize) -> House {
+    let mut house = House::start_with(via, Cluster::named(&["m0", "m1", "m2", "m3"]));
     house.cluster.move_leader_to(2);
     house.cluster.kill(2);
     house.cluster.kill(3);
 
     wait::until("the leader is lost", || house.cluster.wait_for_status(via).leader == 0);
-    Some(house)
+    house
 }
 
 #[test]
 fn no_quorum_on_the_outputs_board() {
-    let Some(house) = start_without_quorum(OWNER) else { return };
+    let house = start_without_quorum(OWNER);
     check_all(&house, &mut house.probe(), without_store);
 }
 
 #[test]
 fn no_quorum_on_another_board() {
-    let Some(mut house) = start_without_quorum(OTHER) else { return };
+    let mut house = start_without_quorum(OTHER);
     check_all(&house, &mut house.probe(), |interface, _| {
         if interface == Interface::Mqtt { Expected::Fails } else { Expected::TimesOut }
     });
@@ -205,7 +205,7 @@ fn no_quorum_on_another_board() {
 
 #[test]
 fn a_board_that_is_copying_the_store() {
-    let Some(mut house) = House::start(OWNER) else { return };
+    let mut house = House::start(OWNER);
     let _copying = CopyingBoard::start(&mut house.cluster, OWNER);
     house.csrf_header = read_csrf_header(house.cluster.address(OWNER));
 
@@ -220,7 +220,7 @@ fn a_board_that_is_copying_the_store() {
 fn exhausted_connections() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     limit_connections(cluster.server_mut(OWNER));
-    let Some(house) = House::start_with(OWNER, cluster) else { return };
+    let house = House::start_with(OWNER, cluster);
 
     let _clients = ExhaustedConnections::with(house.cluster.server(OWNER), EVENT_STREAM);
     check_all(&house, &mut house.probe(), |_, _| Expected::Switches);

@@ -20,7 +20,7 @@ fn toggle_from(house: &House, boards: &[usize]) -> usize {
 
 #[test]
 fn simultaneous_toggles_all_count() {
-    let Some(house) = House::start(OTHER) else { return };
+    let house = House::start(OTHER);
     let mut probe = house.probe();
 
     assert_eq!(toggle_from(&house, &[1, 2, 0, 1, 2, 1, 2]), 7);
@@ -36,7 +36,7 @@ fn simultaneous_toggles_all_count() {
 fn a_full_store_accepts_only_the_toggle_that_switches_off() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.flags.push("--quota-backend-bytes=1000000".to_owned());
-    let Some(house) = House::start_with(OTHER, cluster) else { return };
+    let house = House::start_with(OTHER, cluster);
     house.send(Interface::Http, "on").unwrap();
     let mut probe = house.probe();
     fill_store(&house.cluster);
@@ -47,7 +47,7 @@ fn a_full_store_accepts_only_the_toggle_that_switches_off() {
 
 #[test]
 fn a_stored_toggle_does_not_run_after_a_restart() {
-    let Some(mut house) = House::start(OTHER) else { return };
+    let mut house = House::start(OTHER);
     house.kill_owner();
     house.send(Interface::Put, "toggle").unwrap();
 

@@ -8,11 +8,11 @@ use test_support::{Cli, Cluster, assert_contains, wait};
 use super::{outputs_config, wait_until_off};
 use crate::devices::fixture::{input_config, start_cluster};
 
-fn start_board() -> Option<Cluster> {
+fn start_board() -> Cluster {
     let config = outputs_config(&["heater", "fan"]) + &input_config("permit", 5);
-    let cluster = start_cluster(1, &config)?;
+    let cluster = start_cluster(1, &config);
     wait_until_off(&cluster, &["heater", "fan", "permit"]);
-    Some(cluster)
+    cluster
 }
 
 fn check_command(cluster: &Cluster, version: &str) -> String {
@@ -21,7 +21,7 @@ fn check_command(cluster: &Cluster, version: &str) -> String {
 
 #[test]
 fn each_newer_feature_prevents_a_downgrade_until_it_is_removed() {
-    let Some(cluster) = start_board() else { return };
+    let cluster = start_board();
     let check = check_command(&cluster, "0.2.0-1");
     cluster.cli(0).ok("gpio wire m0/permit m0/fan");
 
@@ -55,7 +55,7 @@ fn each_newer_feature_prevents_a_downgrade_until_it_is_removed() {
 /// Version 0.3.0 does not record the rules in the guard file.
 #[test]
 fn finds_the_rules_in_the_store_of_a_stopped_server() {
-    let Some(mut cluster) = start_board() else { return };
+    let mut cluster = start_board();
     cluster.cli(0).ok("gpio combine m0/heater all");
     cluster.stop(0);
     fs::remove_file(cluster.server(0).data_dir().join("past/guards.json")).unwrap();

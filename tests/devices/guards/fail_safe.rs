@@ -27,7 +27,7 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
         command = '$DIR/relay vent'
         failsafe = 'on'
     ";
-    let Some(mut cluster) = start_with_relay(config) else { return };
+    let mut cluster = start_with_relay(config);
     wait_until_off(&cluster, &["holiday", "heater"]);
     let cli = cluster.cli(0);
     cli.ok("gpio limit m0/heater --while 'm0/holiday off'");
@@ -45,7 +45,7 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
 #[test]
 fn fail_safe_keeps_a_renamed_output_off() {
     let config = |name| outputs_config(&[name]) + "failsafe = 'on'\n";
-    let Some(mut cluster) = start_cluster(1, &config("pump")) else { return };
+    let mut cluster = start_cluster(1, &config("pump"));
     wait::until("the pump is reported", || cluster.value(0, "devices/m0/pump").is_some());
     cluster.cli(0).ok("gpio set m0/pump off --keep");
 
@@ -68,7 +68,7 @@ fn fail_safe_does_not_trigger_a_limited_momentary_output() {
         pulse = '50ms'
         run-at-startup = false
     ";
-    let Some(mut cluster) = start_with_relay(config) else { return };
+    let mut cluster = start_with_relay(config);
     wait_until_off(&cluster, &["holiday", "door"]);
     cluster.cli(0).ok("gpio limit m0/door --while 'm0/holiday off'");
 

@@ -15,16 +15,16 @@ fn wait_for_marker(board: &ReloadFixture, exists: bool) {
 }
 
 /// Starts a board whose pump is on, and no longer responds.
-fn start_with_stuck_pump(settings: &str) -> Option<ReloadFixture> {
-    let board = ReloadFixture::start(&format!("{PUMP}longest-on = '1h'\n{settings}"))?;
+fn start_with_stuck_pump(settings: &str) -> ReloadFixture {
+    let board = ReloadFixture::start(&format!("{PUMP}longest-on = '1h'\n{settings}"));
     board.cli.retry("gpio set m0/pump on");
     board.break_relay("pump");
-    Some(board)
+    board
 }
 
 #[test]
 fn a_reload_after_a_restart_and_a_power_cut_keeps_an_output_that_may_be_on() {
-    let Some(mut board) = start_with_stuck_pump("") else { return };
+    let mut board = start_with_stuck_pump("");
     restart(&mut board.cluster, 0);
     cut_power(board.cluster.server_mut(0));
     board.cluster.start_all();
@@ -41,7 +41,7 @@ fn a_reload_after_a_restart_and_a_power_cut_keeps_an_output_that_may_be_on() {
 
 #[test]
 fn an_unconfirmed_off_is_repeated_despite_run_at_startup() {
-    let Some(mut board) = start_with_stuck_pump("run-at-startup = false\n") else { return };
+    let mut board = start_with_stuck_pump("run-at-startup = false\n");
     restart(&mut board.cluster, 0);
 
     board.repair_relay("pump");
@@ -51,7 +51,7 @@ fn an_unconfirmed_off_is_repeated_despite_run_at_startup() {
 
 #[test]
 fn an_output_that_is_removed_across_a_restart_is_reported_until_its_marker_is_deleted() {
-    let Some(mut board) = start_with_stuck_pump("") else { return };
+    let mut board = start_with_stuck_pump("");
 
     for config in [LAMP, ""] {
         restart_with_config(&mut board.cluster, 0, config);
@@ -67,7 +67,7 @@ fn an_output_that_is_removed_across_a_restart_is_reported_until_its_marker_is_de
 #[test]
 fn outputs_that_were_renamed_or_switched_off_are_not_reported() {
     let config = format!("{PUMP}longest-on = '1h'\n{LAMP}");
-    let Some(mut board) = ReloadFixture::start(&config) else { return };
+    let mut board = ReloadFixture::start(&config);
     board.switch_on("pump");
     board.switch_on("lamp");
     wait_for_marker(&board, true);

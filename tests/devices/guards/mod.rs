@@ -11,8 +11,7 @@ mod pigpio;
 mod renames;
 mod stale_sensors;
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, Process};
+use test_support::{Cluster, Process, require};
 
 use super::fixture::{
     install_recording_relay, output_config, restart_with_config, run_fail_safe_with_flags,
@@ -30,14 +29,12 @@ fn outputs_config(names: &[&str]) -> String {
 }
 
 /// Starts a board with the program `$DIR/relay NAME LEVEL`, which appends to the file `relay.NAME`.
-fn start_with_relay(config: &str) -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+fn start_with_relay(config: &str) -> Cluster {
+    require::solder();
     let mut cluster = Cluster::with_voters(1);
     install_recording_relay(cluster.server(0));
     restart_with_config(&mut cluster, 0, config);
-    Some(cluster)
+    cluster
 }
 
 fn wait_until_off(cluster: &Cluster, names: &[&str]) {
@@ -55,7 +52,7 @@ fn recorded_guards(cluster: &Cluster) -> String {
 fn concurrent_clients_all_add_their_conditions_to_a_limit() {
     let others = ["a", "b", "c", "d", "e", "f"];
     let names = [["pump"].as_slice(), &others].concat();
-    let Some(cluster) = start_cluster(1, &outputs_config(&names)) else { return };
+    let cluster = start_cluster(1, &outputs_config(&names));
     wait_until_off(&cluster, &names);
 
     let add_condition =

@@ -22,10 +22,10 @@ const UNCONFIGURED_LINE: u32 = 17;
 const FULL_DUTY_CYCLE: u32 = 255;
 
 /// Starts a board with these outputs, and connects a pigpio client.
-fn start_with_pigpio(names: &[&str]) -> Option<(Cluster, PigpioClient)> {
+fn start_with_pigpio(names: &[&str]) -> (Cluster, PigpioClient) {
     let address = free_address();
-    let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{}", outputs_config(names)))?;
-    Some((cluster, PigpioClient::connect(address)))
+    let cluster = start_cluster(1, &format!("pigpio = '{address}'\n{}", outputs_config(names)));
+    (cluster, PigpioClient::connect(address))
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     let local = free_address();
     let remote = free_address();
     let config = format!("pigpio = '{local}'\n{}", outputs_config(&["pump", "valve"]));
-    let Some(mut cluster) = start_cluster(2, &config) else { return };
+    let mut cluster = start_cluster(2, &config);
     // With `=m0`, the pigpio clients of m1 control the lines of m0.
     let remote_config = format!("pigpio = '{remote}=m0'\n{}", outputs_config(&[]));
     restart_with_config(&mut cluster, 1, &remote_config);
@@ -65,7 +65,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
 /// The override is the command `off --keep`.
 #[test]
 fn pigpio_line_settings_do_not_end_an_override() {
-    let Some((mut cluster, mut client)) = start_with_pigpio(&[]) else { return };
+    let (mut cluster, mut client) = start_with_pigpio(&[]);
     wait::until("PWM starts", || {
         client.call(Command::SetDutyCycle, UNCONFIGURED_LINE, FULL_DUTY_CYCLE) == 0
     });
@@ -88,7 +88,7 @@ fn pigpio_line_settings_do_not_end_an_override() {
 
 #[test]
 fn a_limited_line_goes_off_when_its_pigpio_client_releases_it() {
-    let Some((mut cluster, mut client)) = start_with_pigpio(&["valve"]) else { return };
+    let (mut cluster, mut client) = start_with_pigpio(&["valve"]);
     client.retry_write(UNCONFIGURED_LINE, HIGH);
     wait_for_state(&cluster, "m0/GPIO17", "on");
     cluster.cli(0).ok("gpio limit m0/GPIO17 --while 'm0/valve off'");

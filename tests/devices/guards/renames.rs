@@ -13,7 +13,7 @@ use crate::devices::fixture::{restart_with_config, start_cluster, wait_for_key};
 
 #[test]
 fn guards_and_conditions_follow_swapped_names() {
-    let Some(mut cluster) = start_cluster(1, &outputs_config(&["a", "b", "valve"])) else { return };
+    let mut cluster = start_cluster(1, &outputs_config(&["a", "b", "valve"]));
     wait_until_off(&cluster, &["valve"]);
     let cli = cluster.cli(0);
     cli.ok("gpio limit m0/a --while 'm0/valve on'");
@@ -41,7 +41,7 @@ fn guards_follow_renamed_outputs_that_share_a_program() {
     let relay = |name, channel| format!("[devices.{name}]\ncommand = '$DIR/relay {channel}'\n");
     let holiday = "[devices.holiday]\nvirtual = true\n";
     let config = [relay("boiler", 1), relay("fan", 2), relay("pump", 3)].concat() + holiday;
-    let Some(mut cluster) = start_with_relay(&config) else { return };
+    let mut cluster = start_with_relay(&config);
     wait_until_off(&cluster, &["boiler", "fan", "pump", "holiday"]);
     let cli = cluster.cli(0);
     cli.ok("gpio limit m0/boiler --while 'm0/holiday on'");
@@ -61,7 +61,7 @@ fn guards_follow_renamed_outputs_that_share_a_program() {
 fn a_rename_that_cannot_move_a_limit_is_reported_and_can_be_undone() {
     /// Part of the fix that `solder status` suggests.
     const UNDO_RENAME_MARKER: &str = "the rename";
-    let Some(mut cluster) = start_cluster(1, &outputs_config(&["a", "valve"])) else { return };
+    let mut cluster = start_cluster(1, &outputs_config(&["a", "valve"]));
     wait_until_off(&cluster, &["valve"]);
     cluster.cli(0).ok("gpio limit m0/a --while 'm0/valve on'");
 

@@ -4,8 +4,7 @@
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::devices::fixture::{read_key, restart_with_config, wait_for_state};
 
@@ -27,9 +26,7 @@ fn wait_until_expired(cluster: &Cluster, sensor: &str) {
 #[test]
 fn a_sensor_file_expires_even_if_the_clock_is_behind() {
     const DAY: Duration = Duration::from_hours(24);
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::with_voters(1);
     write_reading(&cluster, "past", SystemTime::now() - DAY);
     write_reading(&cluster, "future", SystemTime::now() + DAY);

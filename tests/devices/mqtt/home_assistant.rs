@@ -18,7 +18,7 @@ use crate::devices::fixture::{restart, start_cluster, wait_for_lines};
 #[test]
 fn the_auto_button_returns_an_output_to_its_rules() {
     let broker = MockBroker::start();
-    let Some(mut cluster) = start_cluster(1, &publisher_config(&broker)) else { return };
+    let mut cluster = start_cluster(1, &publisher_config(&broker));
     wait_for_lines(&cluster, &["m0"]);
     cluster.cli(0).ok("gpio set m0/GPIO5 m0/GPIO6 on");
     cluster.cli(0).ok("gpio wire m0/GPIO5 m0/GPIO6");
@@ -63,7 +63,7 @@ fn home_assistant_gets_device_classes_and_an_area() {
     const TOPIC: &str = "homeassistant/device/solder-hall/config";
     let broker = MockBroker::start();
     let config = format!("mqtt = '{}'\n{DEVICES}", broker.url());
-    let Some(board) = DeviceServer::start("hall", &config, MIDNIGHT) else { return };
+    let board = DeviceServer::start("hall", &config, MIDNIGHT);
 
     for (name, room) in [("lamp", "Hall"), ("fan", "Attic"), ("gate", "Hall")] {
         let label = json!({"name": format!("{name}!"), "room": room});

@@ -21,8 +21,7 @@ mod tls;
 
 use serde_json::{Value, json};
 use test_support::http::Connection;
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, golden, wait};
+use test_support::{Cluster, golden, require, wait};
 
 use self::mock_broker::MockBroker;
 use super::fixture::{
@@ -41,25 +40,21 @@ fn publisher_config(broker: &MockBroker) -> String {
 }
 
 /// Starts a single board `m0` with these flags, and waits until its lines accept commands.
-fn start_board(flags: &[&str]) -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+fn start_board(flags: &[&str]) -> Cluster {
+    require::solder();
     let cluster = Cluster::single_member(&[&["--gpio=simulated"], flags].concat());
     wait_for_lines(&cluster, &["m0"]);
-    Some(cluster)
+    cluster
 }
 
 /// Starts three boards without a publisher. `m1` has the output `GPIO6`, which is off.
-fn start_cluster_with_output() -> Option<Cluster> {
-    if skip_on_etcd() {
-        return None;
-    }
+fn start_cluster_with_output() -> Cluster {
+    require::solder();
     let mut cluster = Cluster::with_voters(3);
     restart_with_config(&mut cluster, 1, "gpio = 'simulated'");
     wait_for_lines(&cluster, &["m1"]);
     cluster.cli(0).ok("gpio set m1/GPIO6 off");
-    Some(cluster)
+    cluster
 }
 
 /// A full store still accepts a command that switches an output off. In this cluster, `m0` has the
@@ -67,7 +62,7 @@ fn start_cluster_with_output() -> Option<Cluster> {
 #[test]
 fn applies_a_safe_command_while_the_store_is_full() {
     let broker = MockBroker::start();
-    let Some(mut cluster) = full_store::start_cluster() else { return };
+    let mut cluster = full_store::start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");
     restart_with_config(&mut cluster, 2, &publisher_config(&broker));
     broker.wait_for_retained("solder/m0/pump", "on");
@@ -100,7 +95,7 @@ fn publish_stale_messages(broker: &MockBroker) {
 fn corrects_stale_messages_and_publishes_only_real_devices() {
     let broker = MockBroker::start();
     publish_stale_messages(&broker);
-    let Some(mut cluster) = start_cluster_with_output() else { return };
+    let mut cluster = start_cluster_with_output();
 
     restart_with_config(&mut cluster, 0, &publisher_config(&broker));
 
@@ -142,7 +137,7 @@ fn check_ignores_keys_of_missing_devices(cluster: &Cluster, broker: &MockBroker)
 #[test]
 fn a_standby_board_takes_over_when_the_publisher_crashes() {
     let broker = MockBroker::start();
-    let Some(mut cluster) = start_cluster_with_output() else { return };
+    let mut cluster = start_cluster_with_output();
     restart_with_config(&mut cluster, 0, &publisher_config(&broker));
     cluster.cli(0).retry("gpio set m1/GPIO6 on");
     broker.wait_for_retained("solder/m1/GPIO6", "on");
@@ -165,7 +160,7 @@ fn a_standby_board_takes_over_when_the_publisher_crashes() {
 fn a_wires_only_output_rejects_mqtt_commands_without_a_quorum() {
     let broker = MockBroker::start();
     let lock = "[devices.lock]\nline = 'GPIO6'\nwhen-cut-off = 'Wires-only'\n";
-    let Some(mut cluster) = start_cluster(3, &(publisher_config(&broker) + lock)) else { return };
+    let mut cluster = start_cluster(3, &(publisher_config(&broker) + lock));
     broker.wait_for_retained("solder/m0/lock", "off");
     broker.publish("solder/m0/lock/set", "on");
     broker.wait_for_retained("solder/m0/lock", "on");

@@ -14,14 +14,14 @@ use crate::devices::fixture::restart_with_config;
 #[test]
 fn a_clone_of_a_running_board_publishes_under_another_prefix() {
     let broker = MockBroker::start();
-    let Some(original) = start_board(&["--mqtt", &broker.url()]) else { return };
+    let original = start_board(&["--mqtt", &broker.url()]);
     original.cli(0).ok("gpio set m0/GPIO6 on");
     broker.wait_for_retained("solder/m0/GPIO6", "on");
 
     // A cluster claims a prefix by publishing its ID in `solder/cluster`, and stores the ID and the
     // prefix in the key `mqtt/cluster`. Give the clone the original's claim, as a copied SD card
     // would.
-    let Some(mut clone) = start_board(&[]) else { return };
+    let mut clone = start_board(&[]);
     clone.put(0, "mqtt/cluster", &format!("{} solder", broker.retained("solder/cluster")));
     clone.cli(0).ok("gpio set m0/GPIO7 on");
     restart_with_config(&mut clone, 0, &publisher_config(&broker));
@@ -46,8 +46,8 @@ fn clusters_that_share_a_broker_use_different_topics() {
     broker.require_password("50% off");
     let flag = format!("--mqtt=mqtt://house:50%25%20off@{}", broker.address);
 
-    let Some(first) = start_board(&[&flag]) else { return };
-    let Some(second) = start_board(&[&flag]) else { return };
+    let first = start_board(&[&flag]);
+    let second = start_board(&[&flag]);
     wait::until("both clusters publish", || online_bridges(&broker).len() == 2);
     first.cli(0).ok("gpio set m0/GPIO6 on");
     second.cli(0).ok("gpio set m0/GPIO6 on");

@@ -25,7 +25,7 @@ fn publishes_over_tls_with_a_custom_ca() {
     let ca_flag = format!("--mqtt-ca={}", dir.path().join("trusted-ca.pem").display());
     let broker = thread::spawn(move || serve_tls_until_online(&listener, &config));
 
-    let Some(_cluster) = start_board(&[&url_flag, &ca_flag]) else { return };
+    let _cluster = start_board(&[&url_flag, &ca_flag]);
 
     broker.join().unwrap();
 }

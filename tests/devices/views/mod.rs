@@ -11,7 +11,7 @@
 //! | `SEED=7`, `SEEDS=0..1000` | Selects the seeds. A seed fixes the steps, but not their timing |
 //! | `STEPS=100` | Sets the length of a run |
 //! | `TRACE=1` | Prints each step as it happens |
-//! | `HOME_ASSISTANT=path/to/ha` | Adds a real Home Assistant as another view |
+//! | `HOME_ASSISTANT=path/to/ha` | Adds a real Home Assistant as a view in `all_views_agree` |
 
 mod cluster;
 mod compare;
@@ -25,28 +25,24 @@ mod run;
 mod view;
 mod web_ui;
 
-use test_support::program::skip_on_etcd;
-use test_support::{assert_contains, random, skip};
+use test_support::{assert_contains, random, require};
 
 use self::run::Run;
 
 /// A run of this length takes about a minute.
 const DEFAULT_STEPS: usize = 14;
 
-/// Returns whether this machine can run the tests, and reports the test as skipped if not.
-fn can_run() -> bool {
+fn require_prerequisites() {
+    require::solder();
     if mosquitto::find_program().is_none() {
-        skip::missing("the program mosquitto");
-        return false;
+        require::missing_software("the program mosquitto");
     }
-    !skip_on_etcd()
 }
 
 #[test]
+#[ignore = "needs mosquitto"]
 fn all_views_agree() {
-    if !can_run() {
-        return;
-    }
+    require_prerequisites();
     let steps = random::env_number("STEPS").unwrap_or(DEFAULT_STEPS);
     let run = |seed| Run::start(seed).execute(steps);
 
@@ -64,12 +60,12 @@ fn all_views_agree() {
 
 /// Checks that the comparison can fail.
 #[test]
+#[ignore = "needs mosquitto"]
 fn detects_a_wrong_message_at_the_broker() {
-    if !can_run() {
-        return;
-    }
+    require_prerequisites();
     if home_assistant::is_enabled() {
-        return skip::unsupported("Home Assistant can follow only one run");
+        // Home Assistant can follow only one run.
+        require::missing("its own broker", "Unset HOME_ASSISTANT");
     }
     let mut run = Run::start(0);
     run.wait_until_views_agree().unwrap_or_else(|error| panic!("{error}"));

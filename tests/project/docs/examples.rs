@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use test_support::cli::Args;
 use test_support::http::{Connection, Request};
 use test_support::server::free_address;
-use test_support::{Cli, Process, assert_contains, program, repo_path, skip, wait};
+use test_support::{Cli, Process, assert_contains, program, repo_path, require, wait};
 
 use super::{Page, all_pages};
 use crate::devices::commands::without_delay_note;
@@ -78,8 +78,12 @@ fn readme_quick_start_starts_a_server() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn console_examples_print_the_documented_output() {
-    let has_curl = skip::require_programs(&["curl"]);
+    require::programs(&["curl"]);
+    if !cfg!(feature = "gpio") {
+        require::missing("the feature gpio", "Build with the default features");
+    }
 
     for page in all_pages() {
         let examples = console_examples(&page.text);
@@ -89,12 +93,6 @@ fn console_examples_print_the_documented_output() {
 
         let server = start_server_for(&page);
         for Example { command, output } in examples {
-            let lacks_curl = command.starts_with("curl") && !has_curl;
-            let lacks_gpio = command.starts_with("solder gpio") && !cfg!(feature = "gpio");
-            if lacks_curl || lacks_gpio {
-                continue;
-            }
-
             // On a busy machine, a GPIO command may add a note that the cluster has not confirmed
             // it.
             let actual = without_delay_note(&server.run(command));
@@ -104,7 +102,7 @@ fn console_examples_print_the_documented_output() {
 }
 
 fn start_server_for(page: &Page) -> ExampleServer {
-    let needs_lamp = cfg!(feature = "gpio") && page.path == repo_path("README.md");
+    let needs_lamp = page.path == repo_path("README.md");
     if !needs_lamp {
         return ExampleServer::start("serve");
     }

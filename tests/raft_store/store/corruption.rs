@@ -33,7 +33,7 @@ use super::commands::{
 };
 use super::fixture::{LATEST, StoreFixture, TableRow, sim_with_rows};
 
-/// The first 6000 seeds run by default, and all of them with `THOROUGH=1`.
+/// The first 6000 seeds run by default, and all of them with `--include-ignored`.
 const SEEDS: Range<u64> = 0..18_000;
 
 const READ_LIMITS: SliceLimits = SliceLimits { rows: 100, bytes: 1 << 16 };

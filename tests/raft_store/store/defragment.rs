@@ -193,10 +193,11 @@ fn rejects_a_stale_copy() {
     assert!(!copy_file(dir).exists());
 }
 
-/// `SmallDisk` is a tmpfs. The test is skipped if it cannot be mounted.
+/// `SmallDisk` is a tmpfs.
 #[test]
+#[ignore = "needs root"]
 fn checks_free_space_before_copying() {
-    let Some(disk) = SmallDisk::mount(16 << 20) else { return };
+    let disk = SmallDisk::mount(16 << 20);
     let dir = disk.path().join("db");
     let mut fixture = StoreFixture::on_lmdb(&dir, &LMDB_OPTIONS);
     for n in 0..1000 {

@@ -126,6 +126,12 @@ fn flushes_and_collects_a_delete_of_many_pages() {
 
 #[test]
 fn database_cannot_be_opened_twice() {
+    // This branch runs in the child processes.
+    if let Some(dir) = env::var_os(CHILD_DIR_VARIABLE) {
+        Lmdb::open(Path::new(&dir), &LMDB_OPTIONS).unwrap();
+        return;
+    }
+
     let dir = temp_dir();
     let database = dir.path().join("db");
     let link = dir.path().join("link");
@@ -144,19 +150,14 @@ fn database_cannot_be_opened_twice() {
     open_lmdb(&link, &LMDB_OPTIONS);
 }
 
-/// Runs the test below in a new process.
+/// Runs the calling test in a new process, which only opens the database.
 fn child_process_can_open(dir: &Path) -> bool {
-    let mut child = program::command(env::current_exe().unwrap());
-    child.args(["--ignored", "--exact", "store::lmdb::child_process_opens_the_database"]);
-    child.env(CHILD_DIR_VARIABLE, dir);
-    child.output().unwrap().status.success()
-}
+    let output = program::current_test().env(CHILD_DIR_VARIABLE, dir).output().unwrap();
 
-#[test]
-#[ignore = "database_cannot_be_opened_twice runs this in a child process"]
-fn child_process_opens_the_database() {
-    let dir = env::var(CHILD_DIR_VARIABLE).unwrap();
-    Lmdb::open(Path::new(&dir), &LMDB_OPTIONS).unwrap();
+    let has_opened = output.status.success();
+    let summary = if has_opened { " 1 passed;" } else { " 1 failed;" };
+    assert_contains(&String::from_utf8_lossy(&output.stdout), summary);
+    has_opened
 }
 
 /// Values may be secrets.

@@ -7,7 +7,7 @@
 //! The store keeps applied changes in memory until a *flush* writes them to its database.
 //! `reserve_space` fails with `Full` if the headroom is not available. Each put here is one log
 //! entry and creates one key, so the applied index equals the number of keys. `SmallDisk` is a
-//! tmpfs. A test is skipped if it cannot be mounted.
+//! tmpfs. Mounting it needs root.
 
 use std::fs;
 use std::path::Path;
@@ -93,10 +93,11 @@ fn reports_a_full_map_while_there_is_still_space_to_delete() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn recovers_from_a_full_disk_without_losing_changes() {
     // The store notices the full disk either in a commit, or when it reserves its headroom.
     for headroom_bytes in [8 << 20, 64 << 10] {
-        let Some(disk) = SmallDisk::mount(512 << 10) else { return };
+        let disk = SmallDisk::mount(512 << 10);
         let filler = disk.path().join("filler");
         fs::write(&filler, vec![0; 200 << 10]).unwrap();
         let dir = disk.path().join("db");
@@ -129,8 +130,9 @@ fn recovers_from_a_full_disk_without_losing_changes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn reserved_space_is_usable_after_the_disk_fills_up() {
-    let Some(disk) = SmallDisk::mount(512 << 10) else { return };
+    let disk = SmallDisk::mount(512 << 10);
     let options = LmdbOptions { headroom_bytes: 200 << 10, ..LARGE_MAP };
     let mut fixture = StoreFixture::on_lmdb(&disk.path().join("db"), &options);
     fixture.store.reserve_space().unwrap();

@@ -17,9 +17,8 @@ use std::net::TcpListener;
 use serde_json::json;
 use test_support::cluster::{Cluster, name};
 use test_support::http::Request;
-use test_support::program::skip_on_etcd;
-use test_support::random;
 use test_support::wait::{TIMEOUT, until_ok};
+use test_support::{random, require};
 
 use self::model::{BOARDS, CatalogModel, TestInstance, View};
 use self::views::{CatalogClient, items};
@@ -39,13 +38,12 @@ enum Fault {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_view_agrees_with_the_instances_that_respond() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
 
     for seed in random::seeds(0..3) {
-        let Some(mut scenario) = Scenario::start(seed) else { return };
+        let mut scenario = Scenario::start(seed);
 
         let mut faults = [Fault::Crash, Fault::Stop, Fault::Partition];
         scenario.rng.shuffle(&mut faults);
@@ -95,8 +93,8 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn start(seed: u64) -> Option<Scenario> {
-        let mut cluster = Cluster::in_namespaces(BOARDS)?;
+    fn start(seed: u64) -> Scenario {
+        let mut cluster = Cluster::in_namespaces(BOARDS);
         cluster.flags.extend([format!("--dns=0.0.0.0:{DNS_PORT}"), "--no-mdns".to_owned()]);
 
         let mut scenario = Scenario {
@@ -111,7 +109,7 @@ impl Scenario {
                 scenario.add_instance(board);
             }
         }
-        Some(scenario)
+        scenario
     }
 
     fn online_boards(&self) -> Vec<usize> {

@@ -69,28 +69,27 @@ impl Cluster {
         cluster
     }
 
-    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet. `None` if the
-    /// test must be skipped.
-    pub fn in_namespaces(size: usize) -> Option<Cluster> {
-        let mut cluster = Cluster::empty(server_binary(), Some(Network::create(size)?));
+    /// Members `n1`, `n2` and so on in network namespaces, which are not started yet.
+    pub fn in_namespaces(size: usize) -> Cluster {
+        let mut cluster = Cluster::empty(server_binary(), Some(Network::create(size)));
         for position in 0..size {
             cluster.add_board(&name(position));
         }
-        Some(cluster)
+        cluster
     }
 
     /// Like [`Cluster::in_namespaces`], but each board also has its own host name and gets no flags
     /// at all. Requests go to a board's own loopback address, so they work while it is unplugged.
     /// The network has `extra` more machines for [`Cluster::server_on_machine`].
-    pub fn with_hosts(hosts: &[String], extra: usize) -> Option<Cluster> {
+    pub fn with_hosts(hosts: &[String], extra: usize) -> Cluster {
         let mut cluster =
-            Cluster::empty(server_binary(), Some(Network::create(hosts.len() + extra)?));
+            Cluster::empty(server_binary(), Some(Network::create(hosts.len() + extra)));
         cluster.names = (0..hosts.len()).map(name).collect();
         for (position, host) in hosts.iter().enumerate() {
             let server = cluster.server_on_machine(position, host);
             cluster.boards.push(server);
         }
-        Some(cluster)
+        cluster
     }
 
     /// A stopped server on a simulated machine: the namespace at this position, with a host name.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::cli::Cli;
-use crate::skip;
+use crate::require;
 
 /// Close to the minimum for separate data and metadata space. With `--mixed`, a smaller disk would
 /// work, but filling it would also use up the metadata space, and then any sync can fail.
@@ -21,26 +21,21 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a tmpfs of this size. Returns `None`, and skips the test, if that is not possible.
-    pub fn mount(bytes: u64) -> Option<SmallDisk> {
-        if !skip::require_root("to mount a file system") {
-            return None;
-        }
+    /// Mounts a tmpfs of this size.
+    pub fn mount(bytes: u64) -> SmallDisk {
+        require::root("to mount a file system");
 
         let mount_point = TempDir::new().expect("a temporary directory");
         if !mount(&format!("-t tmpfs -o size={bytes} tmpfs"), mount_point.path()) {
-            skip::unsupported("the kernel does not allow mounting a tmpfs");
-            return None;
+            require::missing_kernel_feature("tmpfs mounts");
         }
-        Some(SmallDisk { mount_point, _image: None })
+        SmallDisk { mount_point, _image: None }
     }
 
     /// Mounts a btrfs. It copies on write, so even overwriting a block needs free space.
-    pub fn mount_btrfs() -> Option<SmallDisk> {
-        if !skip::require_root("to mount a file system") || !skip::require_programs(&["mkfs.btrfs"])
-        {
-            return None;
-        }
+    pub fn mount_btrfs() -> SmallDisk {
+        require::root("to mount a file system");
+        require::programs(&["mkfs.btrfs"]);
 
         let image = NamedTempFile::new().expect("a temporary file");
         image.as_file().set_len(BTRFS_BYTES).expect("a sparse file");
@@ -49,10 +44,9 @@ impl SmallDisk {
 
         let mount_point = TempDir::new().expect("a temporary directory");
         if !mount(&format!("-o loop '{image_path}'"), mount_point.path()) {
-            skip::unsupported("the kernel cannot mount btrfs on a loop device");
-            return None;
+            require::missing_kernel_feature("btrfs on a loop device");
         }
-        Some(SmallDisk { mount_point, _image: Some(image) })
+        SmallDisk { mount_point, _image: Some(image) }
     }
 
     pub fn path(&self) -> &Path {

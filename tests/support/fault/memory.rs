@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use crate::cli::Args;
+use crate::require;
 
 const CGROUP_V2_ROOT: &str = "/sys/fs/cgroup";
 const CGROUP_V1_ROOT: &str = "/sys/fs/cgroup/memory";
@@ -19,9 +20,12 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// Returns `None` if the test cannot create a control group on this machine.
-    pub fn new(bytes: u64) -> Option<MemoryLimit> {
-        MemoryLimit::with_cgroup_v2(bytes).or_else(|_| MemoryLimit::with_cgroup_v1(bytes)).ok()
+    pub fn new(bytes: u64) -> MemoryLimit {
+        require::root("for a control group");
+        match MemoryLimit::with_cgroup_v2(bytes).or_else(|_| MemoryLimit::with_cgroup_v1(bytes)) {
+            Ok(group) => group,
+            Err(error) => require::missing_kernel_feature(&format!("memory cgroups ({error})")),
+        }
     }
 
     fn with_cgroup_v2(bytes: u64) -> io::Result<MemoryLimit> {

@@ -24,7 +24,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cli::{Args, Cli};
-use crate::skip;
+use crate::require;
 
 const NAMESPACE_DIR: &str = "/run/netns";
 
@@ -47,20 +47,20 @@ pub struct Network {
 
 /// Creating the network.
 impl Network {
-    /// Returns whether the test can create networks, and skips it if not. Call it in the test's
-    /// thread.
-    pub fn is_available() -> bool {
-        skip::require_root("for network namespaces")
-            && skip::require_programs(&["ip", "tc", "nsenter", "unshare"])
+    /// The test's own address in the network.
+    pub const HUB_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+
+    /// Fails the test unless it has root and the programs that create networks.
+    pub fn require_prerequisites() {
+        require::root("for network namespaces");
+        require::programs(&["ip", "tc", "nsenter", "unshare"]);
     }
 
     /// Creates the network and moves this thread to the hub. Threads and processes that it starts
-    /// later are there too. Returns `None`, and skips the test, if this machine cannot do that.
-    pub fn create(members: usize) -> Option<Network> {
+    /// later are there too.
+    pub fn create(members: usize) -> Network {
         static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
-        if !Network::is_available() {
-            return None;
-        }
+        Network::require_prerequisites();
         remove_orphans();
 
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -69,19 +69,18 @@ impl Network {
             addresses: (0..members).map(|member| initial_address(member).into()).collect(),
         };
         if let Err(error) = network.build() {
-            skip::unsupported(&format!("the kernel provides no network namespaces: {error}"));
-            return None;
+            require::missing_kernel_feature(&format!("network namespaces ({error})"));
         }
 
         enter(&network.hub_namespace());
-        Some(network)
+        network
     }
 
     fn build(&self) -> Result<(), String> {
         ip(&format!("netns add {}-hub", self.name))?;
         self.ip_at_hub("link set lo up")?;
         self.ip_at_hub("link add name switch type bridge")?;
-        self.ip_at_hub("address add 10.77.0.254/24 dev switch")?;
+        self.ip_at_hub(&format!("address add {}/24 dev switch", Network::HUB_ADDRESS))?;
         self.ip_at_hub("link set switch up")?;
 
         for member in self.members() {
@@ -163,16 +162,18 @@ impl Network {
         self.reset_all_neighbours().expect("the neighbour tables can be changed");
     }
 
-    /// Moves the member to an IPv6 network without a router. Returns false if the kernel has no
-    /// IPv6.
-    pub fn switch_to_ipv6(&mut self, member: usize) -> bool {
+    /// Moves the member to an IPv6 network without a router.
+    pub fn switch_to_ipv6(&mut self, member: usize) {
         let address = Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, host_number(member).into());
         self.addresses[member] = address.into();
         self.ip_or_panic(member, "-4 address flush dev eth0");
 
         // `nodad` skips duplicate address detection, which takes time.
-        self.ip_at(member, &format!("address add {address}/64 dev eth0 nodad")).is_ok()
-            && self.reset_all_neighbours().is_ok()
+        if let Err(error) = self.ip_at(member, &format!("address add {address}/64 dev eth0 nodad"))
+        {
+            require::missing_kernel_feature(&format!("IPv6 ({error})"));
+        }
+        self.reset_all_neighbours().expect("the neighbour tables can be changed");
     }
 
     /// Gives the member another interface, on a network without other hosts.
@@ -269,10 +270,12 @@ impl Network {
             .expect("the member's cable");
     }
 
-    /// Limits the rate at which the member sends. Returns false if the kernel cannot do that.
-    pub fn limit_bandwidth(&self, member: usize, rate: &str) -> bool {
+    /// Limits the rate at which the member sends.
+    pub fn limit_bandwidth(&self, member: usize, rate: &str) {
         let queue = format!("tbf rate {rate} burst 16kb latency 400ms");
-        self.tc_at(member, &format!("qdisc replace dev eth0 root {queue}")).is_ok()
+        if let Err(error) = self.tc_at(member, &format!("qdisc replace dev eth0 root {queue}")) {
+            require::missing_kernel_feature(&format!("the tbf queueing discipline ({error})"));
+        }
     }
 
     /// Delays the member's packets, and drops some. Returns false if the kernel cannot do that.

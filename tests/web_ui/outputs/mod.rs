@@ -44,16 +44,14 @@ struct DeviceDialog {
 impl DeviceDialog {
     /// Starts the board `house`, and opens the dialog of its heater. The heater is off, the sensor
     /// `room` reads 19 °C, the window is closed, and the virtual switch `holiday` is off.
-    ///
-    /// Returns `None` if the test is skipped, because there is no browser.
-    fn open_heater() -> Option<DeviceDialog> {
-        let browser = Browser::start()?;
+    fn open_heater() -> DeviceDialog {
+        let browser = Browser::start();
         // `--trust-clock` lets schedules run even if NTP has not confirmed the time.
         let server = Server::new().args("--name=house --gpio=simulated --trust-clock");
         let config = DEVICES.to_owned() + &thermometer_config(&server, "room", "19");
         let server = server.config(&config).started();
         wait_for_value(&server, HEATER, "off");
-        Some(DeviceDialog::open(browser, server, "house/heater"))
+        DeviceDialog::open(browser, server, "house/heater")
     }
 
     fn open(mut browser: Browser, server: Server, device: &str) -> DeviceDialog {

@@ -29,8 +29,9 @@ fn wait_for_decision(dialog: &mut DeviceDialog, priority: &str, level: &str) {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn on_and_off_override_the_rules_until_auto_is_selected() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     // The room is at 19 °C, so this thermostat switches the heater on.
     dialog.put(THERMOSTAT, "below 20 until 21");
     wait_for_decision(&mut dialog, "Rules", "on");
@@ -51,8 +52,9 @@ fn on_and_off_override_the_rules_until_auto_is_selected() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn timer_shows_when_it_ends() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
 
     for level in ["on", "off"] {
         dialog.tap("Start a timer");
@@ -69,8 +71,9 @@ fn timer_shows_when_it_ends() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn limit_shows_each_condition_and_rejects_commands() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     dialog.put("devices/house/window/label", MARKUP);
     dialog.put(THERMOSTAT, "below 20 until 21");
 
@@ -97,8 +100,9 @@ fn limit_shows_each_condition_and_rejects_commands() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn dialog_describes_a_device_by_its_kind_and_class() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     dialog.wait_for_text(".panel", "Off");
 
     dialog.switch_to("house/window");
@@ -109,8 +113,9 @@ fn dialog_describes_a_device_by_its_kind_and_class() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn older_board_has_no_priority_controls_and_a_warning_about_its_limit() {
-    let Some(browser) = Browser::start() else { return };
+    let browser = Browser::start();
     let server = Server::new().started();
     // The fake board `hall` reports no priorities, like an older version.
     add_hall_outputs(&server, &["lamp"]);

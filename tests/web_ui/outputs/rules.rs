@@ -30,8 +30,9 @@ const SCHEDULE: &str = "devices/house/heater/schedule";
 const COMBINE: &str = "devices/house/heater/combine";
 
 #[test]
+#[ignore = "needs chromium"]
 fn second_rule_is_added_only_after_choosing_how_rules_combine() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
 
     // Add a first rule. The form rejects a word, and accepts a decimal comma.
     dialog.tap("Add a thermostat");
@@ -74,8 +75,9 @@ fn second_rule_is_added_only_after_choosing_how_rules_combine() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn adding_a_rule_does_not_replace_the_rule_of_another_client() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     dialog.tap("Add a schedule");
     dialog.fill("From", "6:00");
     dialog.fill("To", "7:30");
@@ -90,8 +92,9 @@ fn adding_a_rule_does_not_replace_the_rule_of_another_client() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn editing_and_pausing_a_rule_keep_its_conditions() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     let conditions = "while house/window off while house/holiday off while 06:00 to 22:00";
     dialog.put(THERMOSTAT, &format!("below 20 until 21 {conditions}"));
     dialog.wait_for_text(
@@ -109,8 +112,9 @@ fn editing_and_pausing_a_rule_keep_its_conditions() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn rule_is_removed_only_after_a_confirmation() {
-    let Some(mut dialog) = DeviceDialog::open_heater() else { return };
+    let mut dialog = DeviceDialog::open_heater();
     let wire = "devices/house/heater/wire/house/window";
     // The syntax is `set LEVEL on EVENT`: a long press of the input sets the output to "on".
     dialog.put(wire, "set on on long-press");
@@ -131,8 +135,8 @@ const LAMP_SCHEDULE: &str = "devices/kitchen/GPIO17/schedule";
 /// Starts the board `kitchen`, and opens the dialog of its lamp on GPIO17. The lamp has an active
 /// thermostat and a paused schedule. The thermostat's sensor reads 19 °C, and has HTML in its name.
 /// GPIO27 is a button, which is off.
-fn open_lamp_with_two_rules() -> Option<DeviceDialog> {
-    let browser = Browser::start()?;
+fn open_lamp_with_two_rules() -> DeviceDialog {
+    let browser = Browser::start();
     // Without this flag, schedules run only if NTP or a real-time clock confirms the time.
     let server = Server::new().args("--trust-clock");
     let config = thermometer_config(&server, "temp", "19");
@@ -143,12 +147,13 @@ fn open_lamp_with_two_rules() -> Option<DeviceDialog> {
     put(&server, LAMP_THERMOSTAT, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
     put(&server, LAMP_SCHEDULE, "paused 18:00 to 23:00 on mon-fri");
     put(&server, "devices/kitchen/temp/label", MARKUP);
-    Some(DeviceDialog::open(browser, server, "kitchen/GPIO17"))
+    DeviceDialog::open(browser, server, "kitchen/GPIO17")
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn each_of_two_rules_can_be_edited_paused_and_resumed() {
-    let Some(mut dialog) = open_lamp_with_two_rules() else { return };
+    let mut dialog = open_lamp_with_two_rules();
     let description = format!(
         "On when {MARKUP} is below 20 °C, off at 21 °C, off for at least 1 ms, \
          but only while GPIO27 is off."

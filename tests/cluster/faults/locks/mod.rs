@@ -16,9 +16,8 @@ use std::{fs, thread};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use test_support::client::{b64, prefix_end};
-use test_support::skip::print_uncaptured;
 use test_support::wait::TIMEOUT;
-use test_support::{Cli, Client, Cluster, StopFlag, random};
+use test_support::{Cli, Client, Cluster, StopFlag, print_uncaptured, random};
 
 use self::contender::{Contender, Grant, LOCK_NAME, Observations, WRITE_PREFIX};
 use super::nemesis::{Fault, Nemesis};
@@ -29,8 +28,9 @@ const ROUNDS: u64 = 6;
 const THOROUGH_ROUNDS: u64 = 12;
 
 #[test]
+#[ignore = "needs root"]
 fn lock_has_one_holder_at_a_time() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let addresses = cluster.addresses();
     let observations = Observations::default();
 
@@ -58,8 +58,9 @@ fn lock_has_one_holder_at_a_time() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_run_by_solder_lock_do_not_overlap() {
-    let Some(mut cluster) = start_cluster(3, &FAST_ELECTIONS) else { return };
+    let mut cluster = start_cluster(3, &FAST_ELECTIONS);
     let endpoints: Vec<String> = cluster.addresses().iter().map(SocketAddr::to_string).collect();
     let endpoints = endpoints.join(",");
 

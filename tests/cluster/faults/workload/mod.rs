@@ -22,10 +22,9 @@ use std::time::Duration;
 use solder_base::types::{KeyRev, Revision};
 use test_support::checkers::event_log::{Event, EventLog, INITIAL_REVISION};
 use test_support::checkers::linearizability;
-use test_support::skip::print_uncaptured;
 use test_support::wait::TIMEOUT;
 use test_support::watch::{Change, ResumingWatch};
-use test_support::{Cluster, StopFlag};
+use test_support::{Cluster, StopFlag, print_uncaptured};
 
 use self::leases::LeaseClient;
 use super::starting_at;

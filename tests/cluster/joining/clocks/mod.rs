@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use solder_base::system::{if_exists, write_atomic};
-use test_support::skip;
+use test_support::require;
 
 use super::fixture::LanFixture;
 
@@ -50,11 +50,10 @@ impl FakeClock {
     }
 }
 
-/// Creates stopped boards whose unconfirmed clocks have these offsets. Returns `None` if the test
-/// must be skipped.
-fn boards_with_clocks<const N: usize>(offsets: [&str; N]) -> Option<(LanFixture, [FakeClock; N])> {
-    let library = find_libfaketime()?;
-    let mut lan = LanFixture::with_boards(N)?;
+/// Creates stopped boards whose unconfirmed clocks have these offsets.
+fn boards_with_clocks<const N: usize>(offsets: [&str; N]) -> (LanFixture, [FakeClock; N]) {
+    let library = find_libfaketime();
+    let mut lan = LanFixture::with_boards(N);
 
     let clocks = std::array::from_fn(|board| FakeClock { dir: lan.dir(board).join("clock") });
     for (board, clock) in clocks.iter().enumerate() {
@@ -70,22 +69,17 @@ fn boards_with_clocks<const N: usize>(offsets: [&str; N]) -> Option<(LanFixture,
         lan.set_env(board, "RUNTIME_DIRECTORY", &format!("{dir}/run"));
         lan.set_env(board, "SOLDER_TEST_CLOCK_ROOT", dir);
     }
-    Some((lan, clocks))
+    (lan, clocks)
 }
 
-fn find_libfaketime() -> Option<String> {
-    let is_emulated = env::var_os("SOLDER_RUNNER").is_some();
-    if is_emulated || !cfg!(all(target_env = "gnu", target_pointer_width = "64")) {
-        skip::unsupported("libfaketime needs a native build with glibc");
-        return None;
-    }
+fn find_libfaketime() -> String {
+    require::preloading();
 
     let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", env::consts::ARCH);
     if !Path::new(&library).exists() {
-        skip::missing("the package faketime");
-        return None;
+        require::missing_software("the package faketime");
     }
-    Some(library)
+    library
 }
 
 /// Reads the files in a directory. A running server may create and delete them at any time.

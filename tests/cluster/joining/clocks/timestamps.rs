@@ -42,8 +42,9 @@ fn history_times(lan: &LanFixture) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "needs root and faketime"]
 fn a_correction_shifts_only_the_history_of_the_current_boot() {
-    let Some((mut lan, [clock])) = boards_with_clocks(["+0"]) else { return };
+    let (mut lan, [clock]) = boards_with_clocks(["+0"]);
     let config = lan.dir(0).join("solder.toml");
     let lamp = "gpio = 'simulated'\ndevices.lamp = { line = 'GPIO17', direction = 'output' }\n";
     fs::write(&config, lamp).unwrap();
@@ -79,8 +80,9 @@ fn failing_since(lan: &LanFixture) -> Option<String> {
 /// Solder reports since when each member has been a voter or a learner, and since when a service
 /// has failed its health check. Board 0 records both while its clock is three days behind.
 #[test]
+#[ignore = "needs root and faketime"]
 fn the_times_of_roles_and_failed_services_follow_a_correction() {
-    let Some((mut lan, clocks)) = boards_with_clocks(["-3d", "+0"]) else { return };
+    let (mut lan, clocks) = boards_with_clocks(["-3d", "+0"]);
     lan.start_with(0, &[]);
     let url = lan.invite(0, &[]);
     lan.join(1, &url);

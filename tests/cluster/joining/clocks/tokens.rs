@@ -52,8 +52,9 @@ fn has_stored_expiry_time(lan: &LanFixture) -> bool {
 }
 
 #[test]
+#[ignore = "needs root, curl and faketime"]
 fn corrections_do_not_shorten_tokens_or_invitations() {
-    let Some((mut lan, clocks)) = boards_with_clocks(["-3d", "-9d", "+9d"]) else { return };
+    let (mut lan, clocks) = boards_with_clocks(["-3d", "-9d", "+9d"]);
     lan.start_with(0, &[]);
     let url = lan.invite(0, &[]);
     lan.join(1, &url);
@@ -82,8 +83,9 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
 /// With an unconfirmed clock, a board cannot know the date on which a token expires. Once it has
 /// stored that date, time that it spends powered off counts too.
 #[test]
+#[ignore = "needs root, curl and faketime"]
 fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
-    let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
+    let (mut lan, [clock]) = boards_with_clocks(["-3d"]);
     lan.start_with(0, &[]);
     // The clock is unconfirmed, so the token gets a lifetime but no expiry date yet.
     let token = new_token(&lan, 0, "guest", "48h");
@@ -107,8 +109,9 @@ fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
 }
 
 #[test]
+#[ignore = "needs root, curl and faketime"]
 fn a_token_survives_the_correction_of_a_wrongly_confirmed_clock() {
-    let Some((mut lan, [clock])) = boards_with_clocks(["-3d"]) else { return };
+    let (mut lan, [clock]) = boards_with_clocks(["-3d"]);
     clock.confirm_by_ntp("-3d");
     lan.start_with(0, &[]);
     let token = new_token(&lan, 0, "guest", "48h");
@@ -122,8 +125,9 @@ fn a_token_survives_the_correction_of_a_wrongly_confirmed_clock() {
 }
 
 #[test]
+#[ignore = "needs root, curl and faketime"]
 fn a_token_expires_permanently_without_ntp_or_a_quorum() {
-    let Some((mut lan, clocks)) = boards_with_clocks(["+0", "+0"]) else { return };
+    let (mut lan, clocks) = boards_with_clocks(["+0", "+0"]);
     lan.start_with(0, &[]);
     let url = lan.invite(0, &[]);
     lan.join(1, &url);
@@ -149,9 +153,10 @@ fn a_token_expires_permanently_without_ntp_or_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs root, curl and faketime"]
 fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
     const ORIGIN: &str = "http://127.0.0.1:2379";
-    let Some((mut lan, [clock])) = boards_with_clocks(["+0"]) else { return };
+    let (mut lan, [clock]) = boards_with_clocks(["+0"]);
     let key = lan.dir(0).join("jwt-key");
     fs::write(&key, "secret").unwrap();
     let jwt_flag = format!("--auth-token=jwt,priv-key={},sign-method=HS256,ttl=15s", key.display());

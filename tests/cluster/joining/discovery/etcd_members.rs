@@ -1,7 +1,7 @@
 //! Real etcd members form clusters through Solder's discovery service.
 //!
 //! These tests need etcd 3.5 or 3.6, because 3.7 has dropped this protocol:
-//! `ETCD=/usr/bin/etcd cargo test --test integration discovery::`.
+//! `ETCD=/usr/bin/etcd cargo test --test integration discovery:: -- --include-ignored`.
 //!
 //! A client creates a *token* for a cluster of a given size. Each member started with the token's
 //! URL registers its address there, and waits until enough members have registered. Every Solder
@@ -11,27 +11,17 @@
 //! service on an extra machine.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::thread;
 use std::time::Duration;
-use std::{env, thread};
 
 use serde_json::json;
 use tempfile::TempDir;
 use test_support::server::free_address;
-use test_support::{Cli, Client, Cluster, Process, Server, assert_contains, skip, wait};
+use test_support::{Cli, Client, Cluster, Process, Server, assert_contains, require, wait};
 
 use super::protocol::{StandaloneService, is_healthy, new_token_of_size, registrations};
 use crate::cluster::joining::fixture::{CLIENT_PORT, LanFixture, Voters};
-
-/// Returns the path of etcd, or `None` if the test must be skipped.
-fn find_etcd() -> Option<PathBuf> {
-    let Some(binary) = env::var_os("ETCD").map(PathBuf::from) else {
-        skip::missing("ETCD=/path/to/etcd, version 3.5 or 3.6");
-        return None;
-    };
-    assert!(binary.is_file(), "ETCD={}: no such file", binary.display());
-    Some(binary)
-}
 
 /// Returns the flags of a member that knows its peers only through a discovery URL.
 fn etcd_flags(name: &str, url: &str, client: SocketAddr, peer: SocketAddr) -> Vec<String> {
@@ -115,8 +105,9 @@ fn check_bootstrap(etcd: &Path, service: SocketAddr, size: usize, interval: Dura
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn bootstraps_through_a_server() {
-    let Some(etcd) = find_etcd() else { return };
+    let etcd = require::etcd();
     let server = Server::new().started();
 
     check_bootstrap(&etcd, server.address(), 1, Duration::ZERO);
@@ -125,8 +116,9 @@ fn bootstraps_through_a_server() {
 
 /// The members start far apart, so the early members have to wait for later registrations.
 #[test]
+#[ignore = "needs etcd"]
 fn bootstraps_slowly_through_a_standalone_service() {
-    let Some(etcd) = find_etcd() else { return };
+    let etcd = require::etcd();
     let service = StandaloneService::start();
 
     check_bootstrap(&etcd, service.address, 1, Duration::ZERO);
@@ -136,16 +128,18 @@ fn bootstraps_slowly_through_a_standalone_service() {
 /// The service runs on a follower of a Solder cluster, which must forward the registrations to its
 /// leader.
 #[test]
+#[ignore = "needs etcd"]
 fn bootstraps_through_a_follower() {
-    let Some(etcd) = find_etcd() else { return };
+    let etcd = require::etcd();
     let cluster = Cluster::with_voters(3);
 
     check_bootstrap(&etcd, cluster.address(cluster.follower()), 3, Duration::from_millis(200));
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_reports_an_unknown_token() {
-    let Some(etcd) = find_etcd() else { return };
+    let etcd = require::etcd();
     let server = Server::new().started();
     let url = format!("http://{}/{}", server.address(), "0".repeat(32));
 
@@ -154,8 +148,9 @@ fn etcd_reports_an_unknown_token() {
 
 /// `solder discovery new` appends `#SECRET` to a token's URL, for Solder's own boards.
 #[test]
+#[ignore = "needs etcd"]
 fn etcd_ignores_the_secret_in_a_url() {
-    let Some(etcd) = find_etcd() else { return };
+    let etcd = require::etcd();
     let server = Server::new().started();
     let token = new_token_of_size(server.address(), 1);
     let url = format!("http://{}{token}#0123456789abcdef0123456789abcdef", server.address());
@@ -164,9 +159,10 @@ fn etcd_ignores_the_secret_in_a_url() {
 }
 
 #[test]
+#[ignore = "needs root and etcd"]
 fn etcd_and_solder_use_one_service_at_the_same_time() {
-    let Some(etcd) = find_etcd() else { return };
-    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let etcd = require::etcd();
+    let mut lan = LanFixture::with_boards(6);
     let solder_url = lan.new_discovery_url_of_size(3);
     let etcd_url = lan.new_discovery_url_of_size(3);
     let (etcd_url, _secret) = etcd_url.split_once('#').unwrap();

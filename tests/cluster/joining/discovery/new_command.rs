@@ -25,8 +25,9 @@ fn split_secret(url: &str) -> (&str, &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn prints_a_url_that_other_machines_can_reach() {
-    let server = start_on_all_addresses(&[]);
+    let (_network, server) = start_on_all_addresses(&[]);
 
     let output = server.cli().run("discovery new --size 5 -w json");
     assert!(output.is_success(), "{output:?}");
@@ -38,8 +39,7 @@ fn prints_a_url_that_other_machines_can_reach() {
     assert_ne!(second_token_url, token_url);
     assert_ne!(second_secret, secret);
 
-    // The rest needs the server's non-loopback address, which this machine may not have.
-    let Some(address) = lan_address(&server) else { return };
+    let address = lan_address(&server);
     let token = token_url.strip_prefix(&format!("http://{address}")).unwrap();
     // The protocol stores a token's size in the key `_config/size`.
     assert_contains(get(address, &format!("{token}/_config/size")).text(), r#""value":"5""#);

@@ -4,13 +4,14 @@
 //! cluster of a given size. Each future member registers its peer URL in that directory, and reads
 //! the other registrations to find its peers.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::fault::Network;
 use test_support::http::{Connection, Request, Response};
 use test_support::server::free_address;
-use test_support::{Cli, Process, Server, skip, wait};
+use test_support::{Cli, Process, Server, wait};
 
 pub(super) fn send(address: SocketAddr, request: &Request<'_>) -> Response {
     Connection::open(address).unwrap().call(request).unwrap()
@@ -88,26 +89,16 @@ pub(super) fn is_healthy(address: SocketAddr) -> bool {
     connection.call(&Request::get("/health")).is_ok_and(|response| response.status == 200)
 }
 
-/// Starts a server that listens on all of this machine's addresses.
-pub(super) fn start_on_all_addresses(flags: &[&str]) -> Server {
+/// Moves the test to a private network, and starts a server that listens on all addresses there.
+pub(super) fn start_on_all_addresses(flags: &[&str]) -> (Network, Server) {
     let server = Server::new();
+    let network = Network::create(1);
     let listen = format!("--listen-client-urls=http://0.0.0.0:{}", server.address().port());
-    server.args(flags).args([listen]).started()
+    (network, server.args(flags).args([listen]).started())
 }
 
-/// Returns the server's address on the LAN. The server treats requests to it as remote. Returns
-/// `None` if the test must be skipped.
-pub(super) fn lan_address(server: &Server) -> Option<SocketAddr> {
-    // Connecting a UDP socket selects a source address, and sends nothing.
-    let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-    let source = socket.connect("192.0.2.1:9").and_then(|()| socket.local_addr());
-    match source {
-        Ok(source) if !source.ip().is_loopback() => {
-            Some(SocketAddr::new(source.ip(), server.address().port()))
-        }
-        _ => {
-            skip::unsupported("this machine has only a loopback address");
-            None
-        }
-    }
+/// Returns the address of a server from [`start_on_all_addresses`] in its private network. The
+/// server treats requests to that address as remote.
+pub(super) fn lan_address(server: &Server) -> SocketAddr {
+    (Network::HUB_ADDRESS, server.address().port()).into()
 }

@@ -92,9 +92,10 @@ fn a_standalone_service_serves_only_discovery() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn remote_clients_may_use_tokens_but_not_create_them() {
-    let server = start_on_all_addresses(&[]);
-    let Some(remote) = lan_address(&server) else { return };
+    let (_network, server) = start_on_all_addresses(&[]);
+    let remote = lan_address(&server);
 
     let response = get(remote, "/new");
     assert_eq!(response.status, 403);
@@ -107,9 +108,10 @@ fn remote_clients_may_use_tokens_but_not_create_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_public_service_limits_the_rate_of_remote_clients_only() {
-    let server = start_on_all_addresses(&["--discovery-public"]);
-    let Some(remote) = lan_address(&server) else { return };
+    let (_network, server) = start_on_all_addresses(&["--discovery-public"]);
+    let remote = lan_address(&server);
 
     // `--discovery-public` lets a remote client create tokens, but only this many in a burst.
     for _ in 0..DISCOVERY_BURST_MAX {

@@ -31,8 +31,9 @@ fn boot_once_without_service(lan: &mut LanFixture, url: &str) {
 
 /// None of these boards may be mistaken for another board that has lost its data.
 #[test]
+#[ignore = "needs root"]
 fn boards_with_equal_host_names_and_mac_addresses_form_a_cluster() {
-    let Some(mut lan) = LanFixture::with_host_names(&["same"; 3]) else { return };
+    let mut lan = LanFixture::with_host_names(&["same"; 3]);
     for board in lan.all() {
         lan.net().add_interface_with_mac(board, "00:11:22:33:44:55");
     }
@@ -45,8 +46,9 @@ fn boards_with_equal_host_names_and_mac_addresses_form_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_board_replaces_a_copied_key_unless_it_belongs_to_a_member() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.new_discovery_url_of_size(3);
     boot_once_without_service(&mut lan, &url);
 
@@ -70,8 +72,9 @@ fn a_board_replaces_a_copied_key_unless_it_belongs_to_a_member() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_a_copied_key_that_the_board_cannot_detect_itself() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.new_discovery_url_of_size(2);
     boot_once_without_service(&mut lan, &url);
     // This file records the hardware on which the key was created. Without it, board 1 cannot tell

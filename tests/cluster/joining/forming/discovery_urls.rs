@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use test_support::assert_contains;
 use test_support::http::Request;
 
+use crate::cluster::joining::fixture::loopback::{self, EMPTY_CONFIG};
 use crate::cluster::joining::fixture::{
     CLIENT_PORT, LanFixture, SERVE_CLIENTS_ON_LAN, Voters, assert_golden, change_last_digit,
     discovery_token, log,
@@ -54,8 +55,9 @@ fn time_to_form(lan: &mut LanFixture, url: &str) -> Duration {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn any_host_in_the_url_can_be_a_member() {
-    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let mut lan = LanFixture::with_boards(6);
     let url = lan.new_discovery_url_of_size(2);
     // Later URLs name board 1 as a host, so its client port must be reachable from other machines.
     for board in [0, 1] {
@@ -78,8 +80,9 @@ fn any_host_in_the_url_can_be_a_member() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_reachable_service_is_enough() {
-    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let mut lan = LanFixture::with_boards(1);
     // The simulated router drops packets for this address, so connections have to time out.
     lan.net().add_default_route(0);
     let unreachable: SocketAddr = "192.0.2.7:2379".parse().unwrap();
@@ -106,8 +109,9 @@ fn one_reachable_service_is_enough() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_sizes_and_unknown_tokens() {
-    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let mut lan = LanFixture::with_boards(1);
     let url = lan.new_discovery_url_of_size(1);
 
     // The valid sizes are 1 to 9. Exit code 2 is a usage error.
@@ -122,8 +126,9 @@ fn rejects_invalid_sizes_and_unknown_tokens() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn waits_while_the_service_is_down_or_the_secret_differs() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.new_discovery_url_of_size(1);
 
     lan.discovery_service.kill();
@@ -143,8 +148,9 @@ fn waits_while_the_service_is_down_or_the_secret_differs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ignores_registrations_without_the_secret() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.new_discovery_url_of_size(3);
     // One ID has the length of an etcd member's, and one has the length of a board's.
     register_without_secret(&lan, &url, "8e9e05c52164694d");
@@ -160,10 +166,11 @@ fn ignores_registrations_without_the_secret() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exits_if_foreign_registrations_have_filled_the_token() {
     // The most registrations that the service accepts for a token of size 1.
     const CAPACITY: usize = 17;
-    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let mut lan = LanFixture::with_boards(1);
     let url = lan.new_discovery_url_of_size(1);
     for number in 0..CAPACITY {
         register_without_secret(&lan, &url, &format!("{number:016x}"));
@@ -172,4 +179,15 @@ fn exits_if_foreign_registrations_have_filled_the_token() {
     lan.spawn_joining([0], &url);
 
     assert_golden("full", &lan.wait_for_exit_error(0));
+}
+
+#[test]
+fn three_boards_form_a_cluster_on_loopback() {
+    let cluster = loopback::form_cluster(3, EMPTY_CONFIG);
+
+    cluster.cli(0).retry("put lamp on");
+
+    for board in cluster.all() {
+        assert_eq!(cluster.cli(board).retry("get lamp --print-value-only"), "on\n");
+    }
 }

@@ -27,7 +27,7 @@ fn clusters_founded_by(lan: &LanFixture, board: usize) -> usize {
 /// Kills the founder as soon as `has_reached_step` holds for the fixture and the discovery URL. The
 /// other boards start while it is down.
 fn check_founder_crash(has_reached_step: impl Fn(&LanFixture, &str) -> bool) {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     wait::until("the founder reaches the step", || has_reached_step(&lan, &url));
@@ -46,16 +46,19 @@ fn check_founder_crash(has_reached_step: impl Fn(&LanFixture, &str) -> bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_founder_crashes_after_registering() {
     check_founder_crash(|lan, url| lan.registration_count(url) == 1);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_founder_crashes_while_creating_the_cluster() {
     check_founder_crash(|lan, _| clusters_founded_by(lan, 0) == 1);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_founder_crashes_while_waiting_for_the_others() {
     check_founder_crash(|lan, _| {
         // The founder has elected itself. A leader ID of 0 means that there is no leader.
@@ -67,8 +70,9 @@ fn the_founder_crashes_while_waiting_for_the_others() {
 /// The founder must not wait for the original number of boards again. The file holds the URL's
 /// token, secret and size.
 #[test]
+#[ignore = "needs root"]
 fn the_founder_ignores_a_leftover_formation_file() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining(0..3, &url);
     lan.assert_one_healthy_cluster(Voters(3));
@@ -94,8 +98,9 @@ fn the_founder_ignores_a_leftover_formation_file() {
 
 /// The service still has the founder's old address, but its host name resolves to the new one.
 #[test]
+#[ignore = "needs root"]
 fn boards_find_a_founder_whose_address_has_changed() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     lan.update_hosts_files();
     let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
@@ -110,8 +115,9 @@ fn boards_find_a_founder_whose_address_has_changed() {
 
 /// No board can know whether others have joined the lost cluster, so none may found another one.
 #[test]
+#[ignore = "needs root"]
 fn boards_need_a_new_url_if_the_founder_loses_its_disk() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining([0], &url);
     lan.wait_for_log(0, CREATING_CLUSTER);

@@ -41,8 +41,9 @@ fn form_without_third_board(lan: &mut LanFixture) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_board_with_the_url_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = form_without_third_board(&mut lan);
 
     lan.spawn_joining([3], &url);
@@ -54,8 +55,9 @@ fn another_board_with_the_url_completes_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_invited_board_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     form_without_third_board(&mut lan);
 
     // Although the cluster accepts no writes yet, it can create and revoke invitations.
@@ -68,8 +70,9 @@ fn an_invited_board_completes_the_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn reducing_the_size_completes_the_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     form_without_third_board(&mut lan);
 
     // Commands tell the user what the cluster is waiting for.

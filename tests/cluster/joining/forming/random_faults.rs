@@ -27,6 +27,7 @@ const THOROUGH_ROUNDS: u64 = 3;
 const WRITE_TIMEOUT: Duration = Duration::from_millis(150);
 
 #[test]
+#[ignore = "needs root"]
 fn few_boards_form_a_cluster_under_faults() {
     for _ in 0..random::rounds(ROUNDS, THOROUGH_ROUNDS) {
         let board_counts = [1, 2, 3, 4];
@@ -35,6 +36,7 @@ fn few_boards_form_a_cluster_under_faults() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn many_boards_form_a_cluster_under_faults() {
     for _ in 0..random::rounds(ROUNDS, THOROUGH_ROUNDS) {
         let board_counts = [5, 6, 9];
@@ -43,6 +45,7 @@ fn many_boards_form_a_cluster_under_faults() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invited_boards_join_under_faults() {
     for _ in 0..random::rounds(ROUNDS, ROUNDS) {
         let board_counts = [2, 3, 5];
@@ -52,9 +55,7 @@ fn invited_boards_join_under_faults() {
 
 /// Runs a scenario once for each number of boards. The runs mostly wait, so they can overlap.
 fn run_in_parallel(board_counts: &[usize], scenario: fn(usize, Rng)) {
-    if !Network::is_available() {
-        return;
-    }
+    Network::require_prerequisites();
     let seed = random::seed();
     thread::scope(|scope| {
         for &boards in board_counts {
@@ -72,7 +73,7 @@ fn form_with_discovery_url(boards: usize, mut rng: Rng) {
     let injects_faults = rng.u8(..4) > 0;
     let mut rng = Rng::with_seed(rng.u64(..));
 
-    let Some(mut lan) = random_network(boards, &mut rng) else { return };
+    let mut lan = random_network(boards, &mut rng);
     let url = lan.new_discovery_url_of_size(size);
     let schedule = random_schedule(lan.all(), &mut rng);
 
@@ -90,7 +91,7 @@ fn form_with_discovery_url(boards: usize, mut rng: Rng) {
 }
 
 fn join_with_invite_url(boards: usize, mut rng: Rng) {
-    let Some(mut lan) = random_network(boards, &mut rng) else { return };
+    let mut lan = random_network(boards, &mut rng);
     // The boards do not use the service here. It runs because some of the faults affect it.
     lan.start_discovery_service();
     let url = lan.start_first_board_and_invite(&[]);
@@ -112,14 +113,14 @@ fn join_with_invite_url(boards: usize, mut rng: Rng) {
 
 /// In half of the networks, each machine has a default route, as on a LAN with a router. The route
 /// leads to the simulated hub, which forwards nothing.
-fn random_network(boards: usize, rng: &mut Rng) -> Option<LanFixture> {
-    let lan = LanFixture::with_boards(boards)?;
+fn random_network(boards: usize, rng: &mut Rng) -> LanFixture {
+    let lan = LanFixture::with_boards(boards);
     if rng.bool() {
         for machine in 0..=lan.discovery_machine() {
             lan.net().add_default_route(machine);
         }
     }
-    Some(lan)
+    lan
 }
 
 struct ScheduledStart {

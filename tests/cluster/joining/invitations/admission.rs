@@ -45,11 +45,12 @@ fn wait_for_outcome(lan: &mut LanFixture, boards: impl Iterator<Item = usize>) -
 }
 
 #[test]
+#[ignore = "needs root"]
 fn simultaneous_boards_get_different_names() {
     const DEFAULT_NAME_BOARDS: Range<usize> = 3..7;
     const EXPLICIT_NAME_BOARDS: Range<usize> = 7..9;
     let host_names = [["n1", "n2", "n3"].as_slice(), &["same"; 6]].concat();
-    let Some(mut lan) = LanFixture::with_host_names(&host_names) else { return };
+    let mut lan = LanFixture::with_host_names(&host_names);
     let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -88,8 +89,9 @@ fn simultaneous_boards_get_different_names() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn simultaneous_boards_do_not_exceed_the_learner_limit() {
-    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    let mut lan = LanFixture::with_boards(5);
     lan.start_first_board_and_invite(&["--voters=1", "--max-learners=2"]);
     let url = lan.invite(0, &["--uses=4"]);
 
@@ -109,8 +111,9 @@ fn simultaneous_boards_do_not_exceed_the_learner_limit() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_invitation_with_two_uses_admits_two_of_five_boards() {
-    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let mut lan = LanFixture::with_boards(6);
     lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=2"]);
 

@@ -8,26 +8,40 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use test_support::assert_contains;
 use test_support::cluster::name;
-use test_support::skip::print_uncaptured;
 use test_support::wait::{self, TIMEOUT};
+use test_support::{assert_contains, print_uncaptured};
 
+use crate::cluster::joining::fixture::loopback::{self, EMPTY_CONFIG};
 use crate::cluster::joining::fixture::{CLIENT_PORT, LanFixture, Voters};
 
 #[test]
+fn an_invited_board_shares_the_data_on_loopback() {
+    let mut cluster = loopback::form_cluster(1, EMPTY_CONFIG);
+    cluster.cli(0).retry("put lamp on");
+
+    loopback::add_learners(&mut cluster, 1, EMPTY_CONFIG);
+
+    assert_eq!(cluster.cli(1).retry("get lamp --print-value-only"), "on\n");
+    cluster.cli(1).retry("put lamp off");
+    assert_eq!(cluster.cli(0).retry("get lamp --print-value-only"), "off\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_second_board_joins_as_a_learner() {
     check_joining(2, "learner: with 2 voters");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn five_boards_join_simultaneously() {
     check_joining(6, "learner: the cluster has its maximum of 5 voters");
 }
 
 /// `learner_role` is how the member list must explain why one board does not vote.
 fn check_joining(boards: usize, learner_role: &str) {
-    let Some(mut lan) = LanFixture::with_boards(boards) else { return };
+    let mut lan = LanFixture::with_boards(boards);
     let url = lan.start_first_board_and_invite(&[]);
     assert!(url.starts_with(&format!("https://{}/join/", lan.peer_address(0))), "{url}");
 
@@ -84,8 +98,9 @@ fn assert_keys_are_protected(lan: &LanFixture, board: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_find_a_board_that_does_not_listen_on_loopback() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let address = lan.net().address(0, CLIENT_PORT);
     lan.spawn_with(0, &["--name=kitchen", &format!("--listen-client-urls=http://{address}")]);
     lan.cli(0).retry("put a 1");
@@ -105,8 +120,9 @@ fn commands_find_a_board_that_does_not_listen_on_loopback() {
 
 /// The cluster first gets three boards and 500 keys, which every later board must receive.
 #[test]
+#[ignore = "needs root"]
 fn twenty_boards_join_ten_at_a_time() {
-    let Some(mut lan) = LanFixture::with_boards(23) else { return };
+    let mut lan = LanFixture::with_boards(23);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -121,14 +137,17 @@ fn twenty_boards_join_ten_at_a_time() {
     lan.assert_one_healthy_cluster(Voters(5));
 }
 
-/// Run with `cargo test --release --test integration time_until -- --ignored --nocapture`.
+/// The large store and the time limit need a release build and an idle machine:
+/// `cargo test --release --test integration time_until -- --ignored --nocapture`.
 #[test]
-#[ignore = "a long measurement"]
+#[ignore = "needs root"]
 fn time_until_a_new_board_serves() {
-    let Some(mut lan) = LanFixture::with_boards(12) else { return };
+    let is_release = !cfg!(debug_assertions);
+    let many_keys = if is_release { 10_000 } else { 200 };
+    let mut lan = LanFixture::with_boards(12);
     let url = lan.start_first_board_and_invite(&[]);
 
-    for (boards, keys) in [(1..6, 0), (6..11, 10_000)] {
+    for (boards, keys) in [(1..6, 0), (6..11, many_keys)] {
         let mut client = lan.long_timeout_client(0);
         for number in 0..keys {
             client.put(format!("k/{number}").as_bytes(), &[b'.'; 100]).unwrap();
@@ -139,7 +158,10 @@ fn time_until_a_new_board_serves() {
             lan.join(board, &url);
             let elapsed = start.elapsed();
             print_uncaptured(&format!("a new board serves after {elapsed:?}, with {keys} keys"));
-            assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
+            assert!(!is_release || elapsed < Duration::from_secs(3), "{elapsed:?}");
+
+            let listed = lan.cli(board).retry("get k/ --prefix --keys-only");
+            assert_eq!(listed.matches("k/").count(), keys);
         }
     }
 }

@@ -29,8 +29,9 @@ fn request_invite_url(lan: &LanFixture) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn simultaneous_invitations_share_one_ca_and_one_listener() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     lan.start_first_board(&[]);
 
     let urls = thread::scope(|scope| {
@@ -51,8 +52,9 @@ fn simultaneous_invitations_share_one_ca_and_one_listener() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn changes_nothing_if_the_peer_port_is_in_use() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.start_first_board(&[]);
     let address = lan.peer_address(0);
     let other_program = lan.net().run_inside(0, || TcpListener::bind(address).unwrap());
@@ -81,9 +83,10 @@ fn changes_nothing_if_the_peer_port_is_in_use() {
 
 /// Every board stores all invitations, so a program that creates them in a loop must get an error.
 #[test]
+#[ignore = "needs root"]
 fn limits_the_number_of_invitations() {
     const INVITATIONS_MAX: usize = 1000;
-    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let mut lan = LanFixture::with_boards(1);
     lan.start_first_board(&[]);
     let mut client = lan.long_timeout_client(0);
     let never_expires = json!({"ttl": "0"});
@@ -103,8 +106,9 @@ fn limits_the_number_of_invitations() {
 /// A remote board reaches only the ports that the router forwards. It needs a forwarded port for
 /// each member, in case the inviting board is offline.
 #[test]
+#[ignore = "needs root"]
 fn the_url_includes_the_second_address_of_every_member() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.assert_one_healthy_cluster(Voters(1));

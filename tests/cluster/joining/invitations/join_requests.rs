@@ -89,8 +89,9 @@ fn list_entry(lan: &LanFixture, url: &str) -> String {
 
 /// A board repeats its request if the response is lost.
 #[test]
+#[ignore = "needs root"]
 fn a_repeated_request_adds_one_member_and_counts_as_one_use() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=2"]);
     let request = join_request(&lan, FIRST_PORT);
@@ -124,8 +125,9 @@ fn a_repeated_request_adds_one_member_and_counts_as_one_use() {
 
 /// The sender has proved only that it knows the secret.
 #[test]
+#[ignore = "needs root"]
 fn rejects_invalid_requests_before_storing_anything() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     let valid = || join_request(&lan, FIRST_PORT);
 
@@ -152,8 +154,9 @@ fn rejects_invalid_requests_before_storing_anything() {
 /// A request with the name and hardware ID of an offline member is taken to be that board with a
 /// new SD card. In every other case, the name gets a suffix.
 #[test]
+#[ignore = "needs root"]
 fn a_board_gets_its_old_name_once_the_member_with_its_hardware_is_offline() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(2, &url);
     let join_as_n3 = |lan: &LanFixture, port: u16, hardware_id: &Bytes| {

@@ -20,8 +20,9 @@ fn list_entry(lan: &LanFixture, url: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_revoked_and_expired_invitations() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let revoked = lan.start_first_board_and_invite(&[]);
 
     let revoke = format!("invite --revoke {}", InviteUrl::parse(&revoked).id);
@@ -35,8 +36,9 @@ fn rejects_revoked_and_expired_invitations() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_used_up_invitation_works_only_for_the_board_that_used_it() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     lan.start_first_board(&[]);
     let url = lan.invite(0, &["--uses=1"]);
     lan.join(1, &url);
@@ -50,8 +52,9 @@ fn a_used_up_invitation_works_only_for_the_board_that_used_it() {
 
 /// Such an invitation is meant for an SD card image.
 #[test]
+#[ignore = "needs root"]
 fn an_invitation_that_never_expires_comes_with_a_warning() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     lan.start_first_board(&[]);
 
     let output = lan.cli(0).run("invite --ttl=0");
@@ -66,8 +69,9 @@ fn an_invitation_that_never_expires_comes_with_a_warning() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_used_invitation_can_still_be_revoked() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let for_a_day = lan.start_first_board_and_invite(&[]);
     let forever = lan.invite(0, &["--ttl=0"]);
     lan.join(1, &for_a_day);
@@ -85,8 +89,9 @@ fn a_used_invitation_can_still_be_revoked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_rejected_board_does_not_use_the_invitation() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     lan.start_first_board_and_invite(&["--name=door", "--voters=1", "--max-learners=1"]);
     let url = lan.invite(0, &["--uses=2"]);
     lan.join(1, &url);

@@ -6,8 +6,9 @@ use crate::cluster::joining::fixture::{LanFixture, Voters, assert_golden};
 
 /// All boards were flashed with the same image.
 #[test]
+#[ignore = "needs root"]
 fn equal_host_names_get_suffixes_but_equal_explicit_names_are_rejected() {
-    let Some(mut lan) = LanFixture::with_host_names(&["raspberrypi"; 4]) else { return };
+    let mut lan = LanFixture::with_host_names(&["raspberrypi"; 4]);
     let url = lan.start_first_board_and_invite(&["--name=door"]);
 
     let error = lan.expect_rejection_and_wipe(1, &["--discovery", &url, "--name=door"]);

@@ -18,8 +18,9 @@ use crate::cluster::joining::fixture::{
 const WRONG_CLUSTER: &str = "does not belong to the URL's cluster";
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_wrong_urls_with_a_reason() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&[]);
     let valid = InviteUrl::parse(&url);
 
@@ -56,13 +57,14 @@ fn rejects_wrong_urls_with_a_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_reachable_host_is_enough() {
     // No machine has either address. A connection on the LAN fails quickly, but one through the
     // simulated router has to time out.
     const UNUSED_ON_LAN: &str = "10.77.0.200:2380";
     const UNUSED_BEHIND_ROUTER: &str = "192.0.2.7:2380";
 
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     let url = InviteUrl::parse(&url);
@@ -84,8 +86,9 @@ fn one_reachable_host_is_enough() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn gives_up_only_if_every_host_belongs_to_another_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     // With mDNS, the new board would find the right cluster whatever the hosts are.
     let url = InviteUrl::parse(&lan.start_first_board_and_invite(&["--no-mdns"]));
     for board in [1, 2] {
@@ -111,8 +114,9 @@ fn gives_up_only_if_every_host_belongs_to_another_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn waits_until_the_only_host_is_reachable() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
 
     lan.net().unplug(0);
@@ -125,8 +129,9 @@ fn waits_until_the_only_host_is_reachable() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_member_ignores_the_url_of_another_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&[]);
     lan.start_with(1, &[]);
     let other_url = lan.invite(1, &[]);
@@ -142,8 +147,9 @@ fn a_member_ignores_the_url_of_another_cluster() {
 /// The systemd unit starts a board without a URL, before the user has configured one. "Keys" here
 /// are keys that a client has stored.
 #[test]
+#[ignore = "needs root"]
 fn a_board_that_ran_alone_joins_only_if_it_has_no_keys() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
 
     // Joining would delete the client's key, so the board ignores the URL.

@@ -22,8 +22,9 @@ fn receive(notify_socket: &UnixDatagram) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_waiting_board_reports_its_state_to_systemd_and_clients() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let socket_path = lan.dir(1).join("notify");
     let systemd = UnixDatagram::bind(&socket_path).unwrap();
     systemd.set_read_timeout(Some(wait::TIMEOUT)).unwrap();

@@ -37,8 +37,9 @@ fn combined_output(lan: &LanFixture, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_snapshot_includes_only_the_ca_key_of_its_own_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let snapshot = snapshot_path(&lan, "snapshot");
     let backups = Path::new(&snapshot).parent().unwrap();
 
@@ -61,8 +62,9 @@ fn a_snapshot_includes_only_the_ca_key_of_its_own_cluster() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_snapshot_includes_the_ca_key_only_on_request() {
-    let Some(mut lan) = LanFixture::with_boards(1) else { return };
+    let mut lan = LanFixture::with_boards(1);
     let url = lan.start_first_board_and_invite(&[]);
     let snapshot = snapshot_path(&lan, "snapshot");
     let ca_backup = format!("{snapshot}.authority");
@@ -95,8 +97,9 @@ fn a_snapshot_includes_the_ca_key_only_on_request() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn old_invite_urls_work_only_if_the_ca_key_is_restored() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     lan.start_first_board(&[]);
     // This invitation never expires. The snapshot includes it.
     let url = lan.invite(0, &["--ttl", "0"]);

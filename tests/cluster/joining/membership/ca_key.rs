@@ -17,8 +17,9 @@ use crate::cluster::joining::fixture::{InviteUrl, LanFixture, Voters, assert_gol
 const LOG_NEW_CA: &str = "creating a new CA";
 
 #[test]
+#[ignore = "needs root"]
 fn a_learner_gets_the_ca_key_before_it_is_promoted() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.spawn_joining([1, 2], &url);
 
@@ -53,8 +54,9 @@ fn assert_voters_have_ca_key(lan: &LanFixture) {
 /// Such a cluster identifies members by their keys, but `member add` takes no key. Any board could
 /// then claim the new member's ID.
 #[test]
+#[ignore = "needs root"]
 fn a_cluster_with_a_ca_rejects_member_add() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.assert_one_healthy_cluster(Voters(1));
@@ -66,8 +68,9 @@ fn a_cluster_with_a_ca_rejects_member_add() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn force_new_cluster_invalidates_invitations_and_creates_a_ca_if_needed() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let first_url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &first_url);
     lan.assert_one_healthy_cluster_of(&[0, 1], Voters(1));
@@ -106,8 +109,9 @@ fn force_new_cluster_invalidates_invitations_and_creates_a_ca_if_needed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_board_can_invite_if_no_voter_has_the_ca_key() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.assert_one_healthy_cluster(Voters(1));

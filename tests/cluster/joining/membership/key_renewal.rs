@@ -27,14 +27,14 @@ const INSTALLED_KEY: &str = "renewal: half";
 const INSTALLED_CERTIFICATE: &str = "renewal: kept";
 const CLUSTER_STORED_KEY: &str = "renewal: told";
 
-fn start_three_voters() -> Option<LanFixture> {
-    let mut lan = LanFixture::with_boards(3)?;
+fn start_three_voters() -> LanFixture {
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&[SERVE_CLIENTS_ON_LAN]);
     for board in [1, 2] {
         lan.spawn_with(board, &["--discovery", &url, SERVE_CLIENTS_ON_LAN]);
     }
     lan.assert_one_healthy_cluster(Voters(3));
-    Some(lan)
+    lan
 }
 
 fn read_key(lan: &LanFixture, board: usize) -> Vec<u8> {
@@ -68,8 +68,9 @@ fn restart_each(lan: &mut LanFixture, boards: Vec<usize>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn renewal_does_not_interrupt_writes_and_revokes_the_old_key() {
-    let Some(mut lan) = start_three_voters() else { return };
+    let mut lan = start_three_voters();
     let old_keys = lan.dir(1).join("old-tls");
     Cli::new().program("cp").ok(format!("-a {:?} {old_keys:?}", lan.tls_dir(1)));
 
@@ -138,8 +139,9 @@ enum Recovery {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_renewal_survives_a_crash_at_each_step() {
-    let Some(mut lan) = start_three_voters() else { return };
+    let mut lan = start_three_voters();
 
     for (crash_point, victim, recovery) in [
         (WROTE_NEXT_KEY, Role::FirstFollower, Recovery::KeepsOldKey),
@@ -184,8 +186,9 @@ fn check_crash_recovery(lan: &mut LanFixture, board: usize, crash_point: &str, r
 }
 
 #[test]
+#[ignore = "needs root"]
 fn boards_accept_keys_that_were_renewed_while_they_were_offline() {
-    let Some(mut lan) = start_three_voters() else { return };
+    let mut lan = start_three_voters();
     let leader = lan.newest_leader();
     let offline = (leader + 1) % 3;
     let other = (leader + 2) % 3;
@@ -213,8 +216,9 @@ fn boards_accept_keys_that_were_renewed_while_they_were_offline() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_single_voter_and_its_learner_renew_their_keys() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
 
     // A board gets its key with the first invitation.
     lan.start_first_board(&[]);

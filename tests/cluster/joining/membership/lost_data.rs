@@ -61,8 +61,9 @@ fn form_with_founder(lan: &mut LanFixture, founder_flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&[
         "--voters=3",
         REPLACE_OFFLINE_VOTERS_AFTER_5S,
@@ -97,8 +98,9 @@ fn a_wiped_board_rejoins_and_its_old_member_is_removed() {
 /// The next leader saw the old member only while it was a follower itself. It must still remove
 /// that member soon, and not after the usual ten minutes.
 #[test]
+#[ignore = "needs root"]
 fn the_old_member_of_a_wiped_leader_is_removed_promptly() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.spawn_joining([1, 2], &url);
     lan.assert_one_healthy_cluster(Voters(3));
@@ -119,8 +121,9 @@ fn the_old_member_of_a_wiped_leader_is_removed_promptly() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_wiped_founder_rejoins_with_the_same_discovery_url() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     form_with_founder(&mut lan, &[]);
     lan.wait_for_log(1, LOG_RECEIVED_CA_KEY);
     lan.wait_for_log(2, LOG_RECEIVED_CA_KEY);
@@ -134,8 +137,9 @@ fn a_wiped_founder_rejoins_with_the_same_discovery_url() {
 
 /// The URL names only the board itself. It learns the other addresses when its peers reconnect.
 #[test]
+#[ignore = "needs root"]
 fn a_wiped_first_board_rejoins_with_its_own_invite_url() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -151,8 +155,9 @@ fn a_wiped_first_board_rejoins_with_its_own_invite_url() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_a_member_that_has_only_its_keys() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     // The leader does not notice a board that comes and goes between two of its checks. Once
@@ -176,8 +181,9 @@ fn rejects_a_member_that_has_only_its_keys() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--uses=1"]);
     lan.join(1, &url);
@@ -210,8 +216,9 @@ fn a_removed_board_needs_a_new_key_and_a_valid_invitation() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_founder_that_has_only_its_keys_does_not_found_a_second_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     form_with_founder(&mut lan, &[REPLACE_OFFLINE_VOTERS_AFTER_5S]);
 
     delete_all_but_keys(&mut lan, 0);

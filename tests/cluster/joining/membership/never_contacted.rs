@@ -27,8 +27,9 @@ fn admit_with_wrong_address(lan: &mut LanFixture, url: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn completes_joining_from_a_new_address() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
 
@@ -39,8 +40,9 @@ fn completes_joining_from_a_new_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn learns_that_it_was_removed() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
     let members = lan.members(0);
@@ -59,8 +61,9 @@ fn learns_that_it_was_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn warns_while_no_member_connects() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
     admit_with_wrong_address(&mut lan, &url);
 

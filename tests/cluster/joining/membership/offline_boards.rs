@@ -49,11 +49,12 @@ fn kill_and_wait_for_replacement(lan: &mut LanFixture, board: usize, observer: u
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_offline_voter_is_replaced_and_returns_as_a_learner() {
     const DEFAULT_ROUNDS: u64 = 1;
     for _ in 0..random::rounds(DEFAULT_ROUNDS, DEFAULT_ROUNDS) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
-        let Some(mut lan) = LanFixture::with_boards(5) else { return };
+        let mut lan = LanFixture::with_boards(5);
         start_with_spare_learners(&mut lan);
         let writer = lan.start_background_writer();
 
@@ -78,8 +79,9 @@ fn an_offline_voter_is_replaced_and_returns_as_a_learner() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_offline_board_returns_after_all_other_members_have_changed() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     start_with_spare_learners(&mut lan);
     let leader = lan.newest_leader();
     let offline = voting_followers(&lan, leader)[0];
@@ -102,8 +104,9 @@ fn an_offline_board_returns_after_all_other_members_have_changed() {
 /// that sees two such boards online clears their hardware IDs, so that no later leader mistakes one
 /// for the other.
 #[test]
+#[ignore = "needs root"]
 fn an_offline_board_is_not_removed_because_another_has_its_hardware_id() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     for board in [2, 3] {
         lan.net().add_interface_with_mac(board, "00:11:22:33:44:55");
     }

@@ -42,8 +42,9 @@ fn restart_with_config(lan: &mut LanFixture, config: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_schedules_and_wires_follow_a_new_name() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let first_board = lan.cli(0);
     let second_board = lan.cli(1);
 

@@ -14,8 +14,9 @@ const SIMULATED_GPIO: &str = "--gpio=simulated";
 const LOG_REPLACING: &str = "to replace n2";
 
 #[test]
+#[ignore = "needs root"]
 fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&[
         "--voters=3",
         REPLACE_OFFLINE_VOTERS_AFTER_5S,
@@ -57,8 +58,9 @@ fn a_new_board_takes_over_the_name_and_devices_of_an_offline_board() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn does_not_replace_a_running_or_unknown_member() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
     lan.join(1, &url);
 

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use test_support::server::scaled;
-use test_support::{skip, wait};
+use test_support::wait;
 
 use crate::cluster::joining::fixture::{
     LanFixture, REPLACE_OFFLINE_VOTERS_AFTER_5S, Voters, assert_golden,
@@ -25,8 +25,9 @@ fn is_learner(lan: &LanFixture, board: usize) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_voters_setting_limits_the_number_of_voters() {
-    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    let mut lan = LanFixture::with_boards(5);
     let url = lan.start_first_board_and_invite(&["--voters=3"]);
     lan.spawn_joining(1..5, &url);
     lan.assert_one_healthy_cluster(Voters(3));
@@ -50,8 +51,9 @@ fn the_voters_setting_limits_the_number_of_voters() {
 /// The boards that form a cluster vote immediately, because no client uses it yet. Later boards
 /// must wait, or a board that joins and leaves again could cost the cluster its quorum.
 #[test]
+#[ignore = "needs root"]
 fn a_later_board_is_promoted_only_after_the_stabilization_time() {
-    let Some(mut lan) = LanFixture::with_boards(5) else { return };
+    let mut lan = LanFixture::with_boards(5);
     let url = lan.new_discovery_url_of_size(3);
     lan.spawn_joining(0..3, &url);
     lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
@@ -66,21 +68,20 @@ fn a_later_board_is_promoted_only_after_the_stabilization_time() {
 
 /// If such a learner were promoted, every write would have to wait for it.
 #[test]
+#[ignore = "needs root"]
 fn a_lagging_learner_is_not_promoted() {
     // A learner that keeps up may still lack this many writes, which are in flight.
     const IN_FLIGHT_MAX: i64 = 11;
 
     // Two learners miss 3 MB of writes, and must then catch up over a slow link.
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = lan.start_first_board_and_invite(&["--voters=1"]);
     lan.join(1, &url);
     lan.join(2, &url);
     lan.kill(1);
     lan.kill(2);
     let caught_up_revision = write_incompressible_values(&lan) - IN_FLIGHT_MAX;
-    if !lan.net().limit_bandwidth(0, "4mbit") {
-        return skip::unsupported("the kernel has no tbf queueing discipline");
-    }
+    lan.net().limit_bandwidth(0, "4mbit");
     lan.cli(0).ok("cluster set --voters 3");
     // This restarts the two killed learners.
     lan.spawn_or_resume_all();
@@ -118,8 +119,9 @@ fn write_incompressible_values(lan: &LanFixture) -> i64 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn learners_that_cannot_reach_each_other_are_not_both_promoted() {
-    let Some(mut lan) = LanFixture::with_boards(6) else { return };
+    let mut lan = LanFixture::with_boards(6);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -142,8 +144,9 @@ fn learners_that_cannot_reach_each_other_are_not_both_promoted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_voter_that_cannot_reach_another_voter_is_replaced() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -161,8 +164,9 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
 
 /// A replica is a board that joined with an invitation for `--role=replica`.
 #[test]
+#[ignore = "needs root"]
 fn replicas_are_never_promoted() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     lan.start_first_board_and_invite(&[]);
     let url = lan.invite(0, &["--role=replica"]);
     lan.join(1, &url);

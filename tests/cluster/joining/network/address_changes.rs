@@ -14,8 +14,8 @@ use test_support::{random, wait};
 use crate::cluster::joining::fixture::{InviteUrl, LanFixture, PEER_PORT, Voters};
 
 /// Starts a cluster of three voters, whose invite URL has the host names of all boards.
-fn start_with_host_names(boards: usize) -> Option<LanFixture> {
-    let mut lan = LanFixture::with_boards(boards)?;
+fn start_with_host_names(boards: usize) -> LanFixture {
+    let mut lan = LanFixture::with_boards(boards);
     lan.update_hosts_files();
     let hosts: Vec<_> = (0..boards).map(|board| format!("{}:{PEER_PORT}", name(board))).collect();
     let url = InviteUrl::parse(&lan.start_first_board_and_invite(&[])).with_hosts(&hosts);
@@ -24,7 +24,7 @@ fn start_with_host_names(boards: usize) -> Option<LanFixture> {
     lan.kill(0);
     lan.spawn_joining(0..boards, &url);
     lan.assert_one_healthy_cluster(Voters(3));
-    Some(lan)
+    lan
 }
 
 /// Returns 10.`subnet`.0.`host`. The boards start in subnet 77.
@@ -52,8 +52,9 @@ fn can_write(lan: &LanFixture, board: usize) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_learner_a_follower_and_the_leader_move_in_turn() {
-    let Some(mut lan) = start_with_host_names(4) else { return };
+    let mut lan = start_with_host_names(4);
     let leader = lan.newest_leader();
     let learner = (0..4).find(|&board| lan.wait_for_status(board).is_learner).unwrap();
     let follower = (0..4).find(|&board| board != leader && board != learner).unwrap();
@@ -72,8 +73,9 @@ fn a_learner_a_follower_and_the_leader_move_in_turn() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_members_move_while_running() {
-    let Some(mut lan) = start_with_host_names(3) else { return };
+    let mut lan = start_with_host_names(3);
 
     move_all_to_subnet(&mut lan, 78);
 
@@ -82,8 +84,9 @@ fn all_members_move_while_running() {
 
 /// `resolv.conf` still names the old router, so each lookup takes ten seconds.
 #[test]
+#[ignore = "needs root"]
 fn all_members_move_while_powered_off_and_lose_their_name_server() {
-    let Some(mut lan) = start_with_host_names(3) else { return };
+    let mut lan = start_with_host_names(3);
 
     lan.kill_all();
     move_all_to_subnet(&mut lan, 80);
@@ -96,8 +99,9 @@ fn all_members_move_while_powered_off_and_lose_their_name_server() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn members_without_host_names_find_each_other_with_mdns() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     // `--discovery mdns` makes the first board announce itself with mDNS.
     lan.start_first_board_and_invite(&["--discovery", "mdns"]);
     let url = lan.invite_for_mdns(0);
@@ -123,11 +127,12 @@ fn members_without_host_names_find_each_other_with_mdns() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn random_members_move() {
     const DEFAULT_ROUNDS: u64 = 1;
     for _ in 0..random::rounds(DEFAULT_ROUNDS, DEFAULT_ROUNDS) {
         let mut rng = fastrand::Rng::with_seed(random::seed());
-        let Some(mut lan) = start_with_host_names(4) else { return };
+        let mut lan = start_with_host_names(4);
         let mut subnet = 77;
 
         for step in 0..3 {
@@ -158,8 +163,9 @@ fn random_members_move() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_peer_url_set_by_hand_stays_until_the_member_moves() {
-    let Some(mut lan) = start_with_host_names(3) else { return };
+    let mut lan = start_with_host_names(3);
     let id = lan.id(1);
     let url = "https://n2:2380";
     let has_url = || lan.members(1).iter().any(|member| member.id == id && member.peer_url == url);

@@ -15,11 +15,10 @@ fn invite_hosts(lan: &LanFixture) -> String {
 
 /// The network has no router, so the boards have no default route.
 #[test]
+#[ignore = "needs root and IPv6"]
 fn boards_join_on_an_ipv6_only_network() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
-    if !lan.switch_to_ipv6() {
-        return;
-    }
+    let mut lan = LanFixture::with_boards(2);
+    lan.switch_to_ipv6();
 
     let url = lan.start_first_board_and_invite(&[]);
     assert_eq!(InviteUrl::parse(&url).hosts, "[fd77::1]:2380");
@@ -33,8 +32,9 @@ fn boards_join_on_an_ipv6_only_network() {
 
 /// The first board cannot know on which of its networks the other boards will be.
 #[test]
+#[ignore = "needs root"]
 fn the_first_invite_url_has_the_current_address_on_each_network() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.net().add_isolated_interface(0, "card0", Ipv4Addr::new(10, 99, 0, 7));
     lan.net().add_isolated_interface(0, "docker0", Ipv4Addr::new(172, 17, 0, 1));
     // The route leads to the shared LAN. A board prefers the address of its default route.
@@ -59,9 +59,10 @@ fn the_first_invite_url_has_the_current_address_on_each_network() {
 /// The voter signs its own certificate, and the learner must request one. Both have more addresses
 /// than fit into a certificate, and long host names.
 #[test]
+#[ignore = "needs root and curl"]
 fn boards_with_many_interfaces_have_a_certificate_for_the_cluster_address() {
     let host_names = [0, 1].map(|board| format!("{}{board}.lan", "h".repeat(55)));
-    let Some(mut lan) = LanFixture::with_host_names(&host_names) else { return };
+    let mut lan = LanFixture::with_host_names(&host_names);
     for board in lan.all() {
         for vlan in 0..40 {
             let address = Ipv4Addr::new(10, 10, vlan, 7);

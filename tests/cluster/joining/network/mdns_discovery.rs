@@ -15,8 +15,9 @@ const LOG_NO_RESPONSE: &str = "responds to mDNS queries";
 const LOG_WRONG_CLUSTER: &str = "does not belong to the URL's cluster";
 
 #[test]
+#[ignore = "needs root"]
 fn boards_join_with_and_without_a_default_route() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     lan.net().add_default_route(0);
     lan.net().add_default_route(1);
     let url = InviteUrl::parse(&lan.start_first_board_and_invite(&["--no-mdns"])).for_mdns();
@@ -32,11 +33,10 @@ fn boards_join_with_and_without_a_default_route() {
 }
 
 #[test]
+#[ignore = "needs root and IPv6"]
 fn boards_join_on_an_ipv6_only_network() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
-    if !lan.switch_to_ipv6() {
-        return;
-    }
+    let mut lan = LanFixture::with_boards(2);
+    lan.switch_to_ipv6();
     lan.start_first_board_and_invite(&["--discovery", "mdns"]);
 
     let url = lan.invite_for_mdns(0);
@@ -47,8 +47,9 @@ fn boards_join_on_an_ipv6_only_network() {
 
 /// Any device can respond to an mDNS query, so a wrong response is no reason to give up.
 #[test]
+#[ignore = "needs root"]
 fn keeps_searching_if_another_cluster_responds() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
+    let mut lan = LanFixture::with_boards(3);
     let url = InviteUrl::parse(&lan.start_first_board_and_invite(&["--no-mdns"])).for_mdns();
 
     // At first, only the neighbour's cluster announces itself.
@@ -66,8 +67,9 @@ fn keeps_searching_if_another_cluster_responds() {
 
 /// A board without an invitation creates its own cluster, which may not be what its owner meant.
 #[test]
+#[ignore = "needs root"]
 fn a_new_single_board_reports_a_nearby_cluster() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.start_first_board_and_invite(&["--discovery", "mdns"]);
     // A member responds only after it has checked for about a second that its name is free.
     let browse = [("_solder._tcp.local", Rtype::PTR)];

@@ -21,8 +21,9 @@ const SERVICE_TYPE_RECORD: &str = "_services._dns-sd._udp.local PTR _solder._tcp
 const LOG_MEMBER_PUBLISHED: &str = "as \"n1\" through avahi";
 
 #[test]
+#[ignore = "needs root"]
 fn the_built_in_responder_publishes_the_member_but_no_host_name() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     // The member on the host n1 has the name of another host.
     lan.start_first_board_and_invite(&["--discovery", "mdns", "--name", "n2"]);
 
@@ -45,9 +46,10 @@ fn the_built_in_responder_publishes_the_member_but_no_host_name() {
 }
 
 #[test]
+#[ignore = "needs root and avahi"]
 fn avahi_publishes_the_member_and_keeps_its_name() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
-    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
+    let mut lan = LanFixture::with_boards(3);
+    let mut avahi = Avahi::start(&mut lan, 0);
     lan.start_first_board_and_invite(&["--discovery", "mdns"]);
     lan.wait_for_log(0, LOG_MEMBER_PUBLISHED);
 

@@ -29,11 +29,11 @@ struct RunningResponder {
 }
 
 impl Responder {
-    /// Prepares board 0, which has not started yet. Returns `None` if the test must be skipped.
-    fn start(self, lan: &mut LanFixture) -> Option<RunningResponder> {
+    /// Prepares board 0, which has not started yet.
+    fn start(self, lan: &mut LanFixture) -> RunningResponder {
         match self {
-            Responder::BuiltIn => Some(RunningResponder { _avahi: None }),
-            Responder::Avahi => Some(RunningResponder { _avahi: Some(Avahi::start(lan, 0)?) }),
+            Responder::BuiltIn => RunningResponder { _avahi: None },
+            Responder::Avahi => RunningResponder { _avahi: Some(Avahi::start(lan, 0)) },
         }
     }
 }
@@ -49,9 +49,10 @@ fn wait_for_address(lan: &LanFixture, board: usize, name: &str, address: &str) -
 }
 
 #[test]
+#[ignore = "needs root and avahi"]
 fn avahi_publishes_service_names_that_are_not_taken() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
-    let Some(mut avahi) = Avahi::start(&mut lan, 0) else { return };
+    let mut lan = LanFixture::with_boards(3);
+    let mut avahi = Avahi::start(&mut lan, 0);
     lan.start_with(0, &[]);
     lan.start_with(1, &[]);
 
@@ -72,15 +73,17 @@ fn avahi_publishes_service_names_that_are_not_taken() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_built_in_responder_publishes_a_service_of_another_machine() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     check_external_service(&mut lan);
 }
 
 #[test]
+#[ignore = "needs root and avahi"]
 fn avahi_publishes_a_service_of_another_machine() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
-    let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
+    let mut lan = LanFixture::with_boards(2);
+    let _avahi = Avahi::start(&mut lan, 0);
     check_external_service(&mut lan);
 }
 
@@ -97,21 +100,21 @@ fn check_external_service(lan: &mut LanFixture) {
 }
 
 #[test]
+#[ignore = "needs root and IPv6"]
 fn the_built_in_responder_publishes_a_service_over_ipv6() {
     check_ipv6_service(Responder::BuiltIn);
 }
 
 #[test]
+#[ignore = "needs root, IPv6 and avahi"]
 fn avahi_publishes_a_service_over_ipv6() {
     check_ipv6_service(Responder::Avahi);
 }
 
 fn check_ipv6_service(responder: Responder) {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
-    if !lan.switch_to_ipv6() {
-        return;
-    }
-    let Some(_running) = responder.start(&mut lan) else { return };
+    let mut lan = LanFixture::with_boards(2);
+    lan.switch_to_ipv6();
+    let _running = responder.start(&mut lan);
     lan.start_with(0, &[]);
 
     add_service(&lan, 0, "web");
@@ -121,11 +124,13 @@ fn check_ipv6_service(responder: Responder) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_built_in_responder_publishes_the_right_address_on_each_network() {
     check_two_networks(Responder::BuiltIn);
 }
 
 #[test]
+#[ignore = "needs root and avahi"]
 fn avahi_publishes_the_right_address_on_each_network() {
     check_two_networks(Responder::Avahi);
 }
@@ -136,10 +141,10 @@ fn check_two_networks(responder: Responder) {
     const BOARD_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
     const CLIENT_ON_WIFI: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 9);
 
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.net().link_directly([0, 1], "wlan0", [BOARD_ON_WIFI, CLIENT_ON_WIFI]);
     lan.net().add_default_route(0);
-    let Some(_running) = responder.start(&mut lan) else { return };
+    let _running = responder.start(&mut lan);
     // Test servers normally divide their long waits by three, which shortens a lease too. On a busy
     // machine that lease can expire, so that the board loses all the names and starts over.
     // `use_real_time` restores the normal durations.

@@ -66,8 +66,9 @@ fn wait_for_instances(lan: &LanFixture, boards: &[usize]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dns_follows_the_health_of_instances_and_boards() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);

@@ -24,8 +24,9 @@ fn set_last_address_bytes(lan: &mut LanFixture, last_bytes: &[u8]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn joins_after_swapping_addresses_with_the_only_member() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     let url = lan.start_first_board_and_invite(&[]);
 
     set_last_address_bytes(&mut lan, &[2, 1]);
@@ -35,9 +36,10 @@ fn joins_after_swapping_addresses_with_the_only_member() {
 }
 
 #[test]
+#[ignore = "needs root and avahi"]
 fn joins_through_avahi_when_another_cluster_has_the_address() {
-    let Some(mut lan) = LanFixture::with_boards(3) else { return };
-    let Some(_avahi) = Avahi::start(&mut lan, 0) else { return };
+    let mut lan = LanFixture::with_boards(3);
+    let _avahi = Avahi::start(&mut lan, 0);
     let url = lan.start_first_board_and_invite(&[]);
     // Board 1 is another cluster, and takes over the address in the URL.
     lan.start_with(1, &[]);
@@ -54,8 +56,9 @@ fn joins_through_avahi_when_another_cluster_has_the_address() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn joins_after_all_voters_moved_during_a_power_cut() {
-    let Some(mut lan) = LanFixture::with_boards(4) else { return };
+    let mut lan = LanFixture::with_boards(4);
     let url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &url);
     lan.join(2, &url);
@@ -74,8 +77,9 @@ fn joins_after_all_voters_moved_during_a_power_cut() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn announces_only_while_an_invitation_is_open() {
-    let Some(mut lan) = LanFixture::with_boards(2) else { return };
+    let mut lan = LanFixture::with_boards(2);
     lan.start_with(0, &[]);
     assert_eq!(mdns::socket_count(&lan, 0), 0);
 

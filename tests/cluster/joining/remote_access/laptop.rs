@@ -15,8 +15,9 @@ use super::{LAPTOP, assert_revoked, login, run_for_stderr, start_cluster, try_lo
 use crate::cluster::joining::fixture::change_last_digit;
 
 #[test]
+#[ignore = "needs root"]
 fn a_laptop_logs_in_and_fails_over_until_its_token_is_revoked() {
-    let Some((mut lan, url)) = start_cluster() else { return };
+    let (mut lan, url) = start_cluster();
     let laptop = lan.cli(LAPTOP);
 
     // With another fingerprint, the laptop does not trust the boards, and saves no login.

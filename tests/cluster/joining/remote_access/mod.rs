@@ -18,8 +18,8 @@ use super::fixture::{CLIENT_PORT, LanFixture, Voters};
 const LAPTOP: usize = 3;
 
 /// Returns three voters that serve HTTPS, and the URL of the access token `laptop`.
-fn start_cluster() -> Option<(LanFixture, String)> {
-    let mut lan = LanFixture::with_boards(4)?;
+fn start_cluster() -> (LanFixture, String) {
+    let mut lan = LanFixture::with_boards(4);
     let invite_url = lan.start_first_board_and_invite(&[]);
     lan.join(1, &invite_url);
     lan.join(2, &invite_url);
@@ -33,7 +33,7 @@ fn start_cluster() -> Option<(LanFixture, String)> {
             list["members"].as_array().unwrap().iter().all(serves_https)
         });
     }
-    Some((lan, access_url))
+    (lan, access_url)
 }
 
 fn serves_https(member: &Value) -> bool {

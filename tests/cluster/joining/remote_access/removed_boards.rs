@@ -32,8 +32,9 @@ fn own_access_url(lan: &LanFixture, board: usize) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs root and curl"]
 fn a_board_reaches_the_others_with_its_own_token_until_it_is_removed() {
-    let Some((mut lan, _)) = start_cluster() else { return };
+    let (mut lan, _) = start_cluster();
 
     let statuses = lan.cli(1).wait_for("endpoint status --cluster", |out| out.lines().count() >= 3);
     assert!(statuses.lines().all(|line| line.starts_with("https://10.77.0.")), "{statuses}");
@@ -82,8 +83,9 @@ fn assert_stolen_flag_revokes_invitations(lan: &LanFixture, board: usize) {
 
 /// A voter's SD card has the CA key, so a thief could impersonate any board.
 #[test]
+#[ignore = "needs root"]
 fn removing_a_stolen_voter_replaces_the_https_ca() {
-    let Some((mut lan, url)) = start_cluster() else { return };
+    let (mut lan, url) = start_cluster();
     login(&lan, &url);
     let uses_new_ca = |lan: &LanFixture, board: usize| {
         own_access_url(lan, board).is_some_and(|own| fingerprint(&own) != fingerprint(&url))

@@ -63,12 +63,13 @@ impl Browser<'_> {
 }
 
 #[test]
+#[ignore = "needs root and curl"]
 fn the_web_ui_fails_over_with_one_time_login_codes() {
     const LOGGED_IN: &str = r#"{"access":"phone"}"#;
     const INVALID_CODE: &str = "already used";
     const NOT_A_BOARD: &str = "only a board of this cluster";
 
-    let Some((mut lan, _)) = start_cluster() else { return };
+    let (mut lan, _) = start_cluster();
     // The command also prints a login link for a browser.
     let notes = run_for_stderr(&lan, 0, "access new phone");
     let first_link = notes.split_whitespace().find_map(LoginLink::parse).unwrap();

@@ -79,7 +79,8 @@ impl MemberCounters {
     fn since(&self, start: &MemberCounters) -> Cost {
         let mut cost = Cost {
             cpu: self.cpu - start.cpu,
-            wakeups: self.wakeups - start.wakeups,
+            // The total shrinks when a thread exits.
+            wakeups: self.wakeups.saturating_sub(start.wakeups),
             disk_bytes: self.disk_bytes - start.disk_bytes,
             packets: 0,
             sent_bytes: 0,

@@ -1,5 +1,5 @@
 //! Measures what clusters of different sizes cost. It prints a table for `benches/figures`, and
-//! checks no limits:
+//! checks that every put reaches every member. To run it at full length:
 //!
 //! ```text
 //! cargo build --release
@@ -27,17 +27,16 @@ mod table;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use test_support::program::server_binary;
+use test_support::program::{is_benchmark, server_binary};
 use test_support::random::env_number;
-use test_support::skip::print_uncaptured;
 use test_support::watch::ResumingWatch;
-use test_support::{Cluster, Server, wait};
+use test_support::{Cluster, Server, print_uncaptured, require, wait};
 
 use super::fixture::loopback;
 use counters::Counters;
 use table::{IdleCost, LoadCost, Memory, Row};
 
-const DEFAULT_CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
+const BENCHMARK_CLUSTERS: &str = "3,5,7,3+20,3+50,3+100,3+100+house";
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Time for the work that is left over after a start.
@@ -54,9 +53,13 @@ service.sensor = { port = 5683, udp = true }
 "#;
 
 #[test]
-#[ignore = "a long measurement"]
+#[ignore = "needs root"]
 fn what_a_cluster_costs() {
-    let specs = env::var("CLUSTERS").unwrap_or_else(|_| DEFAULT_CLUSTERS.to_owned());
+    require::root("to see which process owns a connection");
+    require::programs(&["ss"]);
+
+    let default_specs = if is_benchmark() { BENCHMARK_CLUSTERS } else { "3+2+house" };
+    let specs = env::var("CLUSTERS").unwrap_or_else(|_| default_specs.to_owned());
     let binary = server_binary();
     print_uncaptured(&format!("{specs} of {binary:?}, data in {:?}", env::temp_dir()));
 
@@ -116,12 +119,14 @@ fn measure(spec: &str) -> Row {
     let load = measure_load(&cluster, leader);
     let loaded_memory = measure_memory(&cluster, voters);
 
-    assert_eq!(cluster.leader(), leader, "the leader has changed, so measure again");
+    if is_benchmark() {
+        assert_eq!(cluster.leader(), leader, "the leader has changed, so measure again");
+    }
     Row { spec: spec.to_owned(), idle, idle_memory, propagation_time, load, loaded_memory }
 }
 
 fn measure_idle(cluster: &Cluster, leader: usize, voters: usize) -> IdleCost {
-    let duration = env_seconds("SECONDS_IDLE", 60);
+    let duration = env_seconds("SECONDS_IDLE", if is_benchmark() { 60 } else { 1 });
     let start = Counters::read(cluster);
     thread::sleep(duration);
     let costs = Counters::read(cluster).since(&start);
@@ -140,7 +145,10 @@ fn measure_idle(cluster: &Cluster, leader: usize, voters: usize) -> IdleCost {
 fn measure_load(cluster: &Cluster, leader: usize) -> LoadCost {
     let start = Counters::read(cluster);
     let start_time = Instant::now();
-    let puts = load::put_for(cluster.address(leader), env_seconds("SECONDS_OF_PUTS", 8));
+    let puts = load::put_for(
+        cluster.address(leader),
+        env_seconds("SECONDS_OF_PUTS", if is_benchmark() { 8 } else { 1 }),
+    );
     let duration = start_time.elapsed();
 
     // The work of learners that still lag behind also belongs to these puts.

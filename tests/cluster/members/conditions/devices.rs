@@ -7,17 +7,16 @@
 use std::fs;
 
 use test_support::server::free_address;
-use test_support::{Cli, skip};
+use test_support::{Cli, require};
 
 use super::{ConditionFixture, Expected};
 
 #[test]
+#[ignore = "needs mosquitto"]
 fn reports_an_unreachable_mqtt_broker() {
-    if !skip::require_programs(&["mosquitto"]) {
-        return;
-    }
+    require::programs(&["mosquitto"]);
     let expected = Expected { code: "mqtt-not-running", subject: "m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     let broker_address = free_address();
 
     fixture.restart_with_config("m2", &format!("mqtt = 'mqtt://{broker_address}'"));
@@ -33,7 +32,7 @@ fn reports_an_unreachable_mqtt_broker() {
 #[test]
 fn reports_an_oversized_key_of_a_device() {
     let expected = Expected { code: "key-invalid", subject: "m2/lamp" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.put("m0", "devices/m2/lamp/label", &"v".repeat(100_000));
     let lamp = "[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'";
@@ -47,7 +46,7 @@ fn reports_an_oversized_key_of_a_device() {
 #[test]
 fn reports_a_missing_sensor() {
     let expected = Expected { code: "device-failed", subject: "m2/temp" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     // The sensor reads its value from this file, which does not exist yet.
     let sensor_file = fixture.cluster.dir("m2").join("temp");
 

@@ -7,7 +7,7 @@
 use std::fs;
 
 use test_support::fault::SmallDisk;
-use test_support::{Cli, Process, Server, skip, wait};
+use test_support::{Cli, Process, Server, require, wait};
 
 use super::{ConditionFixture, Expected};
 use crate::cluster::helpers::disks::{MIB, restart_with_full_disk, stop_and_move_data};
@@ -19,8 +19,9 @@ const FAULTY: usize = 2;
 /// The summary of `solder status` when `m2` cannot take over.
 const NO_FAILOVER_SUMMARY: &str = "no failover: writes stop if m0 or m1 fails";
 
-fn can_trace() -> bool {
-    skip::require_root("to trace a server") && skip::require_programs(&["strace"])
+fn require_strace() {
+    require::root("to trace a server");
+    require::programs(&["strace"]);
 }
 
 /// Delays each of the server's syncs, until the returned process is dropped.
@@ -43,10 +44,11 @@ fn are_all_threads_traced(pid: i32) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn reports_a_full_disk() {
-    let Some(disk) = SmallDisk::mount(64 * MIB) else { return };
+    let disk = SmallDisk::mount(64 * MIB);
     let expected = Expected { code: "disk-full", subject: "m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     stop_and_move_data(&mut fixture.cluster, FAULTY, &disk);
     restart_with_full_disk(&mut fixture.cluster, FAULTY, &disk);
@@ -64,12 +66,11 @@ fn reports_a_full_disk() {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn reports_a_slow_disk() {
-    if !can_trace() {
-        return;
-    }
+    require_strace();
     let expected = Expected { code: "disk-slow", subject: "m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     // A sync is slow from 250 ms. The condition needs four more slow syncs than fast syncs.
     let delay_ms = 300;
     let slow_syncs = delay_syncs(fixture.cluster.server(FAULTY), delay_ms);
@@ -93,12 +94,11 @@ fn reports_a_slow_disk() {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn reports_a_hanging_disk() {
-    if !can_trace() {
-        return;
-    }
+    require_strace();
     let expected = Expected { code: "board-stalled", subject: "m2" };
-    let Some(fixture) = ConditionFixture::start(expected) else { return };
+    let fixture = ConditionFixture::start(expected);
     let delay_ms = 100_000;
     let hanging_syncs = delay_syncs(fixture.cluster.server(FAULTY), delay_ms);
 
@@ -118,7 +118,7 @@ fn reports_a_hanging_disk() {
 #[test]
 fn reports_a_nospace_alarm() {
     let expected = Expected { code: "alarm-nospace", subject: "m2" };
-    let Some(fixture) = ConditionFixture::start(expected) else { return };
+    let fixture = ConditionFixture::start(expected);
 
     fixture.raise_nospace_alarm("m2");
     let condition = fixture.wait_until_in_status_and_metrics();

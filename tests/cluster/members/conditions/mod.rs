@@ -15,8 +15,7 @@ mod services;
 use std::fs;
 
 use serde_json::{Value, json};
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::metrics::{Metrics, wait_for_metric};
 use crate::cluster::helpers::requests::elements;
@@ -35,16 +34,14 @@ struct ConditionFixture {
 
 /// Checking the condition.
 impl ConditionFixture {
-    /// Starts a cluster that member 1 leads. Returns `None` if the test must be skipped.
-    fn start(expected: Expected) -> Option<ConditionFixture> {
-        if skip_on_etcd() {
-            return None;
-        }
+    /// Starts a cluster that member 1 leads.
+    fn start(expected: Expected) -> ConditionFixture {
+        require::solder();
         let fixture = ConditionFixture { cluster: Cluster::with_voters(3), expected };
         fixture.cluster.move_leader_to(1);
         // The condition must be absent before the test injects its fault.
         fixture.wait_until_cleared();
-        Some(fixture)
+        fixture
     }
 
     /// Waits until the condition is in the JSON status, the text status and the metrics.

@@ -7,8 +7,7 @@
 //! The *forced* cluster is the member that got the flag, and the *old* cluster is the other
 //! members. They are *split* if both have a quorum.
 
-use test_support::program::skip_on_etcd;
-use test_support::{Cluster, wait};
+use test_support::{Cluster, require, wait};
 
 use super::{ConditionFixture, Expected};
 use crate::cluster::helpers::JOIN_EXISTING;
@@ -37,7 +36,7 @@ fn wipe_and_join(cluster: &mut Cluster, member: &str, founder: &str) {
 #[test]
 fn reports_an_offline_board() {
     let expected = Expected { code: "board-offline", subject: "m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.kill("m2");
     let condition = fixture.wait_until_in_status_and_metrics();
@@ -49,7 +48,7 @@ fn reports_an_offline_board() {
 #[test]
 fn reports_a_lost_quorum() {
     let expected = Expected { code: "no-quorum", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
@@ -63,7 +62,7 @@ fn reports_a_lost_quorum() {
 #[test]
 fn reports_a_stopped_server() {
     let expected = Expected { code: "server-down", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.kill("m0");
     fixture.wait_until_in_json_status();
@@ -76,7 +75,7 @@ fn reports_a_stopped_server() {
 #[test]
 fn old_cluster_reports_a_split() {
     let expected = Expected { code: "cluster-split", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.restart_with_flags("m2", &[FORCE_FLAG]);
     let condition = fixture.wait_until_in_status_and_metrics();
@@ -89,7 +88,7 @@ fn old_cluster_reports_a_split() {
 #[test]
 fn forced_cluster_reports_a_split() {
     let expected = Expected { code: "cluster-split", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.restart_with_flags("m0", &[FORCE_FLAG]);
     fixture.wait_until_in_status_and_metrics();
@@ -102,7 +101,7 @@ fn forced_cluster_reports_a_split() {
 #[test]
 fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
     let expected = Expected { code: "cluster-replaced", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.kill("m1");
     fixture.restart_with_flags("m2", &[FORCE_FLAG]);
@@ -116,7 +115,7 @@ fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
 #[test]
 fn forced_cluster_reports_an_old_member_that_is_still_online() {
     let expected = Expected { code: "old-board-online", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fixture.cluster.kill("m1");
     fixture.restart_with_flags("m0", &[FORCE_FLAG]);
@@ -130,7 +129,7 @@ fn forced_cluster_reports_an_old_member_that_is_still_online() {
 #[test]
 fn reports_a_leftover_force_variable() {
     let expected = Expected { code: "force-new-cluster-set", subject: "m0" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     restart_with_force_variable(&mut fixture, "true");
     fixture.wait_until_in_status_and_metrics();
@@ -143,7 +142,7 @@ fn reports_a_leftover_force_variable() {
 #[test]
 fn leftover_force_variable_takes_effect_only_once() {
     let expected = Expected { code: "force-new-cluster-set", subject: "m0" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     fixture.cluster.kill("m1");
     fixture.cluster.kill("m2");
     restart_with_force_variable(&mut fixture, "true");
@@ -163,11 +162,10 @@ fn leftover_force_variable_takes_effect_only_once() {
 /// Only the link between the leader and one follower is cut. The follower first expects an
 /// election (`no-leader`). Once that election is overdue, it must report the real cause instead.
 #[test]
+#[ignore = "needs root"]
 fn follower_reports_that_it_cannot_reach_the_leader() {
-    if skip_on_etcd() {
-        return;
-    }
-    let Some(cluster) = Cluster::in_namespaces(3) else { return };
+    require::solder();
+    let cluster = Cluster::in_namespaces(3);
     let cluster = cluster.bootstrap();
     let leader = cluster.leader();
     let follower = cluster.follower();

@@ -27,7 +27,7 @@ fn add_service(fixture: &ConditionFixture) -> u16 {
 #[test]
 fn reports_services_that_cannot_be_published() {
     let expected = Expected { code: "services-not-running", subject: "m2" };
-    let Some(fixture) = ConditionFixture::start(expected) else { return };
+    let fixture = ConditionFixture::start(expected);
 
     // The board accepts the service, but the alarm keeps it from writing the service's key.
     fixture.raise_nospace_alarm("m2");
@@ -42,7 +42,7 @@ fn reports_services_that_cannot_be_published() {
 #[test]
 fn reports_a_damaged_services_file() {
     let expected = Expected { code: "services-missing", subject: "m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
 
     fs::write(fixture.cluster.data_dir("m2").join("services.toml"), "[[[").unwrap();
     fixture.restart_with_flags("m2", &[]);
@@ -56,7 +56,7 @@ fn reports_a_damaged_services_file() {
 #[test]
 fn reports_the_service_of_an_offline_board() {
     let expected = Expected { code: "service-down", subject: "web on m2" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     let key = "services/web/m2";
     let port = add_service(&fixture);
     wait::until("the service is published", || fixture.cluster.value("m0", key).is_some());
@@ -80,7 +80,7 @@ fn reports_the_service_of_an_offline_board() {
 #[test]
 fn resolves_only_responding_instances_without_a_quorum() {
     let expected = Expected { code: "no-quorum", subject: "cluster" };
-    let Some(mut fixture) = ConditionFixture::start(expected) else { return };
+    let mut fixture = ConditionFixture::start(expected);
     let alive = fixture.cluster.address("m0");
     let dead = fixture.cluster.address("m2");
     // These keys have no lease. Their addresses are the client ports of `m0` and `m2`, so killing

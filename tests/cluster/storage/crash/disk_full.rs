@@ -16,8 +16,7 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use test_support::client::{CallError, Client};
 use test_support::fault::SmallDisk;
-use test_support::program::is_etcd;
-use test_support::{Server, skip, wait};
+use test_support::{Server, require, wait};
 
 use super::fixture::CrashFixture;
 use super::rounds;
@@ -44,8 +43,9 @@ const RESOURCE_EXHAUSTED: u16 = 429;
 const ALARM_PATH: &str = "/v3/maintenance/alarm";
 
 #[test]
+#[ignore = "needs root"]
 fn writes_resume_when_a_full_disk_has_space_again() {
-    let Some(disk) = mount_disk() else { return };
+    let disk = mount_disk();
     let mut fixture = CrashFixture::start(Server::in_dir(disk.path()), VALUE_BYTES);
 
     let mut saw_rejection = false;
@@ -78,8 +78,9 @@ fn writes_resume_when_a_full_disk_has_space_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn acknowledged_writes_survive_sigkill_on_a_full_disk() {
-    let Some(disk) = mount_disk() else { return };
+    let disk = mount_disk();
     let mut fixture = CrashFixture::start(Server::in_dir(disk.path()), VALUE_BYTES);
 
     for _ in 0..rounds() {
@@ -101,12 +102,9 @@ fn acknowledged_writes_survive_sigkill_on_a_full_disk() {
     }
 }
 
-/// Returns `None` if the test must be skipped.
-fn mount_disk() -> Option<SmallDisk> {
-    if is_etcd() {
-        skip::unsupported("etcd exits when its disk is full");
-        return None;
-    }
+fn mount_disk() -> SmallDisk {
+    // etcd exits when its disk is full.
+    require::solder();
     SmallDisk::mount(DISK_BYTES)
 }
 

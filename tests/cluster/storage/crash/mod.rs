@@ -17,7 +17,7 @@ use self::fixture::CrashFixture;
 
 const VALUE_BYTES: usize = 100;
 
-/// Returns `ROUNDS` if it is set. Otherwise there are 2 rounds, or 5 with `THOROUGH=1`.
+/// Returns `ROUNDS` if it is set. Otherwise there are 2 rounds, or 5 with `--include-ignored`.
 fn rounds() -> u64 {
     random::rounds(2, 5)
 }

@@ -66,7 +66,7 @@ fn run_client(mut client: HistoryClient<'_>, watch: &ResumingWatch, stop: &StopF
 
 fn crash_repeatedly(server: &mut Server, seed: u64) {
     let mut rng = fastrand::Rng::with_seed(seed);
-    // There are five restarts, with or without `THOROUGH=1`.
+    // There are five restarts, with or without `--include-ignored`.
     for _ in 0..random::rounds(5, 5) {
         // Vary both the uptime and the downtime.
         thread::sleep(Duration::from_millis(rng.u64(100..1000)));

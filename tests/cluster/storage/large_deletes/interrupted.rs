@@ -15,9 +15,8 @@ use solder_base::types::Index;
 use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
 use test_support::client::CallError;
 use test_support::fault::Hold;
-use test_support::program::skip_on_etcd;
 use test_support::watch::ResumingWatch;
-use test_support::{Cluster, Server};
+use test_support::{Cluster, Server, require};
 
 use super::keys::{
     DELETE_TIMEOUT, NO_LEASE, PREFIX, assert_delete_was_atomic, count_keys, delete_keys, put_keys,
@@ -34,9 +33,7 @@ const BETWEEN_PARTS: &str = "within a command";
 
 #[test]
 fn delete_stays_atomic_across_repeated_kills() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut server = Server::new().args(SMALL_PARTS);
     let hold = Hold::new(&mut server, BETWEEN_PARTS);
     server.start();
@@ -78,9 +75,7 @@ fn delete_stays_atomic_across_repeated_kills() {
 
 #[test]
 fn force_new_cluster_finishes_an_interrupted_delete() {
-    if skip_on_etcd() {
-        return;
-    }
+    require::solder();
     let mut cluster = Cluster::named(&["survivor", "lost"]);
     cluster.flags.extend(SMALL_PARTS.map(String::from));
     cluster.configure_all();

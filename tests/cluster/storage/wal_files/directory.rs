@@ -90,8 +90,9 @@ fn allocated_file_has_a_fixed_size_and_no_holes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_file_system_leaves_no_partial_file() {
-    let Some(disk) = SmallDisk::mount(MIB) else { return };
+    let disk = SmallDisk::mount(MIB);
     let wal_dir = disk.path().join("wal");
     let options = options(10);
     let open_wal = || open(WalDirectory::open(&wal_dir).unwrap(), &options, 0, 1).unwrap();

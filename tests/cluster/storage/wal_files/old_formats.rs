@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use solder_base::types::EntryId;
 use solder_raft_store::wal::VERSION;
 use test_support::wal::{commit_mark, members, options, write_and_sync};
-use test_support::{Cli, repo_path};
+use test_support::{Cli, golden, repo_path};
 
 use super::fixture::{SEGMENT_BLOCKS, WalFiles, put, read_files, sample_content, write_sample};
 
@@ -86,14 +86,16 @@ fn format_version(file: &[u8]) -> u32 {
     u32::from_le_bytes(file[8..12].try_into().unwrap())
 }
 
-/// Adds a sample of a new format: `cargo test --test integration -- --ignored write_a_sample`.
+/// `UPDATE_GOLDENFILES=1` creates the sample of a new format. It never overwrites a sample.
 #[test]
-#[ignore = "writes into the source tree"]
-fn write_a_sample() {
+fn the_current_format_has_a_sample() {
     let sample = format!("wal-{VERSION}");
     let wal_dir = samples_dir().join(&sample);
-    assert!(!wal_dir.exists(), "{} already exists", wal_dir.display());
+    if golden::should_update() && !wal_dir.exists() {
+        write_sample(&wal_dir, &options(SEGMENT_BLOCKS), &members());
+        fs::write(dump_path(&sample), dump(&sample)).unwrap();
+    }
 
-    write_sample(&wal_dir, &options(SEGMENT_BLOCKS), &members());
-    fs::write(dump_path(&sample), dump(&sample)).unwrap();
+    assert!(wal_dir.exists(), "{sample} is missing. Create it with UPDATE_GOLDENFILES=1");
+    assert!(SAMPLES.contains(&sample.as_str()), "add {sample} to SAMPLES");
 }

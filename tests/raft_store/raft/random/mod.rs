@@ -7,8 +7,8 @@
 //! new entry on every member.
 //!
 //! To show that the checks work, the `finds_bug_*` tests each enable one deliberate bug in the
-//! node, and expect some seed to fail. `BUG=AckBeforeSync` skips all other bugs. Bugs that random
-//! runs rarely trigger have golden scripts instead (`tests/raft_store/scripts/raft/*_bug_*`).
+//! node, and expect some seed to fail. Bugs that random runs rarely trigger have golden scripts
+//! instead (`tests/raft_store/scripts/raft/*_bug_*`).
 
 mod cluster;
 mod network;
@@ -16,7 +16,7 @@ mod safety;
 mod workload;
 
 use solder_base::types::{Bug, Bugs};
-use test_support::{bugs, random};
+use test_support::random;
 
 use self::cluster::RandomCluster;
 
@@ -67,10 +67,6 @@ fn simulate(seed: u64, bugs: Bugs) -> Result<(), String> {
 }
 
 fn assert_detected(bug: Bug) {
-    if !bugs::is_selected(bug) {
-        return;
-    }
-
     for seed in (FIRST_BUG_SEED..BUG_SEEDS_MAX).chain(0..FIRST_BUG_SEED) {
         if let Err(violation) = simulate(seed, Bugs::only(bug)) {
             println!("seed {seed} detects {bug:?}: {violation}");
