@@ -139,3 +139,16 @@ fn follower_exports_its_role_and_peer_traffic_as_metrics() {
         Metrics::scrape(&cluster, follower).value(&round_trips) > Some(0.0)
     });
 }
+
+#[test]
+fn a_follower_takes_over_when_the_leader_crashes() {
+    let mut cluster = Cluster::with_voters(3);
+    let leader = cluster.leader();
+    cluster.put(leader, "lamp", "on");
+
+    cluster.kill(leader);
+
+    let survivor = cluster.cli((leader + 1) % 3);
+    survivor.retry("put fan on");
+    assert_eq!(survivor.retry("get lamp --print-value-only"), "on\n");
+}
