@@ -33,7 +33,7 @@
 //!   started and cannot be finished, the connection is closed, so that the client does not mistake
 //!   it for complete.
 //!
-//! Sockets, JSON parsing, files and the storage logic are in other modules.
+//! Sockets, JSON parsing, files and the storage logic are in other crates.
 
 // Builds without some features leave shared helpers unused. The full build still reports unused
 // code.

@@ -48,7 +48,7 @@ pub struct Exchange<'a> {
     /// True if the connection closes after this exchange. The response tells the client.
     pub(super) is_last: bool,
     /// An extra header of the response, whichever code sends it.
-    pub(crate) late_header: Option<LateHeader>,
+    pub late_header: Option<LateHeader>,
 }
 
 /// Returns a header's name and value at the moment when the response starts. It receives the
@@ -195,7 +195,7 @@ impl<'a> Exchange<'a> {
 
     /// Holds the memory reservation of a large response until the response is sent or `hold_memory`
     /// is called again. While holding a reservation, the caller must not wait for another one.
-    pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
+    pub fn hold_memory(&self, share: Option<BudgetPermit>) {
         self.connection.socket.hold_memory(share);
     }
 }

@@ -207,7 +207,7 @@ impl WebSocket<'_> {
 
     /// Keeps `share`, a reservation in a memory budget, in place of the previous one. While it is
     /// held, the caller must not wait for another reservation.
-    pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
+    pub fn hold_memory(&self, share: Option<BudgetPermit>) {
         self.stream.get_ref().connection.socket.hold_memory(share);
     }
 

@@ -1,9 +1,5 @@
 //! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
 //! event stream.
-//!
-//! An *automation*, or *rule*, is a schedule or a *wire*, which lets another device switch an
-//! output. `combine` selects how an output merges its rules. A *limit* lists the conditions without
-//! which the output stays off.
 
 use std::future;
 

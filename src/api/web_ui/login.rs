@@ -9,7 +9,7 @@ use solder_cluster::access::{AccessError, Login};
 use solder_cluster::auth::Credential;
 
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files,
+    Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request,
     read_json, text,
 };
 use crate::auth::{ACCESS_COOKIE, USER_COOKIE};

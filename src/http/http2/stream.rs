@@ -133,7 +133,7 @@ impl Stream {
     }
 
     /// Holds the memory reservation for a large message until `hold_memory` is called again.
-    pub(crate) fn hold_memory(&self, share: Option<Rc<BudgetPermit>>) {
+    pub fn hold_memory(&self, share: Option<Rc<BudgetPermit>>) {
         self.share.replace(share);
     }
 
@@ -155,7 +155,7 @@ impl Stream {
 /// Receiving the request.
 impl Stream {
     /// Waits until memory is reserved for a large request. Cancel-safe.
-    pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
+    pub async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.hold_memory(None);
         let Stream { input, held, session, .. } = self;
 
@@ -182,7 +182,7 @@ impl Stream {
     }
 
     /// Shrinks the reservation made by `reserve_body` to what a body of this size needs.
-    pub(crate) fn shrink_body(&self, bytes: usize) {
+    pub fn shrink_body(&self, bytes: usize) {
         if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
             // Once for the body, and once for the values that are decoded from it.
             share.shrink_to(2 * bytes);

@@ -31,7 +31,7 @@ pub struct PeerReachability {
 impl PeerReachability {
     /// How long the peer is known to have been unreachable. That can be less than
     /// `disconnected_for`, because a peer may be online while this board needs no connection to it.
-    pub(crate) fn unreachable_for(&self) -> Option<Duration> {
+    pub fn unreachable_for(&self) -> Option<Duration> {
         self.tried_for.or(self.disconnected_for)
     }
 }
