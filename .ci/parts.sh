@@ -241,11 +241,12 @@ part_arm_build() {
 }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
-# The last two filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
+# The other filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
 part_arm_core() {
-    step arm_test --test raft_store --test simulation --test device_logic -- --include-ignored \
-        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip year:: \
-        --skip finds_bug_ --skip _all_cases
+    local flags=(--include-ignored --skip finds_bug_ --skip _all_cases)
+    step arm_test --test raft_store --test simulation -- "${flags[@]}" \
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip random_configs_find_a_rare_bug
+    step arm_test --test device_logic -- "${flags[@]}" --skip year:: --skip finds_every_deliberate_bug
 }
 
 # These tests can use real timeouts, so they must not run at idle priority.

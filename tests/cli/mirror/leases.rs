@@ -64,7 +64,7 @@ fn check_move_while_clients_write(source: &Server) {
     // Each batch has a lease, but only the odd batches attach their keys to it.
     let batches: i64 = env_number("ROUNDS").unwrap_or(10);
     for batch in 1..=batches {
-        grant_lease(source, batch, Duration::from_hours(1));
+        grant_lease(source, batch, Duration::from_secs(3600));
         let lease = if batch % 2 == 1 { batch } else { NO_LEASE };
         let dir = format!("s/{batch}");
         Batch { dir: &dir, key_count: 100, value: "value", lease }.put(&mut client).unwrap();

@@ -72,7 +72,7 @@ fn readme_quick_start_starts_a_server() {
         panic!("expected a command that starts a server, and `cargo test`: {commands:?}")
     };
 
-    let args = run_command.strip_prefix("cargo run --release -- ").unwrap();
+    let args = run_command.strip_prefix("cargo run -- ").unwrap();
     // This call fails the test unless the server becomes ready.
     ExampleServer::start(args);
 }

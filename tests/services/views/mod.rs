@@ -9,7 +9,7 @@
 //! exactly if it accepts connections, is not drained, and is on an online board.
 
 mod model;
-mod views;
+mod client;
 
 use std::error::Error;
 use std::net::TcpListener;
@@ -21,7 +21,7 @@ use test_support::wait::{TIMEOUT, until_ok};
 use test_support::{random, require};
 
 use self::model::{BOARDS, CatalogModel, TestInstance, View};
-use self::views::{CatalogClient, items};
+use self::client::{CatalogClient, items};
 
 const SERVICES: [&str; 2] = ["web", "node_exporter"];
 const INITIAL_INSTANCES_PER_BOARD: usize = 3;

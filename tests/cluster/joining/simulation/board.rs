@@ -6,7 +6,7 @@
 //! The simulation checks that boards with the same discovery URL never create two clusters. The URL
 //! has a token and a secret. Each board registers under the token at a discovery service, and polls
 //! the list of registrations. The first registered board (the founder) creates the cluster and its
-//! certificate authority (CA), and the others join it. `simulation.rs` drives the steps, and makes
+//! certificate authority (CA), and the others join it. `run.rs` drives the steps, and makes
 //! the transitions that depend on messages.
 
 use solder_cluster::join::registration_id;

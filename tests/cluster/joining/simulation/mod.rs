@@ -15,14 +15,14 @@
 mod board;
 mod checker;
 mod discovery;
-mod simulation;
+mod run;
 mod stats;
 
 use std::ops::Range;
 
 use test_support::random;
 
-use self::simulation::{Bug, Simulation};
+use self::run::{Bug, Simulation};
 use self::stats::Stats;
 
 const SEEDS: Range<u64> = 0..200;
