@@ -8,6 +8,8 @@ release_bytes_max=18000000
 idle_anonymous_bytes_max=1500000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
+# Every command that uses the build of the tests needs the same configuration.
+test_cargo=(cargo --config .ci/cargo.toml)
 
 # dependencies_of PART: prints the parts that must pass first.
 dependencies_of() {
@@ -103,12 +105,12 @@ readme_command() {
     local commands
     mapfile -t commands < <(awk '/^```sh$/ { on = 1; next } /^```$/ { on = 0 } on' README.md)
     [ "${#commands[@]}" -eq 2 ] || die "expected two commands in the sh blocks of README.md, found ${#commands[@]}"
-    echo "${commands[$1 - 1]}"
+    echo "${commands[$1 - 1]/#cargo/${test_cargo[*]}}"
 }
 
 part_readme() {
     local command output
-    output=$(cargo run --locked -- version 2>&1)
+    output=$("${test_cargo[@]}" run --locked -- version 2>&1)
     [[ $output != *Compiling* ]] ||
         die "cargo run does not share the build of the tests. Enable their features in [workspace.dependencies]: $output"
 
@@ -116,13 +118,13 @@ part_readme() {
     step unshare --net .ci/start-server "$command"
 }
 
-part_test_build() { step cargo test --locked --no-run; }
+part_test_build() { step "${test_cargo[@]}" test --locked --no-run; }
 
 part_test() {
     local command etcd
     command=$(readme_command 2)
     etcd=$(tests/tools/get-etcd)
-    # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
+    # Most slow tests wait for timeouts. The background parts use the time that is left.
     export ETCD=$etcd RUST_TEST_THREADS=8
     step bash -c "$command --no-fail-fast -- --include-ignored"
     # `cargo test` has also built the Rust example of docs/use/clients.md.
@@ -131,7 +133,7 @@ part_test() {
 
 # run_seeds SEEDS TARGET TEST: runs one random test with these seeds. Cargo alone would also succeed if no test had that name.
 run_seeds() {
-    SEEDS=$1 cargo test --locked --test "$2" -- --include-ignored --exact "$3" |
+    SEEDS=$1 "${test_cargo[@]}" test --locked --test "$2" -- --include-ignored --exact "$3" |
         awk '{ print } /^test result: ok. 1 passed/ { ran = 1 } END { exit !ran }'
 }
 
@@ -139,7 +141,6 @@ part_seeds() {
     step run_seeds 400..10000 simulation guarantees_hold_under_random_faults
     step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
     step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
-    step run_seeds 0..1000 simulation random_configs_find_a_rare_bug
     step run_seeds 600..3000 raft_store wal::crash::nothing_synced_is_lost_and_nothing_is_invented
     step run_seeds 0..1200 raft_store store::model::store_matches_the_model
     step run_seeds 0..1200 raft_store store::model::lagging_store_catches_up_to_the_same_content
@@ -233,7 +234,7 @@ arm_test() (
     own_target_dir arm
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
     export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
-    cargo test --locked --target "$arm_target" "$@"
+    "${test_cargo[@]}" test --locked --target "$arm_target" "$@"
 )
 
 part_arm_build() {

@@ -1,5 +1,4 @@
-//! Integration tests, grouped by subject. Most of them start real servers and then wait, so many
-//! run at once.
+//! Integration tests, grouped by subject. Most of them start real servers.
 //!
 //! `cargo test --test integration joining::` runs one subject. `docs/internals/testing.md`
 //! describes the other test programs.

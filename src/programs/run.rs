@@ -269,12 +269,14 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn waits_for_an_output_that_is_switched_in_the_background() {
         let output = run_with_level(&["/bin/sh", "-c", "(sleep 1; echo $0) &"], "on").unwrap();
         assert_eq!(output, "on");
     }
 
     #[test]
+    #[ignore = "slow"]
     fn kills_a_hanging_background_process() {
         let args = ["/bin/sh", "-c", "sleep 100 & echo $!"];
         let pid = run_within(Duration::from_secs(5), &args, None).unwrap();

@@ -56,6 +56,7 @@ fn check_aliases(group: &Help) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_group_accepts_the_common_verbs() {
     let mut checked = Vec::new();
     for group in Help::of_all_commands() {
@@ -119,6 +120,7 @@ fn invitation_id(url: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invitations_are_managed_with_verbs_or_flags() {
     let server = Server::new().started();
     let cli = server.cli();

@@ -10,6 +10,7 @@ use test_support::{Cli, Server, assert_contains};
 use super::helpers::{EXIT_BAD_ARGUMENTS, EXIT_PARSE_ERROR, txn_input};
 
 #[test]
+#[ignore = "slow"]
 fn a_value_may_begin_with_a_dash() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -42,6 +43,7 @@ fn a_misspelled_flag_is_a_value_only_after_two_dashes() {
 /// Editors replace `--` with an em dash (—) or an en dash (–). If `—prefix` were treated as an
 /// ordinary argument, it would be the end of a key range, and `del` would delete that whole range.
 #[test]
+#[ignore = "slow"]
 fn accepts_typographic_dashes_in_flags() {
     let server = Server::new().started();
     let cli = server.cli();

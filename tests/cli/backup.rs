@@ -50,6 +50,7 @@ fn backup_saves_a_snapshot_to_a_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overlapping_backups_always_leave_a_valid_file() {
     let server = server_with_one_key();
     let cli = server.cli().current_dir(server.dir());
@@ -212,6 +213,7 @@ fn commands_that_read_a_snapshot_reject_standard_input() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn maintenance_commands_print_json() {
     let server = server_with_one_key();
     let cli = server.cli().current_dir(server.dir());
@@ -230,6 +232,7 @@ fn maintenance_commands_print_json() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_without_a_leader_succeeds_with_a_warning() {
     let mut cluster = Cluster::with_voters(2);
     let cli = cluster.cli(0).current_dir(cluster.dir(0));

@@ -25,6 +25,7 @@ fn lines_containing(report: &str, text: &str) -> String {
 /// Each case has a config file that is written loosely, as in INI, YAML, JSON or a shell script,
 /// and the setting as the report prints it.
 #[test]
+#[ignore = "slow"]
 fn accepts_the_syntax_of_other_config_formats() {
     for (content, setting) in [
         ("data-dir = /srv/x\t# the SD card\n", r#"data-dir = "/srv/x""#),

@@ -70,6 +70,7 @@ fn assert_describes_healthy_cluster(report: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_every_board_even_without_a_quorum() {
     let mut cluster = Cluster::named(&BOARDS).bootstrap();
     let hall = 0;
@@ -94,6 +95,7 @@ fn reports_every_board_even_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn earlier_syncs_do_not_hide_a_stalled_disk() {
     // Each disk has already synced the fixture's key. Now block the next WAL sync of `attic`.
     let (cluster, wal_block) = cluster_with_blockable_wal("attic");
@@ -183,6 +185,7 @@ fn the_key_of_a_killed_check_has_a_short_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_missing_permissions() {
     let server = Server::new().args("--bcrypt-cost=4").started();
     let cli = server.cli();

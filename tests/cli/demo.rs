@@ -77,6 +77,7 @@ fn prints_the_log_of_a_member_that_fails() {
 /// All three members of the default demo register the service `music` at the same address.
 #[cfg(feature = "gpio")]
 #[test]
+#[ignore = "slow"]
 fn an_address_that_several_boards_share_is_resolved_once() {
     let dir = TempDir::new().unwrap();
     let demo = start_demo(&dir, "");

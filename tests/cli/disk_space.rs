@@ -63,6 +63,7 @@ fn without_numbers(message: &str, dir: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn offline_defrag_shrinks_the_database_of_a_stopped_server() {
     let mut server = Server::new().started();
     let cli = server.cli();

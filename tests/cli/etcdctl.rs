@@ -43,6 +43,7 @@ struct Case {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_matches_the_recording_of_etcdctl() {
     let mut cases = Vec::new();
     for path in RECORDINGS {

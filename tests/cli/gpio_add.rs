@@ -70,6 +70,7 @@ fn adds_and_removes_devices_without_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_advice_after_a_removal_keeps_other_conditions() {
     let service = start_with_devices(LAMP_CONFIG);
     let cli = service.cli();
@@ -95,6 +96,7 @@ fn the_advice_after_a_removal_keeps_other_conditions() {
 
 /// The board has no `trust-clock`, so its verdict depends on the machine.
 #[test]
+#[ignore = "slow"]
 fn a_schedule_warns_if_the_board_does_not_trust_its_clock() {
     let service = start();
     let cli = service.cli();
@@ -108,6 +110,7 @@ fn a_schedule_warns_if_the_board_does_not_trust_its_clock() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prints_one_line_of_json_for_each_change() {
     let service = start();
     let cli = service.cli();
@@ -132,6 +135,7 @@ fn prints_one_line_of_json_for_each_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prints_the_first_reading_of_a_sensor() {
     let service = start();
     let cli = service.cli();
@@ -146,6 +150,7 @@ fn prints_the_first_reading_of_a_sensor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keeps_an_unreadable_sensor_and_explains_how_to_remove_it() {
     let service = start();
     let command = format!("gpio add lost --sensor {}", service.path("missing").display());
@@ -156,6 +161,7 @@ fn keeps_an_unreadable_sensor_and_explains_how_to_remove_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_different_settings_need_replace() {
     let service = start();
     let cli = service.cli();
@@ -177,6 +183,7 @@ fn only_different_settings_need_replace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejected_command_writes_nothing() {
     let service = start_with_devices(LAMP_CONFIG);
     // The command edits local files, so it must not be pointed at another server.
@@ -214,6 +221,7 @@ fn rejects_a_device_if_gpio_is_off() {
 /// The commands manage only files that define a single device, so they cannot destroy other
 /// settings that a user has written.
 #[test]
+#[ignore = "slow"]
 fn does_not_change_a_file_with_several_devices() {
     let service = start();
     let two_devices = format!("{LAMP_CONFIG}[devices.fan]\nvirtual = true\n");
@@ -239,6 +247,7 @@ fn does_not_remove_a_symlink() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_reload_undoes_the_change() {
     let service = start();
     service.cli().ok(ADD_LAMP);
@@ -268,6 +277,7 @@ fn removes_a_device_that_keeps_the_service_from_starting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_one_of_several_parallel_commands_gets_a_line() {
     let service = start();
 
@@ -283,6 +293,7 @@ fn only_one_of_several_parallel_commands_gets_a_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_service_gets_the_device_at_its_next_start() {
     let service = start();
     service.systemctl("stop");

@@ -37,6 +37,7 @@ fn the_main_help_groups_its_flags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_client_options_have_their_own_heading() {
     let mut client_commands = 0;
 
@@ -55,6 +56,7 @@ fn the_client_options_have_their_own_heading() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_has_an_example() {
     for help in Help::of_all_commands() {
         let invocation = format!("solder {}", help.command);

@@ -224,6 +224,7 @@ fn assert_rejected(card: &CardFixture, label: &str, flags: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_invalid_flags() {
     let card = CardFixture::new(CLOUD_INIT_IMAGE);
     card.write("typo.toml", "nmae = 1\n");
@@ -240,6 +241,7 @@ fn rejects_invalid_flags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_package_for_another_architecture() {
     let card = CardFixture::new(&[]);
     // On a Raspberry Pi, `kernel7.img` is a 32-bit kernel, and `kernel8.img` is a 64-bit kernel.
@@ -259,6 +261,7 @@ fn rejects_a_package_for_another_architecture() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_an_unsuitable_partition() {
     let card = CardFixture::new(&[]);
     let cases: [(&str, Image<'_>, &str); 6] = [

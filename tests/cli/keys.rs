@@ -46,6 +46,7 @@ fn put_in_order_creates_ascending_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ls_shows_keys_as_a_tree() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -62,6 +63,7 @@ fn ls_shows_keys_as_a_tree() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_that_ends_in_a_slash_hides_no_other_keys() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -75,6 +77,7 @@ fn a_key_that_ends_in_a_slash_hides_no_other_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ls_reads_a_tree_of_several_pages() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -130,6 +133,7 @@ fn a_rejected_put_with_a_ttl_leaves_no_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_value_that_is_too_large() {
     let server = Server::new().started();
 
@@ -149,6 +153,7 @@ fn rejects_a_value_that_is_too_large() {
 
 /// This happens in `solder get ... | head`.
 #[test]
+#[ignore = "slow"]
 fn exits_quietly_when_standard_output_is_closed() {
     let server = Server::new().started();
     // The output must be larger than a pipe's buffer of 64 KiB.

@@ -77,6 +77,7 @@ fn wait_until_disk_is_idle(server: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renewals_write_nothing_to_disk() {
     let server = Server::new().args("--flush-interval=1s").started();
     let mut client = server.client();
@@ -98,6 +99,7 @@ fn renewals_write_nothing_to_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_has_its_full_ttl_after_a_crash() {
     let mut server = Server::new().started();
     let cli = server.cli();

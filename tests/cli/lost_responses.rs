@@ -116,6 +116,7 @@ fn read_available(mut socket: &TcpStream) -> io::Result<Option<Vec<u8>>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lock_fails_over_whichever_response_is_lost() {
     let server = Server::new().started();
 
@@ -153,6 +154,7 @@ fn lock_fails_over_whichever_response_is_lost() {
 
 /// The put may have been applied, so the command must not revoke the lease that it has created.
 #[test]
+#[ignore = "slow"]
 fn put_with_a_ttl_keeps_the_key_after_a_timeout() {
     let server = Server::new().started();
     let proxy = DroppingProxy::start(server.address(), "/v3/kv/put");

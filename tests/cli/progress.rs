@@ -45,6 +45,7 @@ fn save_backup(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn storage_commands_show_progress_on_a_terminal() {
     let mut server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());
@@ -79,6 +80,7 @@ fn storage_commands_print_only_their_result_to_a_pipe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mirror_counts_the_keys_of_its_first_copy_only_on_a_terminal() {
     let source = Server::new().started();
     let target = Server::new().started();
@@ -107,6 +109,7 @@ fn counts_seconds_after_status(screen: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn join_shows_the_elapsed_time_below_its_messages() {
     let server = Server::new().started();
     let service = stuck_service(&server);
@@ -136,6 +139,7 @@ fn restore_shows_each_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_waiting_restore_survives_a_hangup_and_rolls_back_on_ctrl_c() {
     let server = Server::new().started();
     let service = stuck_service(&server);

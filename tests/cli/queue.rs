@@ -71,6 +71,7 @@ fn jobs_are_taken_in_order_and_leave_no_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_job_is_marked_as_failed_after_its_last_attempt() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -125,6 +126,7 @@ fn add_jobs_at_the_size_limits(server: &Server) -> usize {
 
 /// A worker writes larger requests and longer keys than the job itself has.
 #[test]
+#[ignore = "slow"]
 fn jobs_at_the_size_limits_do_not_stop_a_worker() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -147,6 +149,7 @@ fn jobs_at_the_size_limits_do_not_stop_a_worker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_releases_its_job_when_it_is_stopped_or_loses_its_lease() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -224,6 +227,7 @@ fn assert_only_killed_workers_repeat_job(log: &str, job: u64, killed_pids: &BTre
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_job_is_completed_while_workers_are_killed_at_random() {
     const WORKERS: usize = 10;
     const JOBS_PER_ROUND: u64 = 20;

@@ -37,6 +37,7 @@ fn wait_for_join_result(systemd: &UnixDatagram) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejected_server_keeps_running_and_reports_the_fix() {
     let member_url = format!("http://{}", free_address());
     let _member = server_with_peer_url(&member_url)

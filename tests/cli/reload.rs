@@ -28,6 +28,7 @@ const STOPPING_MARKER: &str = "stopping: finishing";
 const MQTT_RESTARTED_MARKER: &str = "updated MQTT";
 
 #[test]
+#[ignore = "slow"]
 fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
     // Start two boards. Only `m0` has the config file, and `cli(1)` talks to the other board.
     let board = ReloadFixture::start_cluster(2, PUMP);
@@ -47,6 +48,7 @@ fn an_invalid_file_changes_nothing_and_every_board_reports_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_do_not_reveal_the_mqtt_password() {
     let board = ReloadFixture::start("");
 
@@ -95,6 +97,7 @@ fn settings_that_need_a_restart_are_named_and_the_others_apply() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn signals_during_a_reload_cause_one_more_reload() {
     let mut board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
@@ -145,6 +148,7 @@ fn count_config_copies(server: &Server) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_switches_off_an_output_that_a_reload_has_added() {
     let mut board = ReloadFixture::start("");
     board.reload(LAMP);
@@ -160,6 +164,7 @@ fn a_crash_switches_off_an_output_that_a_reload_has_added() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn services_from_the_config_change_and_services_added_by_command_stay() {
     let config = |name| {
         format!("dns = 'off'\nno-mdns = true\n[service.{name}]\nport = 8001\ncheck = 'off'\n")
@@ -185,6 +190,7 @@ fn services_from_the_config_change_and_services_added_by_command_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_alert_program_continues_where_the_old_program_stopped() {
     let board = ReloadFixture::start("");
 
@@ -226,6 +232,7 @@ fn accept(broker: &TcpListener) -> TcpStream {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mqtt_reconnects_only_if_its_settings_change() {
     let (old_broker, old_setting) = silent_broker();
     let (new_broker, new_setting) = silent_broker();

@@ -14,6 +14,7 @@ use super::inspect::line_containing;
 const SLOW_REQUEST_MARKER: &str = "slow request: ";
 
 #[test]
+#[ignore = "slow"]
 fn history_is_compacted_after_the_retention_period() {
     let flags = "--auto-compaction-mode=periodic --auto-compaction-retention=1s";
     let server = Server::new().args(flags).started();

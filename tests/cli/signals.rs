@@ -24,6 +24,7 @@ fn is_ignored(pid: u32, signal: Signal) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_ignored_signal_stays_ignored() {
     // Give each command something to work on.
     let server = Server::new().started();

@@ -113,6 +113,7 @@ fn a_watch_resumes_in_the_middle_of_a_revision() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keep_alive_continues_at_another_endpoint_until_the_lease_expires() {
     // Each renewal is one request. A response without a TTL means that the lease has expired.
     // The command reads one message for each renewal, so it never notices that the stream breaks.

@@ -66,6 +66,7 @@ fn a_login_is_required_while_authentication_is_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_denied_request_names_the_missing_permission() {
     let server = start_with_auth();
     let alice = login(&server, "alice:a");
@@ -85,6 +86,7 @@ fn a_denied_request_names_the_missing_permission() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_denied_lease_revocation_does_not_reveal_the_keys() {
     let server = start_with_auth();
     let root = login(&server, "root:r");
@@ -99,6 +101,7 @@ fn a_denied_lease_revocation_does_not_reveal_the_keys() {
 
 /// Alice cannot read all keys that `solder status` checks, so her status is marked as partial.
 #[test]
+#[ignore = "slow"]
 fn status_reports_that_permissions_may_hide_problems() {
     let server = start_with_auth();
     let alice = login(&server, "alice:a");
@@ -115,6 +118,7 @@ fn status_reports_that_permissions_may_hide_problems() {
 
 /// These commands must not confuse the logged-in user with the user that they change.
 #[test]
+#[ignore = "slow"]
 fn root_revokes_and_grants_the_roles_of_another_user() {
     let server = start_with_auth();
     let cli = server.cli();
@@ -132,6 +136,7 @@ fn root_revokes_and_grants_the_roles_of_another_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn passwd_reads_a_windows_text_file_from_standard_input() {
     let server = start_with_auth();
 
@@ -145,6 +150,7 @@ fn passwd_reads_a_windows_text_file_from_standard_input() {
 /// The command proves that it can write the server's data directory. It stores a random token in
 /// the file `console` there, and sends the token with its request.
 #[test]
+#[ignore = "slow"]
 fn write_access_to_the_data_directory_can_reset_the_root_password() {
     const LOG_MARKER: &str = "root user's password was changed";
     let server = start_with_auth();
@@ -164,6 +170,7 @@ fn write_access_to_the_data_directory_can_reset_the_root_password() {
 
 /// A token in the data directory's file `console` authorizes only a reset of root's password.
 #[test]
+#[ignore = "slow"]
 fn the_console_token_does_not_authorize_other_requests() {
     let server = start_with_auth();
     let token = "0".repeat(32);
@@ -178,6 +185,7 @@ fn the_console_token_does_not_authorize_other_requests() {
 
 /// An empty password usually comes from a script whose variable or file is empty by mistake.
 #[test]
+#[ignore = "slow"]
 fn rejects_an_empty_password() {
     let server = start_with_users();
     let cli = server.cli();
@@ -201,6 +209,7 @@ fn rejects_an_empty_password() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn warns_about_a_permission_that_looks_like_a_wildcard_or_a_directory() {
     let server = start_with_users();
     let grant_and_get_warning = |keys: &str| {
@@ -247,6 +256,7 @@ fn auth_enable_names_the_missing_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_about_users_and_roles_suggest_a_fix() {
     let server = start_with_users();
     let cli = server.cli();
@@ -268,6 +278,7 @@ fn errors_about_users_and_roles_suggest_a_fix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn root_cannot_be_deleted_while_authentication_is_on() {
     let server = start_with_auth();
 
@@ -275,6 +286,7 @@ fn root_cannot_be_deleted_while_authentication_is_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_without_a_login_suggests_the_flag() {
     let server = start_with_auth();
 

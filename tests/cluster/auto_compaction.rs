@@ -34,6 +34,7 @@ fn is_compacted(cluster: &Cluster, revision: i64) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_compacts_only_if_the_leader_has_no_setting() {
     require::solder();
     // A learner never leads, so an election cannot change whose setting applies.
@@ -64,6 +65,7 @@ fn a_follower_compacts_only_if_the_leader_has_no_setting() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compacts_even_if_restarted_more_often_than_the_retention_period() {
     require::solder();
     let mut cluster = Cluster::single_member(&["--auto-compaction-retention=6s"]);

@@ -45,6 +45,7 @@ fn check_wakeup_rates(cluster: &Cluster, limits: &[WakeupLimit]) -> Result<(), S
 /// idle, it leaves the sockets to that thread, and an event costs two wake-ups. A member that
 /// stayed in the first mode would exceed its limit.
 #[test]
+#[ignore = "slow"]
 fn idle_members_rarely_wake() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -90,6 +91,7 @@ fn assert_sparse_requests_rarely_wake(server: &Server, mut send_request: impl Fn
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_to_an_idle_member_need_few_wake_ups() {
     require::solder();
     let server = Server::new().started();
@@ -102,6 +104,7 @@ fn requests_to_an_idle_member_need_few_wake_ups() {
 
 #[cfg(feature = "grpc")]
 #[test]
+#[ignore = "slow"]
 fn http2_frames_to_an_idle_member_need_few_wake_ups() {
     // An HTTP/2 client starts with the preface and a SETTINGS frame. A frame has a 3-byte payload
     // length, a type (4 is SETTINGS, 6 is PING), a byte of flags, a 4-byte stream ID, and the

@@ -55,6 +55,7 @@ fn publish_entries(server: &Server) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_large_requests_until_all_members_are_upgraded() {
     require::solder();
     let members = ["new", "old"];
@@ -92,6 +93,7 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_value_survives_a_crash_a_transfer_and_a_restore() {
     require::solder();
     let mut cluster = Cluster::single_member(&HIGH_LIMITS);

@@ -57,6 +57,7 @@ fn assert_key_expires_after_crash(mut cluster: Cluster, prefix: &[u8], ttl: Dura
 
 /// As in etcd, a cluster rejects a new voter until its members have been connected for 5 s.
 #[test]
+#[ignore = "slow"]
 fn voter_can_be_added_after_5_s_of_stable_connections() {
     let start = Instant::now();
     let mut cluster = start_cluster("");
@@ -70,6 +71,7 @@ fn voter_can_be_added_after_5_s_of_stable_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn service_expires_6_s_after_its_board_dies() {
     require::solder();
     let service = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -80,6 +82,7 @@ fn service_expires_6_s_after_its_board_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 #[cfg(feature = "gpio")]
 fn device_state_expires_60_s_after_its_board_dies() {
     require::solder();

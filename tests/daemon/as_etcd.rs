@@ -47,6 +47,7 @@ fn prints_etcds_version_first() {
 
 /// `solder serve` ignores etcd's variables, so it would create a different cluster than intended.
 #[test]
+#[ignore = "slow"]
 fn etcds_variables_prevent_a_new_cluster_but_not_a_restart() {
     const MEMBERS: &str = "a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let mut server = Server::new();

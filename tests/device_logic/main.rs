@@ -22,7 +22,7 @@
 //! cargo test --test device_logic
 //! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture   # print each event
 //! SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
-//! BUG=StopLeavesOn cargo test --test device_logic -- --exact finds_every_deliberate_bug
+//! BUG=StopLeavesOn cargo test --test device_logic -- --ignored --exact finds_every_deliberate_bug
 //! ```
 
 mod board_pair;
@@ -113,6 +113,7 @@ fn invariants_hold_under_random_faults() {
 /// `FinalLevel` requires that, after all faults, each output matches its last command, its safety
 /// settings or its *wire*, the rule that links it to an input.
 #[test]
+#[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
         // All devices share one budget for writes, so a noisy input delays commands.

@@ -216,6 +216,7 @@ fn press_pulses_once_although_its_write_has_timed_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
         (Bug::RemoteValueNeverAges, Invariant::StaleValueSwitchesNothingOn),

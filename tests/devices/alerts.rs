@@ -71,6 +71,7 @@ fn wait_for_alerts(cluster: &Cluster, filter: &str, AtLeast(count): AtLeast) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn sends_each_alert_once_when_senders_fail() {
     let mut cluster = start_cluster();
     let first_sender = wait_for_sender(&cluster);
@@ -113,6 +114,7 @@ fn a_board_without_a_quorum_sends_its_own_alert() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_alert_stays_open_while_its_board_is_offline() {
     let mut cluster = start_cluster();
     let board = (wait_for_sender(&cluster) + 1) % 3;

@@ -38,6 +38,7 @@ fn assert_rejected(board: &DeviceServer, args: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_invalid_automations() {
     let board = start_board();
 
@@ -68,6 +69,7 @@ fn rejects_invalid_automations() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_automations_that_a_board_with_an_older_version_cannot_run() {
     let board = start_board();
 
@@ -141,6 +143,7 @@ fn metrics_include_the_states_and_values_of_devices() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_count_survives_a_crash_and_renaming_the_board() {
     const PULSES: u32 = 1000;
     /// A simulated cable connects GPIO22 to the meter's input.

@@ -110,6 +110,7 @@ fn check_restarted_board_ignores_missed_press(cluster: &mut Cluster, cli: &Cli) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
     let mut cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
@@ -133,6 +134,7 @@ fn a_returning_board_ignores_withdrawn_and_canceled_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cancels_a_pending_command_for_an_unused_line() {
     let mut cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
@@ -157,6 +159,7 @@ fn cancels_a_pending_command_for_an_unused_line() {
 /// Each command expires with a lease. The board takes the command off that lease before it applies
 /// it. No command may be lost when the board does this for concurrent commands.
 #[test]
+#[ignore = "slow"]
 fn applies_concurrent_commands_for_many_devices() {
     let cluster = start_simulated_cluster();
     let cli = cli_for(&cluster, &[1, 2]);
@@ -175,6 +178,7 @@ fn applies_concurrent_commands_for_many_devices() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
     let mut cluster = start_simulated_cluster();
     command_through_cluster(&cluster, 1, "off");
@@ -208,6 +212,7 @@ fn a_board_without_a_quorum_applies_commands_for_its_own_devices() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn programs_can_act_as_outputs_and_sensors() {
     const CONFIG: &str = "
         [devices.blinds]

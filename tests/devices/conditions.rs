@@ -60,6 +60,7 @@ fn wait_until_cleared(board: &DeviceServer, code: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
     let board = start_board();
 
@@ -75,6 +76,7 @@ fn an_output_is_blocked_after_longest_on_until_its_rule_turns_it_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
     let board = start_board();
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
@@ -94,6 +96,7 @@ fn an_unknown_or_broken_limit_is_reported_but_a_tripped_limit_is_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_on_a_board_with_an_older_version_is_an_error() {
     let board = start_board();
 
@@ -108,6 +111,7 @@ fn a_limit_on_a_board_with_an_older_version_is_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overrides_and_uncombined_rules_are_notices() {
     let board = start_board();
     board.cli.ok("gpio wire hall/room hall/heater --below 25 --until 26");
@@ -127,6 +131,7 @@ fn overrides_and_uncombined_rules_are_notices() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rules_of_a_missing_output_are_reported() {
     let board = start_board();
 
@@ -137,6 +142,7 @@ fn the_rules_of_a_missing_output_are_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invalid_schedules_are_reported() {
     // The first cannot be parsed, and the second depends on a device that does not exist.
     for schedule in ["at dusk", "1 to 2 while attic/door on"] {
@@ -150,6 +156,7 @@ fn invalid_schedules_are_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_alert_program_is_reported_until_it_can_run() {
     let config = "on-alert = '$DIR/notify'";
     let board = DeviceServer::start("hall", config, NOON);

@@ -73,6 +73,7 @@ fn current_levels(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_terminating_signal_causes_a_clean_stop() {
     let mut server = new_server();
 
@@ -92,6 +93,7 @@ fn every_terminating_signal_causes_a_clean_stop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
     let mut server = new_server();
 
@@ -116,6 +118,7 @@ fn a_crash_switches_outputs_off_despite_a_typo_in_the_config_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_switches_outputs_off() {
     let mut server = new_server();
 
@@ -137,6 +140,7 @@ fn a_panic_switches_outputs_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 #[cfg(target_env = "gnu")]
 fn the_backtrace_of_a_crash_includes_the_interrupted_function() {
     let mut server = new_server();
@@ -172,6 +176,7 @@ fn functions_in_backtrace(log: &str) -> String {
 
 /// SIGHUP only reloads the config, so the outputs keep their levels and still accept commands.
 #[test]
+#[ignore = "slow"]
 fn sighup_does_not_stop_the_server() {
     let mut server = new_server();
     start_with_outputs_on(&mut server);
@@ -184,6 +189,7 @@ fn sighup_does_not_stop_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_disk_switches_outputs_off() {
     let mut server = new_server();
     start_with_outputs_on(&mut server);
@@ -199,6 +205,7 @@ fn a_failed_disk_switches_outputs_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
     let mut server = new_server();
     start_with_outputs_on(&mut server);
@@ -223,6 +230,7 @@ fn a_startup_error_after_a_power_cut_switches_outputs_off_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_server_does_not_switch_the_outputs_of_the_first() {
     let mut server = new_server();
     start_with_outputs_on(&mut server);
@@ -235,6 +243,7 @@ fn a_second_server_does_not_switch_the_outputs_of_the_first() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);

@@ -86,6 +86,7 @@ fn wait_until_caught_up(cluster: &Cluster, member: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn remote_readings_are_unknown_until_there_is_space() {
     let cluster = start_cluster();
     cluster.cli(0).ok(THERMOSTAT);
@@ -104,6 +105,7 @@ fn remote_readings_are_unknown_until_there_is_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn remote_readings_are_unknown_during_a_corrupt_alarm() {
     let cluster = start_cluster();
     let cli = cluster.cli(0);
@@ -123,6 +125,7 @@ fn remote_readings_are_unknown_during_a_corrupt_alarm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_boards_can_command_only_the_safe_level() {
     let mut cluster = start_cluster();
     let local = cluster.cli(0);
@@ -165,6 +168,7 @@ fn other_boards_can_command_only_the_safe_level() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_can_command_only_the_safe_level() {
     let cluster = start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");
@@ -190,6 +194,7 @@ fn a_put_can_command_only_the_safe_level() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redundant_commands_cannot_use_up_the_reserve() {
     let cluster = start_cluster();
     cluster.cli(0).ok("gpio set m0/pump on");

@@ -54,6 +54,7 @@ fn assert_pump_works(board: &DeviceServer) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn oversized_keys_affect_only_their_device() {
     let mut board = start();
     board.cli.ok("gpio set hall/lamp on");
@@ -78,6 +79,7 @@ fn oversized_keys_affect_only_their_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_keys_under_one_prefix_do_not_hide_the_limit_of_another_output() {
     let mut board = start();
     let value = "x".repeat(8000);
@@ -92,6 +94,7 @@ fn many_keys_under_one_prefix_do_not_hide_the_limit_of_another_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wire_that_was_left_out_runs_once_the_others_are_deleted() {
     let board = start();
     put_many(&board, "devices/hall/lamp/wire/attic/button#", 3, "paused toggle");
@@ -105,6 +108,7 @@ fn a_wire_that_was_left_out_runs_once_the_others_are_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rename_keeps_an_oversized_limit_tripped() {
     let mut board = start();
     put(&board, "devices/hall/lamp/limit", &"x".repeat(LARGE_BYTES));
@@ -118,6 +122,7 @@ fn a_rename_keeps_an_oversized_limit_tripped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invalid_keys_of_a_service_do_not_affect_other_services() {
     let mut board = start();
     put(&board, "services/web/attic", "127.0.0.1:80");

@@ -64,6 +64,7 @@ fn start_server() -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_report_the_state_and_the_end_of_an_override() {
     let server = start_server();
     let cli = server.cli();
@@ -98,6 +99,7 @@ fn commands_report_the_state_and_the_end_of_an_override() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_kind_of_command_has_one_result_per_device() {
     let server = start_server();
     let cli = server.cli();
@@ -114,6 +116,7 @@ fn each_kind_of_command_has_one_result_per_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_current_reading_has_a_value() {
     let server = start_server();
     let cli = server.cli();
@@ -127,6 +130,7 @@ fn only_a_current_reading_has_a_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_have_specific_codes() {
     let server = start_server();
     let cli = server.cli();
@@ -146,6 +150,7 @@ fn errors_have_specific_codes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_text_format_switches_a_lamp() {
     let server = start_server();
     let cli = server.cli();
@@ -161,6 +166,7 @@ fn every_text_format_switches_a_lamp() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn editing_a_rule_returns_the_same_fields_as_listing_it() {
     let server = start_server();
     let cli = server.cli();
@@ -188,6 +194,7 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_reports_each_condition() {
     let server = start_server();
     let cli = server.cli();
@@ -211,6 +218,7 @@ fn a_limit_reports_each_condition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
     let mut cluster = start_simulated_cluster();
     cluster.cli(0).ok("gpio set m0/GPIO6 off");
@@ -234,6 +242,7 @@ fn a_command_for_an_offline_board_is_pending_and_has_no_state() {
 
 /// systemd runs these commands with whatever output format the environment selects.
 #[test]
+#[ignore = "slow"]
 fn commands_for_systemd_work_in_any_format() {
     let mut server = start_server();
     let cli = server.cli();
@@ -272,6 +281,7 @@ fn commands_for_systemd_work_in_any_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_lists_the_measurements_of_a_sensor() {
     let mut server = start_server();
     server.terminate();

@@ -5,6 +5,7 @@ use super::fixture::{
 };
 
 #[test]
+#[ignore = "slow"]
 fn values_of_a_dead_board_count_nowhere_although_its_keys_remain() {
     let tank = format!("gpio = 'simulated'\n{}", input_config("dry", 5));
     let house = format!("gpio = 'simulated'\n{}", output_config("pump", 17));

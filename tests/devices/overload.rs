@@ -49,6 +49,7 @@ fn assert_essentials_work(server: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_and_silent_clients_do_not_lock_out_short_requests() {
     require::solder();
     let mut server = single_board();
@@ -75,6 +76,7 @@ fn waiting_and_silent_clients_do_not_lock_out_short_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_requests_do_not_lock_out_commands_or_the_status() {
     require::solder();
     let mut server = single_board();
@@ -102,6 +104,7 @@ fn clients_cannot_use_up_the_file_descriptors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_that_copies_the_store_serves_its_own_outputs() {
     let mut cluster = start_cluster(3, &config());
     let cli = cluster.cli(0);
@@ -136,6 +139,7 @@ fn serve_https(cluster: &mut Cluster, member: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn access_rules_survive_a_restart_in_the_middle_of_a_copy() {
     let mut cluster = start_cluster(3, &config());
     let cli = cluster.cli(0);

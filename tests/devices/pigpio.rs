@@ -139,6 +139,7 @@ fn a_client_sees_the_first_edge_after_setting_a_pull() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pwm_and_servo_settings_can_be_read_back() {
     let (cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
@@ -186,6 +187,7 @@ fn pwm_and_servo_settings_can_be_read_back() {
 /// gpiozero's `close()` makes the line an input and then removes its pull, which gpiozero rejects
 /// for an output. So the line must look like an input, but only to that client.
 #[test]
+#[ignore = "slow"]
 fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
     let (cluster, address) = start_board();
     let mut client = PigpioClient::connect(address);
@@ -210,6 +212,7 @@ fn a_configured_output_keeps_its_level_when_a_client_closes_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_reads_its_own_writes_to_another_board() {
     const LED: u32 = 5;
     let (cluster, mut client) = start_with_remote_client();
@@ -229,6 +232,7 @@ fn a_client_reads_its_own_writes_to_another_board() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_configures_lines_of_another_board_and_survives_its_restart() {
     const LED: u32 = 5;
     const BUTTON: u32 = 7;

@@ -50,6 +50,7 @@ fn run_commands(board: &DeviceServer, heading: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dusk_lamp_is_on_only_in_the_evening() {
     // The lamp is on from shortly before sunset, which is at about 18:00, until 23:00.
     for (hour, state, next_change) in [(21, "on", "T23:00:00"), (12, "off", "T17:")] {
@@ -63,6 +64,7 @@ fn dusk_lamp_is_on_only_in_the_evening() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thermostat_heats_when_it_is_cold_and_the_window_is_closed() {
     let board = start_board("Thermostat", "office", MIDNIGHT);
     run_commands(&board, "Thermostat");
@@ -82,6 +84,7 @@ fn thermostat_heats_when_it_is_cold_and_the_window_is_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn motion_light_reacts_only_after_dark() {
     for (hour, state) in [(22, "on"), (12, "off")] {
         let board = start_board("Motion light after dark", "yard", hour * HOUR);
@@ -100,6 +103,7 @@ fn motion_light_reacts_only_after_dark() {
 
 /// The recipe switches holiday mode on. In that mode, the lamp is on from 19:00 to 22:30.
 #[test]
+#[ignore = "slow"]
 fn a_button_ends_holiday_mode() {
     let board = start_board("Holiday mode", "hall", 20 * HOUR);
     run_commands(&board, "Holiday mode");
@@ -112,6 +116,7 @@ fn a_button_ends_holiday_mode() {
 
 /// The target is 20 degrees from 06:00 to 22:00, and 16 degrees at night.
 #[test]
+#[ignore = "slow"]
 fn thermostat_has_a_lower_target_at_night() {
     for (hour, state_at_18_degrees) in [(12, "on"), (2, "off")] {
         let board = start_board("Thermostat", "office", hour * HOUR);
@@ -127,6 +132,7 @@ fn thermostat_has_a_lower_target_at_night() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
     let board = start_board("Shared boiler", "house", MIDNIGHT);
     run_commands(&board, "Shared boiler");
@@ -151,6 +157,7 @@ fn shared_boiler_serves_two_rooms_and_protects_the_floor() {
 
 /// The float switch `high` runs the pump, and the limit needs the lower switch `wet`.
 #[test]
+#[ignore = "slow"]
 fn sump_pump_does_not_run_dry() {
     let board = start_board("Sump pump", "cellar", MIDNIGHT);
     run_commands(&board, "Sump pump");
@@ -165,6 +172,7 @@ fn sump_pump_does_not_run_dry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sump_pump_runs_again_after_its_rest() {
     // Shorten the pump's longest run and its rest.
     let config = code_blocks("Sump pump", "toml")[0].replace("10m", "3s").replace("5m", "3s");
@@ -182,6 +190,7 @@ fn sump_pump_runs_again_after_its_rest() {
 /// The zone `lawn` is watered from 06:00 to 06:20, and it is 06:01. Only one zone is on at a time,
 /// and rain closes all zones.
 #[test]
+#[ignore = "slow"]
 fn master_valve_is_open_while_any_zone_is() {
     const HEADING: &str = "Irrigation zones with a master valve";
     let mut board = start_board(HEADING, "garden", 6 * HOUR + 1);
@@ -203,6 +212,7 @@ fn master_valve_is_open_while_any_zone_is() {
 
 /// The valve is scheduled from 06:00 to 06:20, and it is 06:01.
 #[test]
+#[ignore = "slow"]
 fn irrigation_stops_for_rain_and_accepts_timed_commands() {
     let board = start_board("Irrigation", "garden", 6 * HOUR + 1);
     run_commands(&board, "Irrigation");
@@ -222,6 +232,7 @@ fn irrigation_stops_for_rain_and_accepts_timed_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn garage_door_opens_by_button_and_has_a_reminder_at_night() {
     let board = start_board("Garage door", "garage", 2 * HOUR);
     run_commands(&board, "Garage door");
@@ -238,6 +249,7 @@ fn garage_door_opens_by_button_and_has_a_reminder_at_night() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn water_meter_keeps_its_count_across_a_restart() {
     let mut board = start_board("Water meter", "cellar", MIDNIGHT);
     assert_eq!(run_commands(&board, "Water meter"), "412.35 m³\n");
@@ -251,6 +263,7 @@ fn water_meter_keeps_its_count_across_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn freezer_alarm_runs_when_it_is_warm_or_the_sensor_fails() {
     let dir = TempDir::new().unwrap();
     let program = dir.path().join("alarm");

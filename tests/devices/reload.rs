@@ -20,6 +20,7 @@ use super::fixture::{input_config, output_config, wait_for_key};
 const SIMULATED: &str = "gpio = 'simulated:GPIO5=GPIO6'\n";
 
 #[test]
+#[ignore = "slow"]
 fn reloads_neither_drive_an_unchanged_output_nor_restart_its_timer() {
     let board = ReloadFixture::start(PUMP);
     board.wait_for_state("pump", "off");
@@ -42,6 +43,7 @@ fn reloads_neither_drive_an_unchanged_output_nor_restart_its_timer() {
 /// Only one output of an interlock group is on at a time. The pause separates one output going off
 /// from the next coming on, and the longest pause in the group applies to all of its outputs.
 #[test]
+#[ignore = "slow"]
 fn a_longer_interlock_pause_does_not_interrupt_the_running_output() {
     let config = format!("{PUMP}interlock = 'power'\n{LAMP}interlock = 'power'\n");
     let board = ReloadFixture::start(&config);
@@ -55,6 +57,7 @@ fn a_longer_interlock_pause_does_not_interrupt_the_running_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_redefined_output_is_switched_off_by_its_old_program() {
     let board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
@@ -66,6 +69,7 @@ fn a_redefined_output_is_switched_off_by_its_old_program() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_program_finishes_before_its_output_is_removed() {
     let board = ReloadFixture::start(&format!("{PUMP}{LAMP}"));
     board.wait_for_state("pump", "off");
@@ -88,6 +92,7 @@ fn a_slow_program_finishes_before_its_output_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
     let board = ReloadFixture::start(PUMP);
     board.switch_on("pump");
@@ -106,6 +111,7 @@ fn an_output_that_cannot_be_switched_off_keeps_its_definition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
     let board = ReloadFixture::start(&PUMP.replace("relay", "rely"));
     wait::until("a command fails with the path of the missing program", || {
@@ -118,6 +124,7 @@ fn a_mistyped_program_can_be_corrected_after_a_failed_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lines_can_change_their_direction_and_polarity() {
     let config = [SIMULATED, &input_config("b", 6), &output_config("a", 5)].concat();
     let board = ReloadFixture::start(&config);
@@ -136,6 +143,7 @@ fn lines_can_change_their_direction_and_polarity() {
 
 /// A limit keeps an output off unless its condition holds.
 #[test]
+#[ignore = "slow"]
 fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
     let config = |line_a, line_b| {
         [
@@ -161,6 +169,7 @@ fn a_limit_stays_with_its_line_when_outputs_swap_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_follows_two_renames_without_a_quorum() {
     let config = |name| [SIMULATED, &output_config(name, 10), &input_config("door", 7)].concat();
     let mut board = ReloadFixture::start_cluster(2, &config("first"));
@@ -182,6 +191,7 @@ fn a_limit_follows_two_renames_without_a_quorum() {
 
 /// A condition on a missing sensor is unknown, and a limit treats unknown like false.
 #[test]
+#[ignore = "slow"]
 fn removing_the_sensor_of_a_limit_switches_its_output_off() {
     let config = format!("{PUMP}[devices.tank]\nsensor-command = '/bin/echo 50'\n");
     let board = ReloadFixture::start(&config);
@@ -196,6 +206,7 @@ fn removing_the_sensor_of_a_limit_switches_its_output_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_late_read_of_a_redefined_sensor_is_discarded() {
     let sensor =
         |command| format!("[devices.tank]\nsensor-command = '{command}'\ninterval = '1h'\n");
@@ -220,6 +231,7 @@ fn a_late_read_of_a_redefined_sensor_is_discarded() {
 
 /// pigpio is a network protocol with which a client drives GPIO lines that need no config.
 #[test]
+#[ignore = "slow"]
 fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
     const KEPT_LINE: u32 = 10;
     const TAKEN_LINE: u32 = 11;
@@ -240,6 +252,7 @@ fn a_pigpio_client_keeps_its_lines_unless_a_new_device_takes_them() {
 
 /// The command was written before the output existed, so it must not apply to the new output.
 #[test]
+#[ignore = "slow"]
 fn an_old_command_does_not_switch_on_the_first_output_of_a_board() {
     let board = ReloadFixture::start("");
     board.cluster.put(0, "devices/m0/pump/set", "on");

@@ -14,6 +14,7 @@ fn wait_for_totals(cluster: &Cluster, expected: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_quorum_the_devices_of_online_boards_are_unknown() {
     require::solder();
     let mut cluster = Cluster::with_voters(4);

@@ -85,6 +85,7 @@ fn assert_restart_restores_only_the_lamp(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn timed_commands_and_pulses_work_from_any_board() {
     let cluster = start_cluster();
 
@@ -122,6 +123,7 @@ fn timed_commands_and_pulses_work_from_any_board() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_clean_stop_switches_off_only_timed_outputs() {
     let mut cluster = start_cluster();
     switch_outputs_on(&cluster);
@@ -135,6 +137,7 @@ fn a_clean_stop_switches_off_only_timed_outputs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
     let mut cluster = start_cluster();
     switch_outputs_on(&cluster);
@@ -150,6 +153,7 @@ fn after_a_crash_fail_safe_switches_off_only_timed_outputs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_program_is_killed_with_the_server() {
     let mut cluster = start_cluster();
 

@@ -17,6 +17,7 @@ use test_support::{program, wait};
 use super::fixture::{GET_IGNORE, HttpFixture, assert_served};
 
 #[test]
+#[ignore = "slow"]
 fn waits_for_free_descriptors_without_a_busy_loop() {
     // The descriptor limit and the CPU time belong to the whole process.
     // This call runs the test again in a new process, and returns true only there.

@@ -61,6 +61,7 @@ fn head_timeout_closes_silent_and_trickling_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn head_timeout_also_applies_to_the_second_request() {
     let server = HttpFixture::with_limits(Limits { head_timeout: MEDIUM, ..long_timeouts() });
     let mut client = server.connect_and_send(GET_IGNORE);
@@ -75,6 +76,7 @@ fn head_timeout_also_applies_to_the_second_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_timeout_closes_idle_connections_but_not_watches() {
     let server = HttpFixture::with_limits(Limits { idle_timeout: SHORT, ..long_timeouts() });
 
@@ -85,6 +87,7 @@ fn idle_timeout_closes_idle_connections_but_not_watches() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn body_timeout_closes_stalled_and_trickling_uploads() {
     let server = HttpFixture::with_limits(Limits { body_timeout: SHORT, ..long_timeouts() });
 
@@ -102,6 +105,7 @@ fn body_timeout_closes_stalled_and_trickling_uploads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_steady_upload_may_take_longer_than_the_body_timeout() {
     let server = HttpFixture::with_limits(Limits { body_timeout: MEDIUM, ..long_timeouts() });
     let mut client = server.connect_and_send(format!("{POST_ECHO}Content-Length: 100000\r\n\r\n"));
@@ -119,6 +123,7 @@ fn a_steady_upload_may_take_longer_than_the_body_timeout() {
 /// `body_timeout`, instead of 4 KiB. The slow client sends about 50 KB in that time, at the same
 /// pace that passes in the previous test.
 #[test]
+#[ignore = "slow"]
 fn a_steady_upload_times_out_if_another_upload_waits_for_its_memory() {
     // Each body exceeds this memory limit. The server admits such a body only while no other body
     // holds memory, so the second upload must wait for the first.

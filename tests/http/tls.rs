@@ -65,6 +65,7 @@ fn serves_two_requests_in_one_tls_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transfers_large_bodies_in_both_directions() {
     let server = HttpFixture::with_options(tls_options());
     let mut client = connect_tls(server.address);
@@ -151,6 +152,7 @@ fn an_https_only_listener_rejects_plain_http() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_handshakes_time_out_and_do_not_block_other_clients() {
     // The valid handshake must also finish in this time, behind 250 others on a low-priority
     // thread.

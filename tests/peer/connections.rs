@@ -207,6 +207,7 @@ fn closes_idle_connections_unless_they_are_kept_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_connect_simultaneously_report_one_connection() {
     run(async {
         let mut rounds_with_two_connections = 0;

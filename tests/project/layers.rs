@@ -74,6 +74,7 @@ const LAYERS: &[LayeredDir] = &[
                 "LARGE_VALUE_BYTES",
             ],
             &["codec"],
+            &["status"],
             &["auth", "board_calls"],
             &["calls"],
             &["rest", "discovery"],

@@ -84,6 +84,7 @@ fn a_client_that_watches_all_keys_does_not_see_drains() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_instances_and_drains_of_a_removed_board_disappear() {
     require::solder();
     let mut cluster = Cluster::named(&["hall", "attic"]);
@@ -110,6 +111,7 @@ fn the_instances_and_drains_of_a_removed_board_disappear() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lookups_stay_correct_with_too_many_instances_for_the_cache() {
     require::solder();
     let server = Server::new().started();

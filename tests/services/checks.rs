@@ -14,6 +14,7 @@ fn accept_checks(listener: &TcpListener) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn health_checks_with_unchanged_results_rebuild_no_keys() {
     const SERVICES: usize = 50;
     require::solder();

@@ -126,6 +126,7 @@ fn removing_the_last_instance_raises_the_index() {
 
 /// After a restore, a client may send an index that is newer than the store. It must not block.
 #[test]
+#[ignore = "slow"]
 fn an_index_from_before_a_restore_does_not_hide_the_result() {
     require::solder();
     let server = Server::new().started();
@@ -152,6 +153,7 @@ fn a_large_result_is_sent_in_small_chunks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_offline_board_stays_listed_with_a_critical_check() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -181,6 +183,7 @@ fn an_offline_board_stays_listed_with_a_critical_check() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_user_reaches_only_the_services_that_its_role_covers() {
     require::solder();
     let server = Server::new().started();

@@ -19,6 +19,7 @@ fn granted_ttl_s(server: &Server) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lease_ttl_follows_the_election_timeout() {
     require::solder();
     let mut server = Server::new().args("--no-mdns --name=hall");

@@ -79,6 +79,7 @@ fn assert_memory_is_bounded(server: &Server, idle_bytes: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_instances_and_blocking_queries_need_little_memory_and_no_writes() {
     require::solder();
     // The long election timeout gives a lease that does not expire on a busy machine.

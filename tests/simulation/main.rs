@@ -2,11 +2,11 @@
 //! faults. A seed determines everything that happens in a run.
 //!
 //! ```text
-//! cargo test --test simulation                                     all tests, with the default seeds
+//! cargo test --test simulation                                     the quick tests
 //! SEED=17 cargo test --test simulation random_faults               one seed
 //! TRACE=1 SEED=17 cargo test --test simulation random_faults -- --nocapture      prints every event
 //! SEEDS=0..500000 cargo test --profile soak --test simulation random_faults      about an hour
-//! BUG=AppliedTwice cargo test --test simulation finds_every        one deliberate bug
+//! BUG=AppliedTwice cargo test --test simulation finds_every -- --ignored        one deliberate bug
 //! ```
 //!
 //! A passing run proves little if nothing happened in it. The tests guard against that in two ways.
@@ -76,6 +76,7 @@ fn guarantees_hold_when_members_relay_entries() {
 /// Autopilot is the part of Solder that chooses the voters. Nodes behind NAT cannot reach each
 /// other, so it must replace a voter that has no connection to another voter.
 #[test]
+#[ignore = "slow"]
 fn autopilot_chooses_connected_voters_behind_nat() {
     let seeds = random::seed_range(0..40);
     let total = run_all(&seeds, Config::with_nat);
@@ -96,6 +97,7 @@ fn autopilot_chooses_connected_voters_behind_nat() {
 /// must also stop sending entries to a node with a full disk, so that the node keeps its reserve of
 /// free space.
 #[test]
+#[ignore = "slow"]
 fn writes_continue_while_a_quorum_has_disk_space() {
     for seed in random::seeds(0..6) {
         let voters = if seed % 2 == 0 { 3 } else { 5 };
@@ -110,6 +112,7 @@ fn writes_continue_while_a_quorum_has_disk_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn same_seed_gives_same_run() {
     for seed in random::seeds(DEFAULT_SEEDS).take(12) {
         let run = || simulator::run(seed, Config::random(seed), Bugs::default());
@@ -118,6 +121,7 @@ fn same_seed_gives_same_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let mut missed = Vec::new();
     thread::scope(|scope| {

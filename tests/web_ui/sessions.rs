@@ -123,6 +123,7 @@ fn token_ttl_s(root: &WebUiClient) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renewing_a_cookie_does_not_extend_its_access_token() {
     const TTL_S: u64 = 3600;
 

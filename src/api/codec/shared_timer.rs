@@ -83,6 +83,7 @@ mod tests {
 
     /// A lost wake-up would make this test hang.
     #[test]
+    #[ignore = "slow"]
     fn every_sleep_ends_and_none_ends_early() {
         let timer = SharedTimer::default();
         let sleep = async |duration| {

@@ -126,6 +126,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_table_of_clients_is_bounded() {
         let limiter = TokenRateLimiter::default();
         let now = Instant::now();

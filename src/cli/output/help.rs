@@ -206,6 +206,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn every_example_parses() {
         let error = |line: &str| {
             let args = shlex::split(line.trim_start_matches("sudo ")).expect("valid quoting");

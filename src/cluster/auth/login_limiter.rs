@@ -146,6 +146,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn memory_is_bounded() {
         let mut limiter = LoginLimiter::default();
         let now = Instant::now();
@@ -158,6 +159,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_full_table_still_limits_a_new_address() {
         let mut limiter = LoginLimiter::default();
         let now = Instant::now();

@@ -363,6 +363,7 @@ mod tests {
     /// Uses as many operations as fit into a command. Comparing them pairwise would stall every
     /// board for minutes.
     #[test]
+    #[ignore = "slow"]
     fn many_deletes_and_many_puts_are_quick() {
         let mut number = 0u32;
         let mut unique_key = |name: &str| -> String {

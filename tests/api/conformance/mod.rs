@@ -135,11 +135,13 @@ enum Role {
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_the_leader_of_three() {
     run_in_clusters(Role::Leader);
 }
 
 #[test]
+#[ignore = "slow"]
 fn at_a_follower_of_three() {
     run_in_clusters(Role::Follower);
 }
@@ -225,6 +227,7 @@ fn every_case_belongs_to_a_tested_group() {
 /// Some clients decode each HTTP chunk instead of each line. etcd is less strict: it may send the
 /// newline in a separate chunk.
 #[test]
+#[ignore = "slow"]
 fn a_message_is_one_chunk_with_its_newline() {
     let server = Server::new().started();
     let body = json!({"create_request": {"key": b64(b"k")}}).to_string();

@@ -66,6 +66,7 @@ fn a_large_range_is_chunked_and_a_small_range_has_a_content_length() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_transaction_response_is_chunked() {
     let server = server_with_keys();
     let txn = json!({"success": [

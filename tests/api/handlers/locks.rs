@@ -59,6 +59,7 @@ fn assert_session_expired(response: JsonResponse) {
 
 /// etcd only reports the error when the waiter reaches the front of the queue.
 #[test]
+#[ignore = "slow"]
 fn a_waiter_fails_as_soon_as_its_lease_is_revoked_or_expires() {
     let server = server_with_leases(2);
     server.call(LOCK, lock_request(1));
@@ -76,6 +77,7 @@ fn a_waiter_fails_as_soon_as_its_lease_is_revoked_or_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiters_get_the_lock_in_the_order_of_arrival() {
     let server = server_with_leases(5);
     server.call(LOCK, lock_request(3));

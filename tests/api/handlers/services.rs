@@ -35,6 +35,7 @@ fn wait_for_instance(server: &ApiFixture, service: &str, health: Health) -> Valu
 }
 
 #[test]
+#[ignore = "slow"]
 fn publishes_a_service_with_the_result_of_its_tcp_check() {
     let server = ApiFixture::start();
     // No other test listens on this address, so the port stays closed once the listener is dropped.

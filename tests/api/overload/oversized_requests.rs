@@ -22,6 +22,7 @@ const MIB: usize = 1 << 20;
 const GIB: usize = 1 << 30;
 
 #[test]
+#[ignore = "slow"]
 fn rejects_bodies_of_a_gigabyte() {
     let _lock = lock_out_other_overload_tests();
     let server = Server::new().started();
@@ -83,6 +84,7 @@ const JSON_DEPTH: usize = 100_000;
 const TXN_DEPTH: usize = 30_000;
 
 #[test]
+#[ignore = "slow"]
 fn survives_deeply_nested_json() {
     let _lock = lock_out_other_overload_tests();
     // etcd exits on such a document.

@@ -38,6 +38,7 @@ const UNREAD_RESPONSES_BYTES: u64 = 24 << 20;
 const BYTES_PER_RANGE_READER: u64 = 512 << 10;
 
 #[test]
+#[ignore = "slow"]
 fn incomplete_requests_use_bounded_memory() {
     const STALLED_CLIENTS: usize = 500;
     const SLOW_CLIENTS: usize = 100;
@@ -77,6 +78,7 @@ fn incomplete_requests_use_bounded_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_stalled_watchers_use_bounded_memory() {
     // With 10 000 watchers, an unoptimized server delays other clients for many seconds.
     let watchers = if is_etcd() || cfg!(debug_assertions) { 1_000 } else { 10_000 };
@@ -85,6 +87,7 @@ fn many_stalled_watchers_use_bounded_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_watchers_of_large_values_use_bounded_memory() {
     StalledWatchers { watchers: 100, puts: 20, value_bytes: 1 << 20 }.assert_bounded_memory();
 }
@@ -164,6 +167,7 @@ fn open_slow_readers(server: &Server, count: u64, path: &str, body: &Value) -> V
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_readers_of_a_large_range_use_bounded_memory() {
     const KEYS: usize = 20_000;
     const READERS: u64 = 50;

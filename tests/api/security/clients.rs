@@ -19,6 +19,7 @@ const SERVER_CERT: &str = "--cert-file=DIR/server.crt --key-file=DIR/server.key"
 const TRUSTED_CA: &str = "--trusted-ca-file=DIR/ca.crt";
 
 #[test]
+#[ignore = "slow"]
 fn revocations_apply_to_the_next_connection_on_every_listener() {
     let pki = Pki::with_certificates(&["server", "alice", "bob"]);
     pki.write("crl", pki.revocation_list(&["bob"]).der());
@@ -170,6 +171,7 @@ fn https_metrics_need_no_token_but_the_client_port_does() {
 /// `--auto-tls` makes the server create a self-signed certificate in its data directory. Unlike
 /// with `--cert-file`, clients then need no access token.
 #[test]
+#[ignore = "slow"]
 fn auto_tls_keeps_its_certificate_while_it_is_usable() {
     let mut server = Server::new().args(["--auto-tls"]).started();
     let dir = server.data_dir().join("fixtures/client");

@@ -22,6 +22,7 @@ fn solder_as_etcd(pki: &Pki) -> Cli {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_certificate_alone_admits_every_client_unless_serve_is_given() {
     for (subcommand, anonymous_outcome) in [("", Status(200)), ("serve", Status(401))] {
         let pki = Pki::with_certificates(&["server"]);
@@ -34,6 +35,7 @@ fn a_certificate_alone_admits_every_client_unless_serve_is_given() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ca_file_alone_requires_certificates_unless_serve_is_given() {
     // With `serve`, the handshake succeeds, because a client could still send a token.
     for (subcommand, anonymous_outcome) in [("", Disconnected), ("serve", Status(401))] {

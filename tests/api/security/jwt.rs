@@ -47,6 +47,7 @@ fn accepts(cluster: &Cluster, token: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_sec1_and_ed25519_keys_and_certificates() {
     // rcgen writes keys as PKCS #8. Without the first `header_bytes`, an EC key is in SEC 1 format.
     for (method, algorithm, label, header_bytes) in [

@@ -60,6 +60,7 @@ fn assert_never_joined(cluster: &Cluster, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_auto_tls_reconnect_after_a_restart() {
     let mut cluster = https_cluster(&["a", "b"]);
     for member in cluster.all() {
@@ -123,16 +124,19 @@ fn assert_excludes_third_member(rule: &str, message: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revoked_member_is_excluded() {
     assert_excludes_third_member("--peer-crl-file=DIR/crl", REVOKED_MESSAGE);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_with_another_common_name_is_excluded() {
     assert_excludes_third_member("--peer-cert-allowed-cn=a,b", BAD_CERTIFICATE_ALERT);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_with_another_host_name_is_excluded() {
     // `leaf_params` uses a member's name both as the common name and as a DNS name.
     assert_excludes_third_member("--peer-cert-allowed-hostname=a,b", BAD_CERTIFICATE_ALERT);
@@ -155,6 +159,7 @@ fn pki_without_ca(cluster: &Cluster) -> Pki {
 /// name. So with such a restriction, only real CAs may sign. `a` and `b` use the listed certificate
 /// itself, and are accepted. `c` has an allowed name, but its signer is not a CA.
 #[test]
+#[ignore = "slow"]
 fn a_listed_member_cannot_sign_for_an_allowed_name() {
     let mut cluster = https_cluster(&["a", "b", "c"]);
     let pki = pki_without_ca(&cluster);

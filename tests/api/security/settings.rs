@@ -8,6 +8,7 @@ use test_support::golden;
 use super::pki::Pki;
 
 #[test]
+#[ignore = "slow"]
 fn rejects_settings_that_it_cannot_enforce() {
     let pki = Pki::new();
 

@@ -25,6 +25,7 @@ fn negotiated_suite(server: &Server, versions: Versions) -> Option<CipherSuite> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_and_cipher_suites_are_restricted() {
     const ONLY_TLS12: Versions = &[&TLS12];
     const ONLY_TLS13: Versions = &[&TLS13];

@@ -20,6 +20,7 @@ const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// the token's URL immediately, so `solder access new` must wait for that task. Normally the wait
 /// is too short to observe. This test blocks the task, and expects the whole timeout to pass.
 #[test]
+#[ignore = "slow"]
 fn the_first_token_waits_for_the_certificate() {
     let server = start_kitchen_board();
     // `invite` creates a URL with which another board could join. Only its side effect matters:
@@ -44,6 +45,7 @@ fn the_first_token_waits_for_the_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_certificate_warning_clears_after_a_transient_error() {
     let server = start_kitchen_board();
     create_guest_token(&server);

@@ -20,6 +20,7 @@ use test_support::{Cli, golden, wait};
 use super::{create_guest_token, secret_of, start_kitchen_board};
 
 #[test]
+#[ignore = "slow"]
 fn json_output_includes_a_bearer_token() {
     let server = start_kitchen_board();
     let url = create_guest_token(&server);
@@ -33,6 +34,7 @@ fn json_output_includes_a_bearer_token() {
 /// A board that was removed or stolen can still present a certificate from the cluster's CA. So a
 /// login also remembers the public keys of the current members.
 #[test]
+#[ignore = "slow"]
 fn does_not_send_the_secret_to_a_removed_board() {
     let server = start_kitchen_board();
     let url = create_guest_token(&server);

@@ -19,6 +19,7 @@ fn remaining_s(server: &Server) -> i64 {
 
 /// An ordinary lease gets its full TTL back after a restart. A token must not.
 #[test]
+#[ignore = "slow"]
 fn a_restart_does_not_extend_a_token() {
     let mut server = start_kitchen_board();
     create_guest_token_with_flags(&server, "--ttl 600s");
@@ -58,6 +59,7 @@ fn a_token_for_a_board_controls_its_devices_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_for_one_device_can_schedule_only_that_device() {
     let server = start_kitchen_board();
     server.cli().ok("gpio set kitchen/GPIO17 off");
@@ -74,6 +76,7 @@ fn a_token_for_one_device_can_schedule_only_that_device() {
 
 /// An error about a flag usually quotes the flag's value.
 #[test]
+#[ignore = "slow"]
 fn errors_about_a_malformed_url_hide_the_secret() {
     let server = start_kitchen_board();
     let url = create_guest_token(&server);
@@ -93,6 +96,7 @@ fn errors_about_a_malformed_url_hide_the_secret() {
 
 /// A token may fill 90% of the quota. The rest is reserved for other clients.
 #[test]
+#[ignore = "slow"]
 fn a_token_cannot_fill_the_store() {
     const QUOTA_MIB: usize = 32;
     let quota = QUOTA_MIB << 20;

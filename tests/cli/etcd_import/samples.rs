@@ -50,6 +50,7 @@ fn status_prints_what_etcdutl_prints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_replaces_the_data_of_the_service() {
     // This is a server under a simulated systemd. `solder restore` restarts it with the new data.
     let service = Service::start();
@@ -83,6 +84,7 @@ fn accepts_the_flags_of_etcdutl_with_https_peers() {
 /// The cluster ID depends on the imported data. Members with different IDs do not replicate to each
 /// other, so members that import different snapshots cannot form one inconsistent cluster.
 #[test]
+#[ignore = "slow"]
 fn members_that_import_different_data_get_different_cluster_ids() {
     let members = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2";
     let cluster_id = |name: &str, version: &str| {

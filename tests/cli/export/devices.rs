@@ -72,6 +72,7 @@ fn mod_revision(server: &Server, key: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
     let old = start_with_devices();
     old.cli().ok("gpio wire home/switch home/heater");
@@ -102,6 +103,7 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
 
 /// A limit is weaker if it allows the output to be on in any new situation.
 #[test]
+#[ignore = "slow"]
 fn detects_whether_a_changed_limit_is_weaker() {
     let server = start_with_devices();
     import_devices_with_flags(&server, &[(HEATER_LIMIT, FULL_LIMIT)], ALLOW_MISSING).assert_ok();
@@ -143,6 +145,7 @@ fn detects_whether_a_changed_limit_is_weaker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_or_weakening_a_limit_needs_a_flag() {
     let server = start_with_devices();
     let original = [(HEATER_LIMIT, FULL_LIMIT), (HEATER_LABEL, "Old")];
@@ -215,6 +218,7 @@ fn rejects_a_limit_for_a_board_that_would_ignore_it() {
 
 /// An access token that is restricted to a prefix may change wires and schedules, but not limits.
 #[test]
+#[ignore = "slow"]
 fn a_token_for_a_prefix_imports_rules_but_no_limits() {
     let server = start_with_devices();
     let guest = server.cli().endpoint(create_token_for_prefix(&server, "devices/home/"));
@@ -230,6 +234,7 @@ fn a_token_for_a_prefix_imports_rules_but_no_limits() {
 
 /// If an import stopped between a wire and the limit of its input, the wire would run unprotected.
 #[test]
+#[ignore = "slow"]
 fn linked_outputs_change_in_one_transaction() {
     let server = Server::new().started();
     let mut groups = Vec::new();
@@ -294,6 +299,7 @@ fn rejects_wires_combined_with_all_that_need_several_transactions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_label_with_invalid_json() {
     const VALID: &str = r#"{"name":"Heater","room":"Hall"}"#;
     let server = start_with_devices();
@@ -315,6 +321,7 @@ fn rejects_a_label_with_invalid_json() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_label_for_a_missing_device_needs_a_flag() {
     const MISSPELLED: &str = "devices/home/lmap/label";
     let server = start_with_devices();

@@ -50,6 +50,7 @@ fn write_both_ends(client: &mut Client, round: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_reads_all_pages_at_one_revision() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -69,6 +70,7 @@ fn write_last_key(client: &mut Client, _round: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_concurrent_write_stops_the_import_at_its_transaction() {
     let server = Server::new().started();
     let cli = server.cli();

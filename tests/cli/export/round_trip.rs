@@ -64,6 +64,7 @@ fn awkward_keys() -> Keys {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_bytes_survive_git_editors_and_json() {
     let source = Server::new().started();
     let keys = awkward_keys();
@@ -179,6 +180,7 @@ const UNEXPORTED_KEYS: [&str; 22] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn state_commands_and_secrets_are_not_exported_imported_or_pruned() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -239,6 +241,7 @@ fn imports_only_differences_within_the_prefix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_backup_exports_the_same_file_as_its_server() {
     let mut server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());

@@ -14,6 +14,7 @@ use crate::cli::access::{create_token_for_prefix, start_kitchen_board};
 use crate::cli::inspect::current_revision;
 
 #[test]
+#[ignore = "slow"]
 fn a_truncated_file_prunes_nothing() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -49,6 +50,7 @@ fn an_empty_file_cannot_prune_the_whole_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_invalid_entry_rejects_the_file_and_names_its_line() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -86,6 +88,7 @@ fn one_invalid_entry_rejects_the_file_and_names_its_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_file_with_an_invalid_structure() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -116,6 +119,7 @@ fn rejects_a_file_with_an_invalid_structure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn adapts_to_a_server_with_lower_limits() {
     let server = Server::new().args("--max-txn-ops=10 --max-request-bytes=20000").started();
     let large = "x".repeat(9000);
@@ -135,6 +139,7 @@ fn adapts_to_a_server_with_lower_limits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_access_token_works_within_its_prefix() {
     let server = start_kitchen_board();
     server.cli().ok("put hall/old 1");
@@ -155,6 +160,7 @@ fn an_access_token_works_within_its_prefix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_permission_for_the_last_key_prevents_all_writes() {
     let server = Server::new().args("--bcrypt-cost=4").started();
     let cli = server.cli();
@@ -179,6 +185,7 @@ fn a_missing_permission_for_the_last_key_prevents_all_writes() {
 /// Below `devices/BOARD/DEVICE/`, only known configuration keys can be imported. The first five
 /// keys are misspelled, incomplete or unknown. Only the board itself writes the last two.
 #[test]
+#[ignore = "slow"]
 fn explains_why_a_device_key_cannot_be_imported() {
     let server = Server::new().started();
 

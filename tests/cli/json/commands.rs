@@ -55,6 +55,7 @@ const KEY_STEPS: &[Step] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn key_commands_print_json() {
     let server = Server::new().started();
     let source = Server::new().started();
@@ -95,6 +96,7 @@ const USER_STEPS: &[Step] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn user_commands_print_json() {
     let server = Server::new().args("--bcrypt-cost=4").started();
     let script = Script::new(server.cli().stdin("new-password\n"));
@@ -141,6 +143,7 @@ const WAL_STEPS: &[Step] =
     &[Local("wal dump $DATA"), Local("wal verify $DATA"), Local("wal salvage $DATA")];
 
 #[test]
+#[ignore = "slow"]
 fn administrative_commands_print_json() {
     let service = start_board("kitchen");
     let mut script = Script::new(service.cli());
@@ -174,6 +177,7 @@ const JOIN: Step = Local("join $INVITE_URL --fresh");
 const RECOVER: Step = Local("recover --yes");
 
 #[test]
+#[ignore = "slow"]
 fn join_and_recover_print_json() {
     let kitchen = start_board("kitchen");
     let hall = start_board("hall");
@@ -201,6 +205,7 @@ const MEMBER_STEPS: &[Step] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn member_commands_print_json() {
     // The members are called `m0` and `m1`. `m1` starts as a learner, which does not vote.
     let mut cluster = Cluster::with_voters(1);
@@ -240,6 +245,7 @@ const SERVICE_STEPS: &[Step] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn service_commands_print_json() {
     let service = start_board("kitchen");
     Script::new(service.cli()).run_all(SERVICE_STEPS);
@@ -273,6 +279,7 @@ const DEVICE_STEPS: &[Step] = &[
 const STOPPED_SERVER_STEPS: &[Step] = &[Local("run-device blinds on")];
 
 #[test]
+#[ignore = "slow"]
 #[cfg(feature = "gpio")]
 fn device_commands_print_json() {
     let config = "gpio = 'simulated'\n[devices.blinds]\ncommand = '/bin/true'\n";
@@ -288,6 +295,7 @@ const OFFLINE_BOARD_STEPS: &[Step] =
     &[RetriedClient("gpio set shed/lamp on --when-back"), Client("gpio cancel shed/lamp")];
 
 #[test]
+#[ignore = "slow"]
 #[cfg(feature = "gpio")]
 fn commands_for_an_offline_board_print_json() {
     let kitchen = start_board_with_config("kitchen", "gpio = 'simulated'\n");

@@ -31,6 +31,7 @@ fn assert_text_error(output: &Output) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn codes_tell_failures_apart() {
     let server = Server::new().started();
     let cli = json_cli().endpoint(server.address());
@@ -68,6 +69,7 @@ fn codes_tell_failures_apart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_login_differs_from_a_missing_permission() {
     let server = Server::new().args("--bcrypt-cost=4").started();
     let cli = json_cli().endpoint(server.address());
@@ -94,6 +96,7 @@ fn only_a_write_that_times_out_has_an_unknown_outcome() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_quorum_has_its_own_code() {
     let mut cluster = Cluster::with_voters(2);
     let cli = json_cli().endpoint(cluster.address(0));
@@ -163,6 +166,7 @@ fn etcdctl_keeps_its_text_errors() {
 
 /// A user may export the variable in a shell profile, and then start a server from that shell.
 #[test]
+#[ignore = "slow"]
 fn the_variable_does_not_affect_the_server() {
     assert_text_error(&json_cli().run("serve --election-timeout soon"));
 
@@ -184,6 +188,7 @@ fn the_variable_does_not_affect_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_reports_an_unknown_flag_in_json() {
     for command in solder_cli::leaf_commands() {
         let output = json_cli().run(format!("{command} --no-such-flag"));

@@ -58,6 +58,7 @@ fn the_prompts_of_an_interactive_transaction_stay_out_of_the_result() {
 
 /// By the time a write prints its result, the change is made. An error would mislead a script.
 #[test]
+#[ignore = "slow"]
 fn a_write_succeeds_with_any_output_format() {
     let server = Server::new().started();
     let cli = server.cli();

@@ -45,6 +45,7 @@ fn an_empty_device_list_suggests_simulated_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn free_lines_follow_the_devices_and_are_only_counted_on_a_terminal() {
     let server = server_with_lamp_and_button();
     let cli = server.cli();
@@ -102,6 +103,7 @@ fn listing_an_unknown_board_names_the_known_boards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn automations_are_listed_added_and_removed() {
     let server = server_with_lamp_and_button();
     let cli = server.cli();

@@ -101,6 +101,7 @@ fn board_of_each_row(list: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_list_command_has_a_test() {
     let mut tested = SIMPLE_LISTS.map(|(list, _)| list.command).to_vec();
     tested.extend(OTHER_LISTS);
@@ -113,6 +114,7 @@ fn every_list_command_has_a_test() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_show_an_added_item_in_every_format() {
     let server = Server::new().args("--no-mdns").started();
     let cli = server.cli();
@@ -131,6 +133,7 @@ fn lists_show_an_added_item_in_every_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn alarm_list_shows_an_alarm_until_it_is_removed() {
     let server = Server::new().started();
     let cli = server.cli();

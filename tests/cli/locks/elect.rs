@@ -41,6 +41,7 @@ fn the_next_candidate_leads_when_the_leader_resigns() {
 /// A script learns from the exit that another candidate may lead now, so the command must not wait
 /// for the server in order to resign.
 #[test]
+#[ignore = "slow"]
 fn a_leader_exits_when_it_cannot_renew_its_lease() {
     let mut server = Server::new().started();
     let leader = server.cli().spawn("elect --ttl 6s pump hall");

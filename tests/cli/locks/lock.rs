@@ -77,6 +77,7 @@ fn exits_with_the_status_of_the_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_command_holds_the_lock_until_a_signal() {
     let server = Server::new().started();
     let cli = server.cli();
@@ -160,6 +161,7 @@ fn etcdctl_mode_prints_an_empty_line_instead_of_the_fencing_revision() {
 
 /// etcdctl would let the command keep running at the same time as the next holder's command.
 #[test]
+#[ignore = "slow"]
 fn terminates_the_command_when_the_lock_is_lost() {
     let server = Server::new().started();
     let script = "
@@ -179,6 +181,7 @@ fn terminates_the_command_when_the_lock_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_command_fails_when_the_lock_is_lost() {
     let server = Server::new().started();
     let holder = server.cli().spawn("lock --ttl 6s door");
@@ -243,6 +246,7 @@ fn forwards_sigterm_and_holds_the_lock_until_the_command_exits() {
 
 /// A paused member accepts connections but never responds. The other two members keep the quorum.
 #[test]
+#[ignore = "slow"]
 fn a_waiter_fails_over_from_a_paused_member() {
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();

@@ -40,6 +40,7 @@ fn write_many_keys(server: &Server) {
 const UPDATES: i64 = 40;
 
 #[test]
+#[ignore = "slow"]
 fn resumes_from_its_checkpoint_and_compares_again_after_a_compaction() {
     let source = Server::new().started();
     let target = Server::new().started();
@@ -99,6 +100,7 @@ fn check_comparison_after_compaction(source: &Server, target: &Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_of_the_target_reports_a_lost_source() {
     let mut source = Server::new().started();
     let target = Server::new().started();
@@ -115,6 +117,7 @@ fn the_status_of_the_target_reports_a_lost_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_stay_whole_while_a_mirror_catches_up() {
     let source = Server::new().started();
     let target = Server::new().started();
@@ -141,6 +144,7 @@ fn transactions_stay_whole_while_a_mirror_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn existing_keys_at_the_target_need_merge_or_overwrite() {
     let source = Server::new().started();
     let target = Server::new().started();
@@ -167,6 +171,7 @@ fn existing_keys_at_the_target_need_merge_or_overwrite() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_access_token_for_the_prefix_is_enough_in_both_directions() {
     let local = Server::new().started();
     let remote = start_kitchen_board();

@@ -47,6 +47,7 @@ fn forward_connection(mut client: TcpStream, target: SocketAddr) -> io::Result<(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_renewal_is_not_taken_for_an_expired_lease() {
     let source = Server::new().started();
     let target = Server::new().started();

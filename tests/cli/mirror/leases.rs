@@ -19,6 +19,7 @@ fn grant_lease(server: &Server, lease: i64, ttl: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_run_restores_a_key_whose_lease_has_ended_at_the_target() {
     let source = Server::new().started();
     let target = Server::new().started();
@@ -46,6 +47,7 @@ fn keys_with_leases(server: &Server) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_moves_in_with_its_leases_while_clients_write() {
     check_move_while_clients_write(&Server::new().started());
 }

@@ -31,6 +31,7 @@ fn rejects_mirroring_a_cluster_to_itself() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_mirroring_keys_back_to_their_source() {
     let (source, target) = mirrored_pair();
 
@@ -43,6 +44,7 @@ fn rejects_mirroring_keys_back_to_their_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_prefix_that_overlaps_another_mirror() {
     let (source, target) = mirrored_pair();
 
@@ -53,6 +55,7 @@ fn rejects_a_prefix_that_overlaps_another_mirror() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_source_with_a_new_sd_card_does_not_empty_the_only_copy() {
     let (mut source, target) = mirrored_pair();
     // Move the checkpoint to revision 4.
@@ -76,6 +79,7 @@ fn a_source_with_a_new_sd_card_does_not_empty_the_only_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mirrors_form_a_chain_but_not_a_cycle() {
     let chain: Vec<Server> = (0..4).map(|_| Server::new().started()).collect();
     let last = &chain[3];

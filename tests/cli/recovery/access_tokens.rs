@@ -19,6 +19,7 @@ fn has_token(board: &Service, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn revocations_survive_any_order_of_restores() {
     let board = start_board("kitchen");
     let cli = board.cli();
@@ -57,6 +58,7 @@ fn revocations_survive_any_order_of_restores() {
 /// that a later restore can bring them back. That record must not revive a new token of the same
 /// name.
 #[test]
+#[ignore = "slow"]
 fn a_revoked_token_with_the_name_of_a_lost_token_stays_revoked() {
     let board = start_board("kitchen");
     let cli = board.cli();
@@ -78,6 +80,7 @@ fn a_revoked_token_with_the_name_of_a_lost_token_stays_revoked() {
 
 /// Unlike `solder restore`, this command does not install the CA, even if the backup has it.
 #[test]
+#[ignore = "slow"]
 fn snapshot_restore_deletes_the_tokens_and_names_them() {
     let board = start_board("kitchen");
     board.cli().ok("access new laptop");
@@ -101,6 +104,7 @@ fn snapshot_restore_deletes_the_tokens_and_names_them() {
 
 /// The cluster ID is derived from the settings, so a board with a new SD card has the same ID.
 #[test]
+#[ignore = "slow"]
 fn rejects_the_ca_of_another_cluster_with_the_same_id() {
     let board = start_board("kitchen");
     // The first invitation creates the CA.

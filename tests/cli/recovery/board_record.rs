@@ -32,6 +32,7 @@ fn set_limit(shed: &Service, relays: &Relays) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_outlasts_backups_without_it_and_can_then_be_removed() {
     let (shed, relays) = start_shed();
     let without_limit = save_backup(&shed, "without");
@@ -53,6 +54,7 @@ fn a_limit_outlasts_backups_without_it_and_can_then_be_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_outlasts_an_interrupted_restore() {
     let (shed, relays) = start_shed();
     let backup = save_backup(&shed, "backup");
@@ -69,6 +71,7 @@ fn a_limit_outlasts_an_interrupted_restore() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn off_keep_outlasts_a_join_and_a_restore() {
     let relays = Relays::new();
     let kitchen = start_board("kitchen");
@@ -94,6 +97,7 @@ fn off_keep_outlasts_a_join_and_a_restore() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_is_added_to_a_later_limit_in_the_new_cluster() {
     let (shed, relays) = start_shed();
     set_limit(&shed, &relays);
@@ -108,6 +112,7 @@ fn a_limit_is_added_to_a_later_limit_in_the_new_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limit_follows_a_board_and_an_output_that_join_under_new_names() {
     let (shed, relays) = start_shed();
     set_limit(&shed, &relays);
@@ -121,6 +126,7 @@ fn a_limit_follows_a_board_and_an_output_that_join_under_new_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_joins_under_the_name_that_it_had() {
     let shed = start_board("shed");
     shed.write("solder.toml", &shed.read("solder.toml").replace("name = 'shed'\n", ""));

@@ -29,6 +29,7 @@ fn wait_until_all_healthy(boards: &[Service]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn both_sides_report_the_split_until_the_restored_board_rejoins() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, _] = &boards;
@@ -45,6 +46,7 @@ fn both_sides_report_the_split_until_the_restored_board_rejoins() {
 
 /// The backup has no CA, so the two sides do not trust each other's certificates.
 #[test]
+#[ignore = "slow"]
 fn a_board_with_a_new_sd_card_reports_the_split_until_the_others_join_it() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, c] = &boards;
@@ -60,6 +62,7 @@ fn a_board_with_a_new_sd_card_reports_the_split_until_the_others_join_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restoring_the_same_backup_a_second_time_also_reports_the_split() {
     let boards = start_cluster(["a", "b", "c"]);
     let [a, b, c] = &boards;

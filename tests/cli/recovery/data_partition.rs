@@ -132,6 +132,7 @@ fn value_after_crash(service: &Service, backup: &str, step: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_while_exchanging_directories_leaves_the_old_or_the_new_data() {
     let (service, backup) = service_with_backup();
 

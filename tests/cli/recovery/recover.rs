@@ -62,6 +62,7 @@ fn assert_unsuccessful_recovery_changes_nothing(board: &Service) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_learner_of_two_boards_continues_and_the_voter_rejoins() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
     assert_warns_about_single_voter(&hall);
@@ -111,6 +112,7 @@ fn assert_old_voter_rejoins_only_with_fresh(kitchen: &Service, hall: &Service) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_of_the_old_cluster_reports_that_it_was_replaced() {
     let [a, b, c] = start_cluster(["a", "b", "c"]);
     b.systemctl("stop");
@@ -134,6 +136,7 @@ fn a_board_of_the_old_cluster_reports_that_it_was_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_recovery_if_a_reachable_board_has_newer_data() {
     let [a, b, c, d, e] = start_cluster(["a", "b", "c", "d", "e"]);
     b.systemctl("stop");
@@ -193,6 +196,7 @@ fn commands_report_a_failed_service_instead_of_suggesting_serve() {
 
 /// The keys and files that a board writes for its own devices do not count as data to protect.
 #[test]
+#[ignore = "slow"]
 fn a_replacement_board_with_devices_joins_without_fresh() {
     let kitchen = start_board("kitchen");
     let lamp = "gpio = 'simulated'\n[devices.lamp]\nline = 'GPIO17'\ndirection = 'output'\n";

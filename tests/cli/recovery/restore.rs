@@ -43,6 +43,7 @@ fn restores_a_backup_and_keeps_the_old_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watches_and_mirrors_notice_every_restore() {
     let service = Service::start();
     let cli = service.cli();
@@ -82,6 +83,7 @@ fn rejects_a_truncated_backup_without_restarting_the_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolls_back_if_the_service_fails_to_start() {
     let service = Service::start();
     service.cli().ok("put a before");

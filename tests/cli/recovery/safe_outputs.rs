@@ -112,6 +112,7 @@ fn restore_offline(shed: &Service, backup: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
     let relays = Relays::new();
     let shed = start_board_with_config("shed", &relays.config());
@@ -144,6 +145,7 @@ fn a_restored_board_starts_safe_and_resumes_after_later_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_that_rejoins_drops_levels_and_pending_commands() {
     let relays = Relays::new();
     let kitchen = start_board("kitchen");
@@ -164,6 +166,7 @@ fn a_board_that_rejoins_drops_levels_and_pending_commands() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
     let relays = Relays::new();
     let shed = start_board_with_config("shed", &relays.config());

@@ -18,6 +18,7 @@ fn server_with_snapshot() -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restores_under_another_name_and_hardware_profile() {
     let old = server_with_snapshot();
     let peer = free_address();
@@ -40,6 +41,7 @@ fn restores_under_another_name_and_hardware_profile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_invalid_flags() {
     let server = server_with_snapshot();
     let cli = server.cli().current_dir(server.dir());

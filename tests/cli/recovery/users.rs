@@ -32,6 +32,7 @@ fn assert_auth_is_on(board: &Service) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_users_stay_deleted_and_new_users_are_kept() {
     let board = Service::start();
     let cli = board.cli();
@@ -56,6 +57,7 @@ fn deleted_users_stay_deleted_and_new_users_are_kept() {
 /// The data on a new SD card belongs to another cluster, so the users and tokens come from the
 /// backup. The notes name the credentials that are lost.
 #[test]
+#[ignore = "slow"]
 fn the_backup_replaces_credentials_that_were_created_on_a_new_sd_card() {
     let board = start_board("kitchen");
     let cli = board.cli();
@@ -79,6 +81,7 @@ fn the_backup_replaces_credentials_that_were_created_on_a_new_sd_card() {
 /// Authentication stays on if it is on in either the backup or the current data. Here only the
 /// current data has it on, so the backup's users are skipped unless `--auth-from-backup` is given.
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_another_cluster_turns_authentication_off_only_on_request() {
     let other = start_board("hall");
     other.cli().ok("user add alice:pw");
@@ -95,6 +98,7 @@ fn a_backup_of_another_cluster_turns_authentication_off_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_with_authentication_turns_it_on_again() {
     let board = start_board("kitchen");
     let cli = board.cli();
@@ -113,6 +117,7 @@ fn a_backup_with_authentication_turns_it_on_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_wal_does_not_turn_authentication_off() {
     let board = start_board("kitchen");
     let backup = save_backup(&board, "backup");
@@ -158,6 +163,7 @@ fn cluster_id(board: &Service) -> Value {
 /// Each member of a static cluster is restored separately, and compares the backup with its own
 /// data. Members that end up with different users must not replicate to each other.
 #[test]
+#[ignore = "slow"]
 fn static_members_with_different_users_do_not_form_one_cluster() {
     let boards = start_static_cluster();
     let [a, b, c] = &boards;

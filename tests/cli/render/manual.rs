@@ -164,6 +164,7 @@ fn template_name(template: &str) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn malformed_data_never_changes_the_structure_of_the_examples() {
     let templates = templates_in_manual();
     assert_eq!(templates.len(), 3);

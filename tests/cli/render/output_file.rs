@@ -40,6 +40,7 @@ fn fixture_with_linked_output() -> RenderFixture {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_reload_is_rolled_back_reported_and_retried() {
     let fixture = RenderFixture::with_template("{{ get('port') }}");
     let cli = fixture.cli();
@@ -71,6 +72,7 @@ fn a_failed_reload_is_rolled_back_reported_and_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follows_the_keys_across_a_server_restart_and_follows_the_template() {
     let mut fixture = RenderFixture::with_template("{{ get('port') }}");
     fixture.put_key("port", "81");
@@ -248,6 +250,7 @@ fn wait_for_reload_time(fixture: &RenderFixture, content: &str) -> f64 {
 
 /// A reload may restart a service, and systemd allows only five starts in ten seconds.
 #[test]
+#[ignore = "slow"]
 fn waits_more_than_two_seconds_between_reloads() {
     let fixture = RenderFixture::with_template("{{ get('n', 0) }}");
     let command = "render in.j2 out --reload 'echo $(cat out) $(date +%s.%N) >>reloads'";

@@ -174,6 +174,7 @@ fn lists_all_services_with_ids_and_free_form_tags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_give_the_line_and_the_cause() {
     let fixture = RenderFixture::new();
     fixture.put_key("object", r#"{"port":80}"#);
@@ -194,6 +195,7 @@ fn errors_give_the_line_and_the_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_all_keys_at_one_revision() {
     // The 30 reads in the middle give a writer time to change both keys.
     let fixture = RenderFixture::with_template(

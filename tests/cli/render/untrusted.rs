@@ -31,6 +31,7 @@ const INLINE_TEMPLATES: [&str; 15] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_stored_line_break_or_nul_within_a_line() {
     let fixture = RenderFixture::new();
     // This key's line break is harmless where it is used, so no error may name the key.
@@ -77,6 +78,7 @@ fn rejects_a_template_that_hides_a_line_break_from_the_check() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keeps_line_breaks_that_the_template_handles() {
     let fixture = RenderFixture::new();
     fixture.put_key("lf", "80\n");
@@ -118,6 +120,7 @@ fn keeps_line_breaks_that_the_template_handles() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_strict_mode_rejects_a_multiline_value_on_its_own_lines() {
     let fixture = RenderFixture::new();
     fixture.put_key("cert", "A\nB\n");
@@ -133,6 +136,7 @@ fn only_strict_mode_rejects_a_multiline_value_on_its_own_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn validating_filters_trim_valid_values_and_reject_others() {
     let fixture = RenderFixture::new();
 

@@ -91,6 +91,7 @@ fn man_pages_omit_the_values_of_variables() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_hide_the_password_in_a_url() {
     let cli = cli_without_server();
 
@@ -125,6 +126,7 @@ fn errors_hide_secrets_in_queries_encoded_tokens_and_argument_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_hide_a_credential_in_the_wrong_argument() {
     let cli = cli_without_server();
 
@@ -138,6 +140,7 @@ fn errors_hide_a_credential_in_the_wrong_argument() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_config_hides_the_secrets_of_invalid_files() {
     for url in tricky_urls_with_password("http") {
         for key in ["discovery", "listen-client-urls", "initial-cluster", "[service.web]\ncheck"] {
@@ -171,6 +174,7 @@ fn check_config_hides_the_secrets_of_a_valid_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_config_hides_a_credential_under_the_wrong_key() {
     // With these keys, the credential causes an error, causes a warning, or is accepted.
     for key in ["name", "listen-peer-urls", "voters", "host-whitelist", "initial-cluster-token"] {

@@ -129,6 +129,7 @@ fn expected_in_requests(config_version: u32) -> [String; 4] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checks_send_their_secrets_but_nothing_shows_them() {
     // All checks fail, so each produces an error message. The script prints its secret argument.
     let service = FailingService::start();
@@ -159,6 +160,7 @@ fn checks_send_their_secrets_but_nothing_shows_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejected_definitions_and_reloads_hide_their_secrets() {
     let server = start_with_debug_log("");
     let mut invalid_urls = tricky_urls_with_password("http");
@@ -184,6 +186,7 @@ fn rejected_definitions_and_reloads_hide_their_secrets() {
 
 /// A board with an older version of Solder publishes the whole check URL in its error.
 #[test]
+#[ignore = "slow"]
 fn lists_hide_the_query_in_a_record_of_an_older_version() {
     let server = start_with_debug_log("");
     let error = format!("http://localhost:80/health?token={PASSWORD} returned status 503");

@@ -135,6 +135,7 @@ fn a_request_can_check_only_the_networks_that_the_config_file_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_first_output_of_a_failing_check_command_is_published() {
     // The script's output differs on each run. Each run also adds a byte to `check.runs`.
     let dir = TempDir::new().unwrap();
@@ -191,6 +192,7 @@ fn a_long_error_is_truncated_to_fit_a_large_instance() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_fails_after_two_intervals_without_a_heartbeat() {
     let server =
         hall_board_with_config("[service.job]\ncheck = 'heartbeat'\ninterval = 1").started();

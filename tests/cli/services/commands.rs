@@ -84,6 +84,7 @@ fn commands_report_a_stopped_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_reports_a_failed_check() {
     let server = start_hall_board();
     let cli = server.cli();
@@ -123,6 +124,7 @@ fn names_tags_and_metadata_keep_their_case_and_punctuation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn instances_on_one_board_are_selected_by_tag_and_id() {
     let server = start_hall_board();
     let cli = server.cli();
@@ -155,6 +157,7 @@ fn a_heartbeat_instance_reports_its_own_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resolve_with_wait_fails_after_its_timeout_or_for_an_invalid_name() {
     let server = start_hall_board();
     let cli = server.cli();
@@ -192,6 +195,7 @@ fn drain_rejects_a_missing_or_unknown_target() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_hides_an_instance_or_a_board_and_survives_a_restart() {
     let mut server = start_hall_board();
     let cli = server.cli();

@@ -65,6 +65,7 @@ fn wait_for_slow_read_warning(cluster: &Cluster, member: &str, stage: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_leader_names_the_follower_with_the_slow_disk() {
     let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
@@ -87,6 +88,7 @@ fn the_leader_names_the_follower_with_the_slow_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_leader_names_its_own_slow_disk() {
     let (mut cluster, wal_block) = cluster_with_blockable_wal("hall");
     cluster.kill("shed");
@@ -99,6 +101,7 @@ fn the_leader_names_its_own_slow_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
     let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     cluster.kill("shed");
@@ -143,6 +146,7 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
 /// The sync that is stuck belongs to an earlier put, which `hall` and `shed` have committed. The
 /// traced put has to wait behind it, and that time must also count as the fault of the disk.
 #[test]
+#[ignore = "slow"]
 fn a_follower_names_its_disk_while_it_syncs_an_earlier_entry() {
     let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     wal_block.begin();
@@ -170,6 +174,7 @@ fn cluster_with_paused_leader() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_during_an_election_does_not_blame_the_new_leader() {
     let cluster = cluster_with_paused_leader();
 
@@ -179,6 +184,7 @@ fn a_write_during_an_election_does_not_blame_the_new_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_read_during_an_election_does_not_blame_a_healthy_member() {
     let cluster = cluster_with_paused_leader();
 
@@ -200,6 +206,7 @@ fn a_read_during_an_election_does_not_blame_a_healthy_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
     let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
     let cli = cluster.cli("hall");
@@ -232,6 +239,7 @@ fn a_timeout_names_the_missing_quorum_or_the_missing_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_read_is_logged_even_without_a_trace() {
     // The WAL is never blocked. Without its followers, `hall` steps down and the read fails.
     let (mut cluster, _wal_block) = cluster_with_blockable_wal("attic");

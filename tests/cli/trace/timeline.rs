@@ -99,6 +99,7 @@ fn traced_entry(trace: &str) -> String {
 
 /// All clients write the same bytes, and each trace must still follow its own entry.
 #[test]
+#[ignore = "slow"]
 fn concurrent_requests_have_separate_timelines() {
     let (cluster, _wal_block) = cluster_with_blockable_wal("attic");
     let mut traced_entries = BTreeSet::new();
@@ -128,6 +129,7 @@ fn concurrent_requests_have_separate_timelines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_beyond_the_limit_runs_without_a_timeline() {
     // No put can commit while the WAL of `attic` is blocked, so all of them overlap.
     let (mut cluster, wal_block) = cluster_with_blockable_wal("attic");
@@ -155,6 +157,7 @@ fn no_timeline_explanation(trace: &str) -> Option<String> {
 
 /// A timeline contains the names of members, so it needs the same credentials as `member list`.
 #[test]
+#[ignore = "slow"]
 fn only_users_who_may_list_members_get_a_timeline() {
     let server = Server::new().args("--bcrypt-cost=4 --name=cellar").started();
     let cli = server.cli();

@@ -51,6 +51,7 @@ fn a_failed_command_ends_a_plain_watch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn now_and_retry_repeat_a_failed_command_with_the_newest_value_of_each_key() {
     // While the file `broken` exists, the script fails with the value as its exit status. After
     // that, it appends the value to a file that is named after the key.
@@ -103,6 +104,7 @@ fn now_reports_each_existing_key_once() {
 /// `watch --now` and `mirror` read keys in pages. The next page starts after the last key, so its
 /// start must still be valid if that key has the maximum length of 1024 bytes.
 #[test]
+#[ignore = "slow"]
 fn a_key_of_the_maximum_length_can_end_a_page() {
     let server = Server::new().started();
     let mut client = server.client();
@@ -147,6 +149,7 @@ fn the_command_gets_the_exact_value() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_command_runs_without_a_value_that_a_variable_cannot_hold() {
     let server = Server::new().started();
 

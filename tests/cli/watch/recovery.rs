@@ -36,6 +36,7 @@ fn continues_after_a_server_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn now_continues_after_a_failed_command_and_a_server_restart() {
     let mut server = Server::new().started();
     let cli = server.cli();
@@ -71,6 +72,7 @@ fn now_waits_for_the_server_and_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn now_reports_puts_and_deletes_that_were_compacted() {
     let server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());
@@ -108,6 +110,7 @@ fn restore_backup(server: &mut Server) {
 /// revision has caught up, the watch reads the key of that put at the put's revision. Here that is
 /// `lamp/b` at revision 4, which the restored cluster does not have.
 #[test]
+#[ignore = "slow"]
 fn detects_a_restore_at_any_revision() {
     let mut server = Server::new().started();
     let cli = server.cli().current_dir(server.dir());

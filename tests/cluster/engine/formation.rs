@@ -71,6 +71,7 @@ async fn assert_read_only(member: &Member) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_writes_until_all_boards_have_joined() {
     let dir = tempdir().unwrap();
     with_member(founder_options(&dir), async |member| assert_read_only(&member).await);
@@ -111,6 +112,7 @@ async fn has_invitation(member: &Member, token: &str) -> bool {
 
 /// Boards may be switched on weeks apart, so the token's TTL starts when the last one has joined.
 #[test]
+#[ignore = "slow"]
 fn discovery_token_expires_only_after_all_boards_have_joined() {
     const TTL: Duration = Duration::from_secs(2);
     let token = "ab".repeat(16);

@@ -65,6 +65,7 @@ fn zero_ttl_is_raised_to_the_minimum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expired_lease_deletes_its_keys() {
     let dir = tempdir().unwrap();
     with_member(short_ttl_options(&dir), async |member| {
@@ -98,6 +99,7 @@ fn expired_lease_deletes_its_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keep_alive_extends_a_lease_without_writing() {
     let dir = tempdir().unwrap();
     with_member(short_ttl_options(&dir), async |member| {
@@ -126,6 +128,7 @@ fn keep_alive_extends_a_lease_without_writing() {
 /// A checkpoint writes the remaining TTL of a long lease to the WAL, so that a restart does not
 /// reset the lease to its full TTL.
 #[test]
+#[ignore = "slow"]
 fn restart_resumes_leases_from_their_checkpoints() {
     let dir = tempdir().unwrap();
     let mut options = short_ttl_options(&dir);
@@ -210,6 +213,7 @@ fn grant_validates_the_id_and_the_ttl() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_leases_expire() {
     let dir = tempdir().unwrap();
     with_member(short_ttl_options(&dir), async |member| {

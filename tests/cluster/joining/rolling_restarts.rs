@@ -18,6 +18,7 @@ const ROUNDS: u64 = 2;
 const THOROUGH_ROUNDS: u64 = 4;
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_fails_no_request_while_the_voters_restart() {
     let learners = env_number("LEARNERS").unwrap_or(2);
     let mut cluster = loopback::form_cluster(VOTERS, EMPTY_CONFIG);

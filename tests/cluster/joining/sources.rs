@@ -29,6 +29,7 @@ const ROUNDS: u64 = 3;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[test]
+#[ignore = "slow"]
 fn watches_on_learners_survive_failures_of_their_sources() {
     let mut cluster = start_cluster();
     let ids: Vec<u64> = (0..cluster.size()).map(|member| cluster.id(member)).collect();

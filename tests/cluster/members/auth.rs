@@ -40,6 +40,7 @@ fn post_as(token: &str, address: SocketAddr, path: &str, body: &Value) -> ApiRes
 }
 
 #[test]
+#[ignore = "slow"]
 fn tokens_and_revocations_apply_at_all_members() {
     require::solder();
     let cluster = Cluster::with_voters(3);

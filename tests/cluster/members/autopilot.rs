@@ -72,6 +72,7 @@ fn three_voters_and_a_learner(flags: &[&str]) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_roles_replaces_a_dead_voter_and_follows_the_setting() {
     require::solder();
     let mut cluster = three_voters_and_a_learner(&["--replace-after=5s"]);
@@ -150,6 +151,7 @@ fn assert_member_list_shows_reasons(cluster: &Cluster) {
 
 /// Only a leader connects to learners, so without a leader their state is unknown.
 #[test]
+#[ignore = "slow"]
 fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
     require::solder();
     let mut cluster = three_voters_and_a_learner(&[]);
@@ -170,6 +172,7 @@ fn learner_is_not_reported_unreachable_while_there_is_no_leader() {
 /// A leader starts to connect to the learners only when it is elected. It must not list a learner
 /// as unreachable while the reason still says that no response is known yet.
 #[test]
+#[ignore = "slow"]
 fn new_leader_gives_a_learner_time_to_respond() {
     require::solder();
     let mut cluster = three_voters_and_a_learner(&[]);

@@ -29,6 +29,7 @@ fn request_for(cluster: &Cluster, member: usize) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_member_accepts_membership_changes() {
     let cluster = Cluster::with_voters(3);
     wait_for_stable_connections();
@@ -110,6 +111,7 @@ fn check_remove(cluster: &Cluster, via: usize, learner_id: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_new_voter_until_the_members_have_been_connected_for_5_s() {
     let start = Instant::now();
     let cluster = Cluster::with_voters(3);
@@ -126,6 +128,7 @@ fn rejects_a_new_voter_until_the_members_have_been_connected_for_5_s() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_removal_that_would_lose_the_quorum() {
     let mut cluster = Cluster::with_voters(3);
     wait_for_stable_connections();
@@ -148,6 +151,7 @@ fn rejects_a_removal_that_would_lose_the_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_removes_itself_and_exits() {
     // etcd may exit before it has responded.
     require::solder();

@@ -41,6 +41,7 @@ fn member_state(cli: &Cli, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn list_and_endpoint_commands_cover_all_members() {
     let cluster = Cluster::with_voters(3);
     let cli = cli_for_all(&cluster);
@@ -70,6 +71,7 @@ fn list_and_endpoint_commands_cover_all_members() {
 /// trust. A static cluster is one that was created with `--initial-cluster`. `solder invite` works
 /// only in clusters whose boards join by URL.
 #[test]
+#[ignore = "slow"]
 fn invite_suggests_member_add_for_a_static_cluster() {
     require::solder();
     let cluster = Cluster::with_voters(3);
@@ -81,6 +83,7 @@ fn invite_suggests_member_add_for_a_static_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn move_leader_finds_the_leader_and_accepts_an_id_or_a_name() {
     let cluster = Cluster::with_voters(3);
     let cli = cli_for_all(&cluster);
@@ -108,6 +111,7 @@ fn move_leader_finds_the_leader_and_accepts_an_id_or_a_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_skip_and_name_a_dead_member() {
     let mut cluster = Cluster::with_voters(3);
     let cli = cli_for_all(&cluster);
@@ -147,6 +151,7 @@ fn commands_skip_and_name_a_dead_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn adds_updates_and_removes_a_member() {
     let cluster = Cluster::with_voters(3);
     let cli = cli_for_all(&cluster);
@@ -183,6 +188,7 @@ fn collapse_spaces(output: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_set_changes_the_timeouts_of_all_members() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);

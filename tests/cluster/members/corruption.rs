@@ -62,6 +62,7 @@ fn compact(cluster: &Cluster, member: usize, revision: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_member_raises_an_alarm_and_rejects_requests() {
     let mut cluster = cluster_with_undetected_damage();
     let lease = json!({"ID": LEASE_ID});
@@ -92,6 +93,7 @@ fn corrupt_member_raises_an_alarm_and_rejects_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_member_ends_its_watches() {
     let cluster = cluster_with_undetected_damage();
     let create = json!({"key": b64(b"watched")});
@@ -127,6 +129,7 @@ fn corrupt_member_ends_its_watches() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_with_equal_data_raise_no_alarm() {
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();

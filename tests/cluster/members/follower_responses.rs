@@ -18,6 +18,7 @@ use crate::cluster::helpers::{unreachable_url, wait_for_stable_connections};
 type Call = (&'static str, Value);
 
 #[test]
+#[ignore = "slow"]
 fn follower_responds_to_every_call_like_the_leader() {
     let first = Cluster::with_voters(3);
     let second = Cluster::with_voters(3);

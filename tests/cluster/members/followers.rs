@@ -65,6 +65,7 @@ fn transfer_leadership(cluster: &Cluster, via: usize, target_id: u64) -> ApiResp
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_leader_transfers_leadership() {
     let cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
@@ -90,6 +91,7 @@ fn only_the_leader_transfers_leadership() {
 
 /// Solder reports the version of etcd whose API it implements.
 #[test]
+#[ignore = "slow"]
 fn follower_reports_its_version_and_health() {
     let cluster = Cluster::with_voters(3);
     let follower = cluster.address(cluster.follower());

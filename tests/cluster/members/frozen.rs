@@ -45,6 +45,7 @@ fn wait_for_all_online(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_and_follower_report_frozen_voters() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -67,6 +68,7 @@ fn leader_and_follower_report_frozen_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn voters_and_learners_report_each_other() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);

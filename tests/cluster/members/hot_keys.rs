@@ -33,6 +33,7 @@ fn make_hot(cluster: &Cluster, member: usize, expected: Option<&str>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_member_sees_a_put_and_a_delete_immediately() {
     let cluster = Cluster::with_voters(3);
     let assert_everywhere = |expected: Option<&str>| {
@@ -57,6 +58,7 @@ fn every_member_sees_a_put_and_a_delete_immediately() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hot_key_disappears_when_its_lease_expires() {
     let cluster = Cluster::with_voters(3);
     let follower = cluster.follower();
@@ -76,6 +78,7 @@ fn hot_key_disappears_when_its_lease_expires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_without_a_quorum_serves_a_hot_key_only_as_a_serializable_read() {
     let mut cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
@@ -123,6 +126,7 @@ fn hot_key_still_has_its_history_and_read_options() {
 
 /// A probe that the cache answered would pass while the store hangs on a broken disk.
 #[test]
+#[ignore = "slow"]
 fn health_probes_bypass_the_cache() {
     require::solder();
     let cluster = Cluster::single_member(&[]);

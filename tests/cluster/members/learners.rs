@@ -48,6 +48,7 @@ fn unsupported_calls() -> Vec<(&'static str, Value)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn learner_serves_only_local_reads_status_and_snapshots() {
     let mut cluster = Cluster::with_voters(3);
     cluster.put(0, "key", "value");
@@ -113,6 +114,7 @@ fn promotion_makes_a_learner_a_voter() {
 /// A new member finds out that it is a learner only when the leader sends it the data. A request
 /// that arrives earlier must wait for that, and then be rejected.
 #[test]
+#[ignore = "slow"]
 fn rejects_a_request_that_arrives_before_the_learner_knows_its_role() {
     require::solder();
     let mut cluster = Cluster::with_voters(1);

@@ -60,6 +60,7 @@ fn labels_are_escaped_shortened_and_unique_and_omit_error_details() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unhealthy_services_keep_their_series_when_the_limit_is_exceeded() {
     require::solder();
     let cluster = Cluster::single_member(&[]);

@@ -27,6 +27,7 @@ fn wait_for_send_failures(cluster: &Cluster, member: usize, to: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_voter_reports_a_dead_learner_until_it_is_removed() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -61,6 +62,7 @@ fn every_voter_reports_a_dead_learner_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_counts_send_failures_to_a_dead_voter() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -75,6 +77,7 @@ fn a_follower_counts_send_failures_to_a_dead_voter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_a_lost_quorum_while_the_other_voters_are_frozen() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);

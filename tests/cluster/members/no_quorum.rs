@@ -49,6 +49,7 @@ fn assert_explains_lost_quorum(cluster: &Cluster, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_that_it_is_alive_but_not_ready() {
     let cluster = cluster_without_quorum();
     let address = cluster.address(SURVIVOR);
@@ -92,6 +93,7 @@ fn assert_condition_names_missing_members(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn serves_local_data_and_rejects_other_requests() {
     let cluster = cluster_without_quorum();
     let address = cluster.address(SURVIVOR);
@@ -127,6 +129,7 @@ fn serves_local_data_and_rejects_other_requests() {
 
 /// The error lets a client try another member.
 #[test]
+#[ignore = "slow"]
 fn requests_that_require_a_leader_fail_while_other_watches_wait() {
     let mut cluster = Cluster::with_voters(3);
     let address = cluster.address(SURVIVOR);
@@ -161,6 +164,7 @@ fn requests_that_require_a_leader_fail_while_other_watches_wait() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_that_need_a_quorum_explain_their_failure() {
     require::solder();
     let cluster = cluster_without_quorum();
@@ -188,6 +192,7 @@ fn commands_that_need_a_quorum_explain_their_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_that_show_local_data_succeed_with_a_warning() {
     require::solder();
     let cluster = cluster_without_quorum();

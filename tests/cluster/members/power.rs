@@ -46,6 +46,7 @@ fn assert_serves_all_keys(cluster: &Cluster, member: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_without_a_quorum_serves_acknowledged_writes_after_a_restart() {
     let mut cluster = Cluster::with_voters(3);
     let leader = cluster.leader();
@@ -70,6 +71,7 @@ fn member_without_a_quorum_serves_acknowledged_writes_after_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_progress_while_it_replays_the_wal() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -124,6 +126,7 @@ fn total_wal_bytes(cluster: &Cluster) -> u64 {
 
 /// The commit index is written together with the next put. A separate write would double the bytes.
 #[test]
+#[ignore = "slow"]
 fn recording_the_commit_index_needs_no_extra_wal_writes() {
     require::solder();
     let alone = wal_bytes_per_member(1);

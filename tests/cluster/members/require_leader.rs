@@ -26,6 +26,7 @@ fn start_stream(address: SocketAddr, path: &str, request: &str) -> WebSocket {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_stream_ends_when_its_member_loses_the_leader() {
     let mut cluster = Cluster::with_voters(2);
     // The lease and the election give the streams something to renew and to observe. This is etcd's

@@ -54,6 +54,7 @@ fn replicate(cluster: &Cluster, value: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -79,6 +80,7 @@ fn rolled_back_follower_catches_up_and_counts_for_the_quorum_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -107,6 +109,7 @@ fn rolled_back_majority_rejects_writes_and_suggests_recovery() {
 /// After a power cut, no member remembers what the others had acknowledged, so the rollback goes
 /// unnoticed. The member with the longest log must win the election.
 #[test]
+#[ignore = "slow"]
 fn member_with_the_newest_data_wins_after_a_power_cut() {
     let mut cluster = Cluster::with_voters(3);
     save_images(&mut cluster, &[1, 2]);
@@ -128,6 +131,7 @@ fn member_with_the_newest_data_wins_after_a_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_voter_rejects_writes_if_its_learner_has_newer_data() {
     require::solder();
     let mut cluster = Cluster::with_voters(1);

@@ -53,6 +53,7 @@ fn assert_suggests(cluster: &Cluster, member: usize, timeouts: &Timeouts) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_board_raises_the_timeouts_once_it_votes() {
     require::solder();
     let mut cluster = Cluster::single_member(&["--board=rpi-5", "--voters=3"]);
@@ -81,6 +82,7 @@ fn slow_board_raises_the_timeouts_once_it_votes() {
 /// This also covers a cluster that an older version created, which stores its timeouts in the same
 /// way.
 #[test]
+#[ignore = "slow"]
 fn keeps_timeouts_that_the_founder_set_with_flags() {
     require::solder();
     // The flag equals the timeout of `PI_5`, and counts as an operator's choice.

@@ -106,6 +106,7 @@ fn wal_has_new_command(cluster: &Cluster, member: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);
@@ -141,6 +142,7 @@ fn upgrade_under_load_can_be_reverted_until_it_is_complete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_that_is_downgraded_after_a_crash_exits_at_the_new_command() {
     require::solder();
     let mut cluster = Cluster::with_voters(3);

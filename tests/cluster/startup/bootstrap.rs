@@ -9,6 +9,7 @@ use crate::cluster::helpers::messages::{assert_golden, log_message};
 use crate::cluster::helpers::{JOIN_EXISTING, unreachable_url};
 
 #[test]
+#[ignore = "slow"]
 fn elects_the_first_leader_without_waiting_for_an_election_timeout() {
     let members = ["a", "b", "c"];
     let long_timeouts = ["--heartbeat-interval=500", "--election-timeout=50000"];

@@ -89,6 +89,7 @@ fn is_listening(endpoint: SocketAddr) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
     let demo = Demo::start("--size 3");
     assert_eq!(demo.endpoints.len(), 3);
@@ -123,6 +124,7 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cuts_and_restores_the_power_of_a_board() {
     let demo = Demo::start("");
     // The demo creates this key once its examples are ready.

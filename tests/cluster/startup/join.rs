@@ -21,6 +21,7 @@ const REMOVED: &str = "was removed from the cluster";
 const UNTRUSTED_PEER_LOG: &str = "certificates from the same CA";
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_join_that_does_not_match_the_member_list() {
     let mut cluster = Cluster::named(&ALL);
     spawn_together(&mut cluster, &FOUNDERS, &[]);
@@ -43,6 +44,7 @@ fn rejects_a_join_that_does_not_match_the_member_list() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn learner_joins_is_promoted_and_is_removed() {
     let mut cluster = Cluster::named(&ALL);
     spawn_together(&mut cluster, &FOUNDERS, &[]);
@@ -83,6 +85,7 @@ fn assert_serves_data_but_rejects_writes(cluster: &Cluster, learner: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joins_over_tls_only_with_a_trusted_certificate() {
     let mut cluster = Cluster::named(&ALL);
     cluster.use_tls();

@@ -11,6 +11,7 @@ const ALL: [&str; 3] = ["a", "b", "c"];
 const FORCE: &str = "--force-new-cluster";
 
 #[test]
+#[ignore = "slow"]
 fn force_new_cluster_recovers_from_a_lost_quorum() {
     let mut cluster = Cluster::named(&ALL).bootstrap();
     // Without `c`, the put waits until `b` has synced it. A read shows only that `b` has applied
@@ -57,6 +58,7 @@ fn force_new_cluster_recovers_from_a_lost_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restores_three_members_from_one_snapshot() {
     let mut source = Cluster::single_member(&[]);
     source.put(0, "key", "value");

@@ -58,6 +58,7 @@ fn assert_exits_for_lost_data(cluster: &mut Cluster, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn running_members_reject_a_wiped_member_until_it_is_added_again() {
     let mut cluster = Cluster::named(&ALL).bootstrap();
     cluster.put("a", "key", "value");
@@ -84,6 +85,7 @@ fn running_members_reject_a_wiped_member_until_it_is_added_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_member_that_starts_first_exits_when_its_peers_return() {
     let mut cluster = Cluster::named(&ALL).bootstrap();
     cluster.put("a", "key", "value");
@@ -103,6 +105,7 @@ fn wiped_member_that_starts_first_exits_when_its_peers_return() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
     let mut cluster = Cluster::named(&ALL);
     grow_to_three(&mut cluster);
@@ -135,6 +138,7 @@ fn wiped_founder_exits_when_the_members_that_it_added_contact_it() {
 /// A single peer may be wrong about an address or the cluster, so it must not stop a member that
 /// has data to lose.
 #[test]
+#[ignore = "slow"]
 fn wiped_founder_with_new_writes_ignores_a_peer_without_a_quorum() {
     let mut cluster = Cluster::named(&["a", "b"]);
     grow_to_two(&mut cluster);

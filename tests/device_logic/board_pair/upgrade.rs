@@ -76,6 +76,7 @@ struct RecordedKey {
 }
 
 #[test]
+#[ignore = "slow"]
 fn several_rules_switch_as_in_version_0_2() {
     let path = match env::var_os("RECORDING") {
         Some(path) => path.into(),

@@ -121,6 +121,7 @@ fn sample_every_second(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hardware_matches_the_model() {
     let seeds = random::seed_range(SEEDS);
     let seed_count = seeds.end - seeds.start;
@@ -146,6 +147,7 @@ fn assert_model_is_strict(counts: &Counts) {
 
 /// Each deliberate bug in the controller must contradict a particular row of the model.
 #[test]
+#[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
         (Bug::OverrideBeatsLimit, Invariant::ModelRequiresOff(Row::Limit)),

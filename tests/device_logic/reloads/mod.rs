@@ -62,6 +62,7 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invariants_hold_across_random_reloads() {
     let seeds = random::seed_range(SEEDS);
     let counts = run_seeds(seeds.clone(), simulate);
@@ -74,6 +75,7 @@ fn invariants_hold_across_random_reloads() {
 
 /// Each deliberate bug in the controller must violate a particular invariant.
 #[test]
+#[ignore = "slow"]
 fn finds_every_deliberate_bug() {
     let cases = [
         // A reload also switches the outputs that it does not change.

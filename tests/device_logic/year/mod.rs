@@ -15,7 +15,7 @@
 //! Each seed is one year, and the seeds take turns with the [`LOCATIONS`]:
 //!
 //! ```text
-//! SEEDS=0..100 cargo test --test device_logic year::
+//! SEEDS=0..100 cargo test --test device_logic year:: -- --include-ignored
 //! ```
 
 mod schedule;
@@ -57,6 +57,7 @@ const LOCATIONS: [Location; 5] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn outputs_match_the_models_for_a_year() {
     for seed in random::seeds(0..LOCATIONS.len() as u64) {
         let mut year = YearSimulation::new(seed, LOCATIONS[seed as usize % LOCATIONS.len()]);

@@ -9,6 +9,7 @@ use test_support::assert_contains;
 use super::{THERMOSTAT, assert_rejected, start_board};
 
 #[test]
+#[ignore = "slow"]
 fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
     let board = start_board();
 
@@ -27,6 +28,7 @@ fn rejects_cycles_in_which_an_output_undoes_its_own_change() {
 /// These limits form cycles too, but cannot oscillate: the first output that comes on only keeps
 /// the others off.
 #[test]
+#[ignore = "slow"]
 fn accepts_outputs_that_exclude_each_other() {
     let board = start_board();
     let outputs = ["house/heater", "house/lamp", "house/fan"];
@@ -46,6 +48,7 @@ fn accepts_outputs_that_exclude_each_other() {
 /// In a lockout, an output switches another output that then keeps the first one off. `--hold 10m`
 /// keeps the fan on for ten minutes, and `--set on` only ever switches it on.
 #[test]
+#[ignore = "slow"]
 fn accepts_lockouts_and_edits_of_stored_cycles() {
     let board = start_board();
     let thermostat = "gpio wire house/temp house/heater";

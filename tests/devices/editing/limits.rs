@@ -37,6 +37,7 @@ fn editing_a_limit_keeps_its_other_conditions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_and_removes_the_limit_of_a_missing_output() {
     let board = start_board();
     board.cli.ok(WINDOW_LIMIT);
@@ -69,6 +70,7 @@ fn rejects_a_limit_with_a_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restricted_users_cannot_change_limits_or_read_devices_through_conditions() {
     let board = start_board();
     // The guest may read and write only the heater's keys.

@@ -12,6 +12,7 @@ use test_support::{assert_contains, golden};
 use super::{THERMOSTAT, assert_prints, assert_rejected, run, start_board};
 
 #[test]
+#[ignore = "slow"]
 fn one_failing_output_does_not_stop_the_others() {
     let board = start_board();
 
@@ -33,6 +34,7 @@ fn one_failing_output_does_not_stop_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_report_when_their_override_ends() {
     let board = start_board();
     board.cli.ok(THERMOSTAT);

@@ -12,6 +12,7 @@ use super::{THERMOSTAT, WINDOW_LIMIT, assert_prints, assert_rejected, run, start
 use crate::devices::fixture::server::DeviceServer;
 
 #[test]
+#[ignore = "slow"]
 fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
     let board = start_board();
     assert_prints(&board, &format!("{THERMOSTAT} --while 'house/WINDOW off'"));
@@ -26,6 +27,7 @@ fn editing_a_wire_keeps_its_conditions_unless_new_ones_are_given() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn editing_a_schedule_keeps_its_conditions() {
     let board = start_board();
     assert_prints(&board, "gpio schedule house/lamp --from 01:00 --to 02:00");
@@ -41,6 +43,7 @@ fn editing_a_schedule_keeps_its_conditions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_short_name_must_be_unique() {
     let board = start_board();
     assert_prints(&board, "gpio wire window lamp --toggle");
@@ -54,6 +57,7 @@ fn a_short_name_must_be_unique() {
 
 /// `gpio combine` sets the mode that merges several rules for one output.
 #[test]
+#[ignore = "slow"]
 fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
     let board = start_board();
     let schedule = "gpio schedule house/heater --from 01:00 --to 02:00";
@@ -68,6 +72,7 @@ fn competing_rules_cause_a_warning_until_a_mode_is_chosen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_related_commands_mention_a_wire_from_a_missing_device() {
     let board = start_board();
     board.cli.ok("put devices/house/lamp/wire/house/ghost toggle");
@@ -91,6 +96,7 @@ fn only_related_commands_mention_a_wire_from_a_missing_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wire_to_a_removed_output_can_be_removed_in_any_letter_case() {
     let board = start_board();
     board.cli.ok("put devices/house/Ghost/wire/house/window toggle");
@@ -102,6 +108,7 @@ fn a_wire_to_a_removed_output_can_be_removed_in_any_letter_case() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_check_both_ends_of_wires_between_boards() {
     let board = start_board();
     // Fake a second board, whose keys sort between the list and the devices of `house`.
@@ -119,6 +126,7 @@ fn commands_check_both_ends_of_wires_between_boards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn why_explains_unknown_inputs_of_rules() {
     let board = start_board();
     board.cli.ok(THERMOSTAT);

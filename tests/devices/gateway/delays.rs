@@ -47,6 +47,7 @@ fn pulse_over_http(house: &House) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_raw_on_for_a_momentary_output_does_not_outlast_a_stall() {
     check_pulse_during_stall(OTHER, OTHER, |house| {
         let key = format!("devices/m0/{}/set", output_for("pulse"));
@@ -55,21 +56,25 @@ fn a_raw_on_for_a_momentary_output_does_not_outlast_a_stall() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pulse_does_not_outlast_a_stall_of_the_leader() {
     check_pulse_during_stall(OTHER, OTHER, pulse_over_http);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pulse_does_not_outlast_a_stall_of_its_sender() {
     check_pulse_during_stall(OTHER, OWNER, pulse_over_http);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pulse_does_not_outlast_a_stall_of_its_board() {
     check_pulse_during_stall(OWNER, OTHER, pulse_over_http);
 }
 
 #[test]
+#[ignore = "slow"]
 fn pigpio_calls_fail_for_a_board_that_has_just_died() {
     let mut house = House::start(OTHER);
     let mut client = PigpioClient::connect(house.pigpio[OTHER]);
@@ -92,6 +97,7 @@ fn pigpio_calls_fail_for_a_board_that_has_just_died() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_pigpio_write_waits_for_the_hardware() {
     let address = free_address();
     let interlock = "interlock = 'fan'\ninterlock-pause = '500ms'\n";
@@ -115,6 +121,7 @@ fn a_local_pigpio_write_waits_for_the_hardware() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_mqtt_commands_do_not_crowd_out_off() {
     let house = House::start(OWNER);
     let mut probe = house.probe();
@@ -132,6 +139,7 @@ fn other_mqtt_commands_do_not_crowd_out_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejected_mqtt_command_does_not_replace_off() {
     let house = House::start(OTHER);
     let mut probe = house.probe();

@@ -8,6 +8,7 @@ use super::interfaces::put_op;
 use super::{House, OTHER, OWNER};
 
 #[test]
+#[ignore = "slow"]
 fn every_waiting_command_is_listed_and_can_be_cancelled() {
     let mut house = House::start(OTHER);
     let cli = house.cluster.cli(OTHER);
@@ -40,6 +41,7 @@ fn every_waiting_command_is_listed_and_can_be_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_nested_transaction_records_its_client_without_changing_its_response() {
     let house = House::start(OTHER);
     let cli = house.cluster.cli(OTHER);

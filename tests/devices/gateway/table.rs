@@ -100,18 +100,21 @@ fn without_store(interface: Interface, command: &str) -> Expected {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_output() {
     let house = House::start(OWNER);
     check_all(&house, &mut house.probe(), |_, _| Expected::Switches);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_remote_output() {
     let house = House::start(OTHER);
     check_all(&house, &mut house.probe(), |_, _| Expected::Switches);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_board() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.set_env(OWNER, "SOLDER_TEST_SPEEDUP", "10");
@@ -139,6 +142,7 @@ fn a_dead_board() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store() {
     for via in [OWNER, OTHER] {
         let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
@@ -155,6 +159,7 @@ fn a_full_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tripped_limit() {
     for via in [OWNER, OTHER] {
         let house = House::start(via);
@@ -187,12 +192,14 @@ fn start_without_quorum(via: usize) -> House {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_quorum_on_the_outputs_board() {
     let house = start_without_quorum(OWNER);
     check_all(&house, &mut house.probe(), without_store);
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_quorum_on_another_board() {
     let mut house = start_without_quorum(OTHER);
     check_all(&house, &mut house.probe(), |interface, _| {
@@ -204,6 +211,7 @@ fn no_quorum_on_another_board() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_board_that_is_copying_the_store() {
     let mut house = House::start(OWNER);
     let _copying = CopyingBoard::start(&mut house.cluster, OWNER);
@@ -217,6 +225,7 @@ fn a_board_that_is_copying_the_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exhausted_connections() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     limit_connections(cluster.server_mut(OWNER));

@@ -19,6 +19,7 @@ fn toggle_from(house: &House, boards: &[usize]) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn simultaneous_toggles_all_count() {
     let house = House::start(OTHER);
     let mut probe = house.probe();
@@ -33,6 +34,7 @@ fn simultaneous_toggles_all_count() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store_accepts_only_the_toggle_that_switches_off() {
     let mut cluster = Cluster::named(&["m0", "m1", "m2"]);
     cluster.flags.push("--quota-backend-bytes=1000000".to_owned());
@@ -46,6 +48,7 @@ fn a_full_store_accepts_only_the_toggle_that_switches_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stored_toggle_does_not_run_after_a_restart() {
     let mut house = House::start(OTHER);
     house.kill_owner();

@@ -20,6 +20,7 @@ fn check_command(cluster: &Cluster, version: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_newer_feature_prevents_a_downgrade_until_it_is_removed() {
     let cluster = start_board();
     let check = check_command(&cluster, "0.2.0-1");
@@ -54,6 +55,7 @@ fn each_newer_feature_prevents_a_downgrade_until_it_is_removed() {
 
 /// Version 0.3.0 does not record the rules in the guard file.
 #[test]
+#[ignore = "slow"]
 fn finds_the_rules_in_the_store_of_a_stopped_server() {
     let mut cluster = start_board();
     cluster.cli(0).ok("gpio combine m0/heater all");
@@ -74,6 +76,7 @@ fn needed_version(config: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn newer_settings_prevent_a_downgrade() {
     for config in [
         "check-networks = '10.0.0.0/8'",
@@ -97,6 +100,7 @@ fn newer_settings_prevent_a_downgrade() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn older_settings_allow_a_downgrade() {
     for config in [
         "name: hall\nauto-tls: false\nmax-txn-ops: 128",

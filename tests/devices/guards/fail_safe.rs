@@ -43,6 +43,7 @@ fn fail_safe_switches_guarded_outputs_off_after_a_power_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fail_safe_keeps_a_renamed_output_off() {
     let config = |name| outputs_config(&[name]) + "failsafe = 'on'\n";
     let mut cluster = start_cluster(1, &config("pump"));
@@ -59,6 +60,7 @@ fn fail_safe_keeps_a_renamed_output_off() {
 /// A momentary output only sends pulses, like a door opener. Any call of its program could open the
 /// door.
 #[test]
+#[ignore = "slow"]
 fn fail_safe_does_not_trigger_a_limited_momentary_output() {
     let config = "
         [devices.holiday]

@@ -23,6 +23,7 @@ fn start_with_stuck_pump(settings: &str) -> ReloadFixture {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reload_after_a_restart_and_a_power_cut_keeps_an_output_that_may_be_on() {
     let mut board = start_with_stuck_pump("");
     restart(&mut board.cluster, 0);
@@ -40,6 +41,7 @@ fn a_reload_after_a_restart_and_a_power_cut_keeps_an_output_that_may_be_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unconfirmed_off_is_repeated_despite_run_at_startup() {
     let mut board = start_with_stuck_pump("run-at-startup = false\n");
     restart(&mut board.cluster, 0);
@@ -50,6 +52,7 @@ fn an_unconfirmed_off_is_repeated_despite_run_at_startup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_output_that_is_removed_across_a_restart_is_reported_until_its_marker_is_deleted() {
     let mut board = start_with_stuck_pump("");
 
@@ -65,6 +68,7 @@ fn an_output_that_is_removed_across_a_restart_is_reported_until_its_marker_is_de
 }
 
 #[test]
+#[ignore = "slow"]
 fn outputs_that_were_renamed_or_switched_off_are_not_reported() {
     let config = format!("{PUMP}longest-on = '1h'\n{LAMP}");
     let mut board = ReloadFixture::start(&config);

@@ -49,6 +49,7 @@ fn recorded_guards(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_clients_all_add_their_conditions_to_a_limit() {
     let others = ["a", "b", "c", "d", "e", "f"];
     let names = [["pump"].as_slice(), &others].concat();

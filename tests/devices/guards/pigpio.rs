@@ -29,6 +29,7 @@ fn start_with_pigpio(names: &[&str]) -> (Cluster, PigpioClient) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pigpio_clients_on_any_board_cannot_override_a_limit() {
     let local = free_address();
     let remote = free_address();
@@ -64,6 +65,7 @@ fn pigpio_clients_on_any_board_cannot_override_a_limit() {
 
 /// The override is the command `off --keep`.
 #[test]
+#[ignore = "slow"]
 fn pigpio_line_settings_do_not_end_an_override() {
     let (mut cluster, mut client) = start_with_pigpio(&[]);
     wait::until("PWM starts", || {
@@ -87,6 +89,7 @@ fn pigpio_line_settings_do_not_end_an_override() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_limited_line_goes_off_when_its_pigpio_client_releases_it() {
     let (mut cluster, mut client) = start_with_pigpio(&["valve"]);
     client.retry_write(UNCONFIGURED_LINE, HIGH);

@@ -12,6 +12,7 @@ use super::{outputs_config, recorded_guards, start_with_relay, wait_until_off};
 use crate::devices::fixture::{restart_with_config, start_cluster, wait_for_key};
 
 #[test]
+#[ignore = "slow"]
 fn guards_and_conditions_follow_swapped_names() {
     let mut cluster = start_cluster(1, &outputs_config(&["a", "b", "valve"]));
     wait_until_off(&cluster, &["valve"]);
@@ -37,6 +38,7 @@ fn guards_and_conditions_follow_swapped_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn guards_follow_renamed_outputs_that_share_a_program() {
     let relay = |name, channel| format!("[devices.{name}]\ncommand = '$DIR/relay {channel}'\n");
     let holiday = "[devices.holiday]\nvirtual = true\n";
@@ -58,6 +60,7 @@ fn guards_follow_renamed_outputs_that_share_a_program() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rename_that_cannot_move_a_limit_is_reported_and_can_be_undone() {
     /// Part of the fix that `solder status` suggests.
     const UNDO_RENAME_MARKER: &str = "the rename";

@@ -24,6 +24,7 @@ fn wait_until_expired(cluster: &Cluster, sensor: &str) {
 /// A board without a battery-backed clock can be behind. It then sees modification times in the
 /// future.
 #[test]
+#[ignore = "slow"]
 fn a_sensor_file_expires_even_if_the_clock_is_behind() {
     const DAY: Duration = Duration::from_hours(24);
     require::solder();

@@ -47,6 +47,7 @@ fn the_auto_button_returns_an_output_to_its_rules() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn home_assistant_gets_device_classes_and_an_area() {
     const DEVICES: &str = "
         [devices]

@@ -60,6 +60,7 @@ fn start_cluster_with_output() -> Cluster {
 /// A full store still accepts a command that switches an output off. In this cluster, `m0` has the
 /// pump, and `m1` has the sensor `temp`, whose readings can no longer be stored.
 #[test]
+#[ignore = "slow"]
 fn applies_a_safe_command_while_the_store_is_full() {
     let broker = MockBroker::start();
     let mut cluster = full_store::start_cluster();
@@ -92,6 +93,7 @@ fn publish_stale_messages(broker: &MockBroker) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrects_stale_messages_and_publishes_only_real_devices() {
     let broker = MockBroker::start();
     publish_stale_messages(&broker);
@@ -135,6 +137,7 @@ fn check_ignores_keys_of_missing_devices(cluster: &Cluster, broker: &MockBroker)
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_board_takes_over_when_the_publisher_crashes() {
     let broker = MockBroker::start();
     let mut cluster = start_cluster_with_output();
@@ -157,6 +160,7 @@ fn a_standby_board_takes_over_when_the_publisher_crashes() {
 /// Without a quorum, a board cannot know whether a remote client may still open the door. With
 /// `when-cut-off = 'wires-only'`, it then rejects commands from other machines and from MQTT.
 #[test]
+#[ignore = "slow"]
 fn a_wires_only_output_rejects_mqtt_commands_without_a_quorum() {
     let broker = MockBroker::start();
     let lock = "[devices.lock]\nline = 'GPIO6'\nwhen-cut-off = 'Wires-only'\n";

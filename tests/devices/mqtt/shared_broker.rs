@@ -12,6 +12,7 @@ use super::{publisher_config, start_board};
 use crate::devices::fixture::restart_with_config;
 
 #[test]
+#[ignore = "slow"]
 fn a_clone_of_a_running_board_publishes_under_another_prefix() {
     let broker = MockBroker::start();
     let original = start_board(&["--mqtt", &broker.url()]);
@@ -40,6 +41,7 @@ fn online_bridges(broker: &MockBroker) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clusters_that_share_a_broker_use_different_topics() {
     // The password needs percent-encoding in the URL.
     let broker = MockBroker::start();

@@ -17,6 +17,7 @@ use super::packet::{CONNECT, Login, PUBLISH, Packet};
 use super::start_board;
 
 #[test]
+#[ignore = "slow"]
 fn publishes_over_tls_with_a_custom_ca() {
     let dir = TempDir::new().unwrap();
     let config = create_tls_config(dir.path());

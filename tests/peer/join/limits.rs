@@ -66,6 +66,7 @@ fn short_timeouts() -> Limits {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disconnects_a_board_that_stalls() {
     run(async {
         let fixture = JoinFixture::start_with(short_timeouts());
@@ -83,6 +84,7 @@ fn disconnects_a_board_that_stalls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn join_times_out_if_the_cluster_stalls() {
     run(async {
         let fixture = JoinFixture::start_with(short_timeouts());

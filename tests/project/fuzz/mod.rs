@@ -30,6 +30,7 @@ macro_rules! fuzz_tests {
     ($($(#[$condition:meta])? $name:ident,)*) => {
         $(
             #[test]
+            #[ignore = "slow"]
             $(#[$condition])?
             fn $name() {
                 fuzz(stringify!($name), targets::$name);

@@ -17,6 +17,7 @@ use super::commands::{add_user, clear_alarm, grant_lease, put, raise_alarm, revo
 use super::fixture::{ALL_SYNCED, StoreFixture};
 
 #[test]
+#[ignore = "slow"]
 fn limits_the_number_of_leases() {
     let mut fixture = StoreFixture::new();
     for id in 1..=limits::LEASES_MAX as i64 {

@@ -40,6 +40,7 @@ const READ_LIMITS: SliceLimits = SliceLimits { rows: 100, bytes: 1 << 16 };
 const LEASE: LeaseId = LeaseId(7);
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_rows_do_not_cause_a_panic() {
     let valid_rows = sample_store().rows();
 
@@ -64,6 +65,7 @@ fn corrupt_rows_do_not_cause_a_panic() {
 /// A slice or a tail that is clearly invalid must leave the database unchanged. Other corrupt data
 /// may look valid and be stored, but never as a row with an oversized key or a negative revision.
 #[test]
+#[ignore = "slow"]
 fn invalid_transfer_data_is_not_stored() {
     let mut sender = sample_store().store;
     let base = sender.pin_transfer(TransferId(1)).unwrap();

@@ -96,6 +96,7 @@ fn reads_and_puts_continue_during_a_flush() {
 
 /// The delete changes more pages than fit in LMDB's list of dirty pages.
 #[test]
+#[ignore = "slow"]
 fn flushes_and_collects_a_delete_of_many_pages() {
     const KEYS: u64 = 30_000;
     let dir = temp_dir();

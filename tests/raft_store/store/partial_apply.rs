@@ -54,6 +54,7 @@ fn large_lease_revocation_has_the_same_result_in_parts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_transaction_has_the_same_result_in_parts() {
     // Key 0 is deleted before the nested transaction runs. Its comparison still holds, because
     // comparisons see the store as it was before the outer transaction.

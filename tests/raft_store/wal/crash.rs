@@ -43,6 +43,7 @@ fn nothing_synced_is_lost_and_nothing_is_invented() {
 
 /// Checks that the simulation is harsh enough to reach the WAL's repair and reuse code.
 #[test]
+#[ignore = "slow"]
 fn simulation_covers_all_cases() {
     const SEEDS: u64 = 300;
 

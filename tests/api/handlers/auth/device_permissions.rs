@@ -123,6 +123,7 @@ fn server_with_sensor() -> ApiFixture {
 }
 
 #[test]
+#[ignore = "slow"]
 fn limited_tokens_can_control_devices_but_not_forge_their_state() {
     let server = server_with_sensor();
     let kitchen = b64(b"devices/kitchen/");
@@ -148,6 +149,7 @@ fn limited_tokens_can_control_devices_but_not_forge_their_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_have_the_same_device_permissions_as_tokens() {
     let server = server_with_sensor();
     // This creates the etcd users root and alice. Alice may read and write only this prefix.

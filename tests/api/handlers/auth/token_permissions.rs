@@ -232,17 +232,20 @@ fn check_rules(rules: impl IntoIterator<Item = Rule>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_json_call_allows_only_the_listed_tokens() {
     check_rules(CALLS.iter().map(|&(path, body, allowed)| Rule::call(path, body, allowed)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_other_route_allows_only_the_listed_tokens() {
     check_rules(ROUTES.iter().map(|&(method, path, allowed)| Rule::route(method, path, allowed)));
 }
 
 /// This covers new calls automatically, unless their permissions depend on the request.
 #[test]
+#[ignore = "slow"]
 fn each_call_enforces_the_permission_that_it_declares() {
     let mut rules = Vec::new();
     for call in unary_calls() {

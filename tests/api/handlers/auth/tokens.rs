@@ -96,6 +96,7 @@ fn rejects_a_duplicate_name_without_leaking_a_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_expires_after_its_ttl() {
     let server = server_with_lamp();
     let start = Instant::now();

@@ -160,6 +160,7 @@ fn check_rules(rules: impl IntoIterator<Item = Rule>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_json_call_allows_only_the_listed_users() {
     check_rules(CALLS.iter().map(|&(path, body, allowed)| Rule::call(path, body, allowed)));
 }

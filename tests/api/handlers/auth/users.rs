@@ -98,6 +98,7 @@ fn assert_rate_limited(response: &Response) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rate_limits_wrong_passwords() {
     let server = server_with_users(fast_auth());
     let root = log_in(&server, "root");
@@ -126,6 +127,7 @@ fn rate_limits_wrong_passwords() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_expires_only_when_it_is_unused() {
     let server =
         server_with_users(auth::Options { token_ttl: Duration::from_secs(2), ..fast_auth() });

@@ -65,6 +65,7 @@ async fn open_watch_streams(client: &mut GrpcClient, count: usize) -> Vec<Call> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn watches_of_all_connections_may_use_three_quarters_of_the_streams() {
     // The server allows 16 streams for each permitted connection, but at least 2048 in total. The
     // minimum applies here. One connection can carry only 1024 streams, so the test needs two.

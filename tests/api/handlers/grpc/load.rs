@@ -77,6 +77,7 @@ fn all_watchers_receive_a_large_event() {
 /// send 64 KiB, and all streams share the connection's window of 256 KiB. So four waiting requests
 /// could block the rest of an admitted request forever, unless the server enlarges that window.
 #[test]
+#[ignore = "slow"]
 fn large_puts_on_one_connection_do_not_block_each_other() {
     // The timeout is so long that it cannot resolve a deadlock during the test.
     let body_timeout = Duration::from_secs(200);
@@ -108,6 +109,7 @@ fn large_puts_on_one_connection_do_not_block_each_other() {
 /// its memory. The transaction's put has been applied by then, so the reset must not use
 /// REFUSED_STREAM, which clients retry.
 #[test]
+#[ignore = "slow"]
 fn an_unread_response_is_reset_only_when_others_need_its_memory() {
     let body_timeout = Duration::from_millis(500);
     let server = ApiFixture::with_limits(Limits { body_timeout, ..Limits::default() });
@@ -143,6 +145,7 @@ fn an_unread_response_is_reset_only_when_others_need_its_memory() {
 
 /// The flood protection of HTTP/2 must not mistake a busy client for an attack.
 #[test]
+#[ignore = "slow"]
 fn bursts_of_tiny_messages_and_canceled_calls_keep_the_connection() {
     let server = ApiFixture::start();
     server.grant_lease(7, 600);

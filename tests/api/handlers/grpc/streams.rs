@@ -17,6 +17,7 @@ use crate::client::int64;
 use crate::fixture::ApiFixture;
 
 #[test]
+#[ignore = "slow"]
 fn one_stream_carries_thousands_of_watches() {
     let server = ApiFixture::start();
     run(async {
@@ -59,6 +60,7 @@ async fn assert_created(stream: &mut Call, watch_id: i64) {
 /// Only Go's client reassembles fragments. Other clients would resume after the revision, and miss
 /// the rest of it.
 #[test]
+#[ignore = "slow"]
 fn a_revision_is_one_message_unless_fragments_are_requested() {
     let server = ApiFixture::start();
     // One delete of all these keys creates a revision with over 2 MiB of previous values.

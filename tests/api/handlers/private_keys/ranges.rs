@@ -96,6 +96,7 @@ fn check_query(server: &ApiFixture, query: &RangeQuery, public_kvs: &[Value]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_omit_private_keys_with_any_bounds_order_and_limit() {
     let server = server_with_private_key();
     let everything = server.call("/v3/kv/range", all_keys());

@@ -75,6 +75,7 @@ fn requests_for(path: &str) -> Vec<(Value, u16)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn calls_that_take_keys_cannot_reach_private_keys() {
     for path in solder_api::paths() {
         let requests = requests_for(path);

@@ -148,6 +148,7 @@ fn entry_names(listing: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_and_searches_a_large_key_tree_in_pages() {
     let server = ApiFixture::start();
     let tab = BrowserTab::open(&server);
@@ -183,6 +184,7 @@ fn lists_and_searches_a_large_key_tree_in_pages() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sends_at_most_one_change_event_per_second() {
     let server = ApiFixture::start();
     // The stream sends an empty `keys` event when something below this prefix has changed.

@@ -30,6 +30,7 @@ fn reports_an_unreachable_mqtt_broker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_an_oversized_key_of_a_device() {
     let expected = Expected { code: "key-invalid", subject: "m2/lamp" };
     let mut fixture = ConditionFixture::start(expected);
@@ -44,6 +45,7 @@ fn reports_an_oversized_key_of_a_device() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_a_missing_sensor() {
     let expected = Expected { code: "device-failed", subject: "m2/temp" };
     let mut fixture = ConditionFixture::start(expected);

@@ -116,6 +116,7 @@ fn reports_a_hanging_disk() {
 
 /// NOSPACE is etcd's alarm that makes a cluster reject puts.
 #[test]
+#[ignore = "slow"]
 fn reports_a_nospace_alarm() {
     let expected = Expected { code: "alarm-nospace", subject: "m2" };
     let fixture = ConditionFixture::start(expected);

@@ -34,6 +34,7 @@ fn wipe_and_join(cluster: &mut Cluster, member: &str, founder: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_an_offline_board() {
     let expected = Expected { code: "board-offline", subject: "m2" };
     let mut fixture = ConditionFixture::start(expected);
@@ -46,6 +47,7 @@ fn reports_an_offline_board() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_a_lost_quorum() {
     let expected = Expected { code: "no-quorum", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -60,6 +62,7 @@ fn reports_a_lost_quorum() {
 
 /// The command creates this condition itself, so there is no metric for it.
 #[test]
+#[ignore = "slow"]
 fn reports_a_stopped_server() {
     let expected = Expected { code: "server-down", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -73,6 +76,7 @@ fn reports_a_stopped_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_cluster_reports_a_split() {
     let expected = Expected { code: "cluster-split", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -86,6 +90,7 @@ fn old_cluster_reports_a_split() {
 
 /// The split ends when the old cluster, `m1` and `m2`, stops running.
 #[test]
+#[ignore = "slow"]
 fn forced_cluster_reports_a_split() {
     let expected = Expected { code: "cluster-split", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -99,6 +104,7 @@ fn forced_cluster_reports_a_split() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
     let expected = Expected { code: "cluster-replaced", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -113,6 +119,7 @@ fn old_member_without_a_quorum_reports_that_its_cluster_was_replaced() {
 
 /// `m2` alone has no quorum in the old cluster, so this is not a split.
 #[test]
+#[ignore = "slow"]
 fn forced_cluster_reports_an_old_member_that_is_still_online() {
     let expected = Expected { code: "old-board-online", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);
@@ -127,6 +134,7 @@ fn forced_cluster_reports_an_old_member_that_is_still_online() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_a_leftover_force_variable() {
     let expected = Expected { code: "force-new-cluster-set", subject: "m0" };
     let mut fixture = ConditionFixture::start(expected);
@@ -140,6 +148,7 @@ fn reports_a_leftover_force_variable() {
 
 /// A restart must not evict the members that have joined since the variable was set.
 #[test]
+#[ignore = "slow"]
 fn leftover_force_variable_takes_effect_only_once() {
     let expected = Expected { code: "force-new-cluster-set", subject: "m0" };
     let mut fixture = ConditionFixture::start(expected);

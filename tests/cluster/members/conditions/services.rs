@@ -25,6 +25,7 @@ fn add_service(fixture: &ConditionFixture) -> u16 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_services_that_cannot_be_published() {
     let expected = Expected { code: "services-not-running", subject: "m2" };
     let fixture = ConditionFixture::start(expected);
@@ -40,6 +41,7 @@ fn reports_services_that_cannot_be_published() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_a_damaged_services_file() {
     let expected = Expected { code: "services-missing", subject: "m2" };
     let mut fixture = ConditionFixture::start(expected);
@@ -54,6 +56,7 @@ fn reports_a_damaged_services_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reports_the_service_of_an_offline_board() {
     let expected = Expected { code: "service-down", subject: "web on m2" };
     let mut fixture = ConditionFixture::start(expected);
@@ -78,6 +81,7 @@ fn reports_the_service_of_an_offline_board() {
 
 /// Without a quorum, the keys of dead instances cannot expire. So the board checks each instance.
 #[test]
+#[ignore = "slow"]
 fn resolves_only_responding_instances_without_a_quorum() {
     let expected = Expected { code: "no-quorum", subject: "cluster" };
     let mut fixture = ConditionFixture::start(expected);

@@ -54,6 +54,7 @@ fn acknowledged_writes_survive_sigkill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_sigterm() {
     let mut fixture = CrashFixture::start(Server::new(), VALUE_BYTES);
 

@@ -23,6 +23,7 @@ use self::client::{HistoryClient, KEY_PREFIX, KEYS, Recorder};
 const CLIENTS: u64 = 6;
 
 #[test]
+#[ignore = "slow"]
 fn history_is_linearizable_across_crashes() {
     let seed = random::seed();
     let mut server = Server::new().started();

@@ -32,6 +32,7 @@ const SMALL_PARTS: [&str; 2] = ["--pending-bytes-max=256KiB", "--flush-pages-max
 const BETWEEN_PARTS: &str = "within a command";
 
 #[test]
+#[ignore = "slow"]
 fn delete_stays_atomic_across_repeated_kills() {
     require::solder();
     let mut server = Server::new().args(SMALL_PARTS);
@@ -74,6 +75,7 @@ fn delete_stays_atomic_across_repeated_kills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn force_new_cluster_finishes_an_interrupted_delete() {
     require::solder();
     let mut cluster = Cluster::named(&["survivor", "lost"]);

@@ -26,6 +26,7 @@ const KEYS: usize = 100_000;
 const MEMORY_BYTES_MAX: u64 = 12 << 20;
 
 #[test]
+#[ignore = "slow"]
 fn range_delete_uses_bounded_memory() {
     let server = start_server();
     put_keys(&mut long_timeout_client(&server), KEYS, NO_LEASE);
@@ -34,6 +35,7 @@ fn range_delete_uses_bounded_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lease_revocation_uses_bounded_memory() {
     let server = start_server();
     let mut client = long_timeout_client(&server);

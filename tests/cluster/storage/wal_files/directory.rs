@@ -122,6 +122,7 @@ fn full_file_system_leaves_no_partial_file() {
 
 /// This corrupts only some bytes. `tests/raft_store/wal/damage` corrupts every byte, on a simulated disk.
 #[test]
+#[ignore = "slow"]
 fn corrupt_byte_is_detected_or_harmless() {
     let files = WalFiles::sample();
     let undamaged = files.contents();

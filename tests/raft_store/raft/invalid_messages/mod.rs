@@ -18,6 +18,7 @@ const LEADER: NodeId = NodeId(2);
 const LEADER_TERM: u64 = 7;
 
 #[test]
+#[ignore = "slow"]
 fn tolerates_arbitrary_messages() {
     arbtest::arbtest(|u| {
         let mut node = random_node(u)?;

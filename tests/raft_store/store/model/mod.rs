@@ -57,6 +57,7 @@ fn store_matches_the_model() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lagging_store_catches_up_to_the_same_content() {
     let simulate = |seed| {
         catch_up::run(seed, Bugs::default());

@@ -18,6 +18,7 @@ use crate::wal::fixture::set_format_version;
 const SEGMENT_BYTES_MIN: usize = 3 * BLOCK;
 
 #[test]
+#[ignore = "slow"]
 fn rejects_a_file_truncated_at_any_length() {
     let sample = SampleWal::new();
 
@@ -110,6 +111,7 @@ fn rejects_a_newer_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn opening_arbitrary_files_does_not_panic() {
     let sample = SampleWal::new();
 

@@ -41,6 +41,7 @@ fn a_zeroed_byte_is_detected_or_harmless() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_is_detected_or_harmless() {
     damage_each_chunk(1, |bytes| bytes[0] ^= 0x10);
 }

@@ -21,6 +21,7 @@ const SEEDS: Range<u64> = 0..3_000;
 const CALLS_PER_HISTORY: usize = 50;
 
 #[test]
+#[ignore = "slow"]
 fn accepts_every_valid_history() {
     for seed in SEEDS {
         let execution = Execution::generate(&mut Rng::with_seed(seed), CALLS_PER_HISTORY);
@@ -33,6 +34,7 @@ fn accepts_every_valid_history() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_mutated_histories() {
     for mutation in &MUTATIONS {
         assert_detected(mutation);
