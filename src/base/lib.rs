@@ -1,6 +1,7 @@
 //! Types and helpers that every other Solder crate uses. This crate is internal, and its API may
 //! change at any time.
 
+pub mod blocking;
 pub mod budget;
 pub mod dbus;
 pub mod input;

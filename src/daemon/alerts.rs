@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use futures_lite::FutureExt as _;
 use smol::Task;
 use smol::channel::{Sender, bounded};
 use solder_api::{Api, send_alerts};
@@ -35,7 +36,7 @@ impl AlertTask {
             let (updates, receiver) = bounded(1);
             let runner = ProgramRunner(settings.services.command_socket.clone());
             let sending = send_alerts(self.api.clone(), program, runner, receiver);
-            self.running = Some((self.executor.spawn(sending), updates));
+            self.running = Some((self.executor.spawn(sending.boxed_local()), updates));
         }
     }
 }

@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+use futures_lite::FutureExt as _;
 use smol::Task;
 use solder_api::Api;
+use solder_base::blocking::unblock;
 use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
 use solder_devices::pigpio::{self, PinBackend, RemoteBoard};
@@ -34,8 +36,7 @@ pub(super) fn has_devices(settings: &Settings) -> bool {
 pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
     let Some(local) = settings.devices.clone() else { return true };
     let data_dir = settings.data_dir.clone();
-    let results =
-        smol::unblock(move || solder_devices::drive_to_safe_levels(&local, &data_dir)).await;
+    let results = unblock(move || solder_devices::drive_to_safe_levels(&local, &data_dir)).await;
 
     for (name, result) in &results {
         match result {
@@ -73,7 +74,7 @@ pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
     }
 
     let marker = Marker::rejected(&settings.data_dir);
-    if let Err(error) = smol::unblock(move || marker.set(is_rejected)).await {
+    if let Err(error) = unblock(move || marker.set(is_rejected)).await {
         log::warn!(
             "cannot record whether this board's outputs may resume at the next start: {error}"
         );
@@ -118,7 +119,7 @@ impl DeviceTasks {
             executor: executor.clone(),
             empty_settings: None,
             cleanup: None,
-            tasks: vec![executor.spawn(view.clone().run())],
+            tasks: vec![executor.spawn(view.clone().run().boxed_local())],
             mqtt: MqttTask::start(&view, settings, executor),
             view,
         };
@@ -126,8 +127,9 @@ impl DeviceTasks {
         match settings.devices.clone() {
             Some(local) => started.start_agent(local, &settings.data_dir),
             None => {
-                started.cleanup =
-                    Some(executor.spawn(solder_devices::delete_published_keys(cluster)))
+                started.cleanup = Some(
+                    executor.spawn(solder_devices::delete_published_keys(cluster).boxed_local()),
+                )
             }
         }
         started.start_pigpio(pigpio, settings);
@@ -149,8 +151,8 @@ impl DeviceTasks {
         let serving =
             solder_devices::run(cluster, local, data_dir.to_owned(), history.clone(), requests);
 
-        self.tasks.push(self.executor.spawn(Box::pin(serving)));
-        self.tasks.push(self.executor.spawn(history.run(agent.clone())));
+        self.tasks.push(self.executor.spawn(serving.boxed_local()));
+        self.tasks.push(self.executor.spawn(history.run(agent.clone()).boxed_local()));
         self.view.set_agent(agent);
     }
 
@@ -164,7 +166,7 @@ impl DeviceTasks {
                 && *board != cluster.name()
             {
                 let remote = RemoteBoard::new(self.view.clone(), board);
-                self.tasks.push(self.executor.spawn(remote.clone().follow()));
+                self.tasks.push(self.executor.spawn(remote.clone().follow().boxed_local()));
                 PinBackend::Remote(remote)
             } else if let Some(agent) = self.view.agent() {
                 PinBackend::Local(agent.clone())
@@ -174,7 +176,7 @@ impl DeviceTasks {
             };
 
             let serving = pigpio::serve(listener, pins, config.clone(), self.executor.clone());
-            self.tasks.push(self.executor.spawn(Box::pin(serving)));
+            self.tasks.push(self.executor.spawn(serving.boxed_local()));
         }
     }
 

@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime};
 use async_io::Timer;
 use futures_lite::future;
 use rustls::ServerConfig;
+use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::system::ListenAddress;
 use solder_base::tls::{
@@ -84,7 +85,7 @@ impl ProvidedCert {
                 self.install(&slot);
                 self
             };
-            self = smol::unblock(reload).await;
+            self = unblock(reload).await;
         }
     }
 }

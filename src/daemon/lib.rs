@@ -63,8 +63,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use futures_lite::FutureExt as _;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
+use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_cluster::board;
 use solder_cluster::join::FounderState;
@@ -188,16 +190,17 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
     let mut tasks = spawn_monitors(&member, settings, &executor, missing_addresses);
     if let Some(founding) = founding {
-        tasks.push(executor.spawn(Box::pin(finish_founding(member.clone(), founding, tls_dir))));
+        tasks
+            .push(executor.spawn(finish_founding(member.clone(), founding, tls_dir).boxed_local()));
     }
     let advertising =
         advertise_mdns(sockets.mdns.clone(), member.clone(), settings.clone(), is_first_start);
-    let advertising = executor.spawn(Box::pin(advertising));
+    let advertising = executor.spawn(advertising.boxed_local());
 
     let shutdown = Shutdown::new();
     let serving =
         sockets.serve(member.clone(), cert, config, executor.clone(), shutdown.clone(), started_at);
-    tasks.push(executor.spawn(Box::pin(serving)));
+    tasks.push(executor.spawn(serving.boxed_local()));
 
     // The engine runs until it fails, or until the serving task stops the member.
     let exit = member.block_on(scheduler::run(engine, &executor));
@@ -251,13 +254,13 @@ fn spawn_monitors(
     missing_addresses: Vec<SocketAddr>,
 ) -> Vec<Task<()>> {
     let mut tasks = vec![
-        executor.spawn(addresses::watch(member.clone(), missing_addresses)),
-        executor.spawn(wifi::watch(member.clone())),
-        executor.spawn(member.clone().correct_role_times()),
+        executor.spawn(addresses::watch(member.clone(), missing_addresses).boxed_local()),
+        executor.spawn(wifi::watch(member.clone()).boxed_local()),
+        executor.spawn(member.clone().correct_role_times().boxed_local()),
     ];
 
     if let Some(warning) = plain_http_warning(settings) {
-        tasks.push(executor.spawn(warn_while_auth_disabled(member.clone(), warning)));
+        tasks.push(executor.spawn(warn_while_auth_disabled(member.clone(), warning).boxed_local()));
     }
     tasks
 }
@@ -266,5 +269,5 @@ fn spawn_monitors(
 /// founding record, so that this happens only once.
 async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
     member.joining().start_formation(&founding.formation, *founding.secret.expose()).await;
-    smol::unblock(move || FounderState::remove(&tls_dir)).await;
+    unblock(move || FounderState::remove(&tls_dir)).await;
 }

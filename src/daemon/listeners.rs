@@ -5,6 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
 use std::time::Instant;
 
+use futures_lite::FutureExt as _;
 use futures_lite::future;
 use smol::Task;
 use solder_api::{Api, Frontend, poll_after_scrapes, serve_board_calls, watch_wear};
@@ -100,20 +101,16 @@ impl Listeners {
         let api = Rc::new(devices.add_routes(services.add_routes(api)));
 
         serve_board_calls(&api);
-        let wear = executor.spawn(watch_wear(api.clone()));
-        let polls = executor.spawn(poll_after_scrapes(api.clone()));
-        let voltage = executor.spawn(voltage::watch(status.clone()));
+        let wear = executor.spawn(watch_wear(api.clone()).boxed_local());
+        let polls = executor.spawn(poll_after_scrapes(api.clone()).boxed_local());
+        let voltage = executor.spawn(voltage::watch(status.clone()).boxed_local());
         let alerts = AlertTask::start(api.clone(), &settings, &executor);
         let http =
             HttpTasks::spawn(self.clients, self.metrics, cert, &api, &member, &settings, &executor);
-        let watchdog = executor.spawn(watchdog::run(member.clone()));
-        let announcement = executor.spawn(report_ready(
-            member.clone(),
-            settings,
-            status.clone(),
-            urls,
-            started_at,
-        ));
+        let watchdog = executor.spawn(watchdog::run(member.clone()).boxed_local());
+        let announcement = executor.spawn(
+            report_ready(member.clone(), settings, status.clone(), urls, started_at).boxed_local(),
+        );
 
         let mut components = Components { settings: config.settings, devices, services, alerts };
         let reloading = async {
@@ -182,7 +179,7 @@ impl HttpTasks {
         let server =
             Rc::new(Frontend::Clients(api.clone()).into_server(client_options, executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
-        let https = executor.spawn(Box::pin(https));
+        let https = executor.spawn(https.boxed_local());
 
         let metrics_server =
             Frontend::Metrics(api.clone()).into_server(metrics_options, executor.clone());
@@ -191,8 +188,8 @@ impl HttpTasks {
 
         HttpTasks {
             https,
-            clients: executor.spawn(clients),
-            metrics: executor.spawn(metrics),
+            clients: executor.spawn(clients.boxed_local()),
+            metrics: executor.spawn(metrics.boxed_local()),
             stop,
         }
     }

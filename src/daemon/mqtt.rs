@@ -2,7 +2,9 @@
 
 use std::fs;
 
+use futures_lite::FutureExt as _;
 use smol::Task;
+use solder_base::blocking::unblock;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 use solder_config::Settings;
 use solder_devices::View;
@@ -35,7 +37,7 @@ impl MqttTask {
     ) -> bool {
         let broker = settings.integrations.mqtt.clone();
         let ca = match broker.clone() {
-            Some(broker) => smol::unblock(move || read_ca(&broker)).await,
+            Some(broker) => unblock(move || read_ca(&broker)).await,
             None => None,
         };
         if broker == self.broker && ca == self.ca {
@@ -55,7 +57,10 @@ impl MqttTask {
 fn spawn(view: &View, settings: &Settings, executor: &Executor) -> Option<Task<()>> {
     let broker = settings.integrations.mqtt.clone()?;
     let data_dir = settings.data_dir.clone();
-    Some(executor.spawn(Box::pin(mqtt::publish(view.clone(), broker, data_dir, executor.clone()))))
+    Some(
+        executor
+            .spawn(mqtt::publish(view.clone(), broker, data_dir, executor.clone()).boxed_local()),
+    )
 }
 
 /// The publisher reports an unreadable file itself.

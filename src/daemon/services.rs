@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use futures_lite::FutureExt as _;
 use smol::Task;
 use solder_api::Api;
 use solder_cluster::member::{Cluster, Member};
@@ -59,12 +60,13 @@ impl ServiceTasks {
         let config = settings.services.clone();
         let serving =
             solder_services::run(cluster.clone(), config, data_dir, requests, names.clone());
-        let mut tasks = vec![executor.spawn(Box::pin(serving))];
+        let mut tasks = vec![executor.spawn(serving.boxed_local())];
 
         let catalog = api.catalog().clone();
         let followed = catalog.clone();
-        tasks.push(executor.spawn(Box::pin(async move { followed.follow().await })));
-        tasks.push(executor.spawn(return_free_pages_after(api.consul_served.clone())));
+        tasks.push(executor.spawn(async move { followed.follow().await }.boxed_local()));
+        tasks
+            .push(executor.spawn(return_free_pages_after(api.consul_served.clone()).boxed_local()));
 
         if settings.services.mdns_enabled {
             let cluster = cluster.clone();
@@ -72,7 +74,7 @@ impl ServiceTasks {
             let announcing = async move {
                 solder_services::announce(&cluster, &catalog, &names, &announcer).await
             };
-            tasks.push(executor.spawn(Box::pin(announcing)));
+            tasks.push(executor.spawn(announcing.boxed_local()));
         }
 
         let executor = executor.clone();
@@ -108,7 +110,7 @@ impl ServiceTasks {
             let cluster = self.cluster.clone();
             let serving =
                 dns::serve(listener, cluster, self.catalog.clone(), self.executor.clone());
-            self.tasks.push(self.executor.spawn(Box::pin(serving)));
+            self.tasks.push(self.executor.spawn(serving.boxed_local()));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_io::Timer;
+use futures_lite::FutureExt as _;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
@@ -63,7 +64,7 @@ impl<'a> WaitingServer<'a> {
         let executor = Rc::new(LocalExecutor::new());
         let stop = StopSignal::new();
         let serving = self.spawn_http_server(&executor, &stop);
-        let watchdog = executor.spawn(watchdog::run_while_waiting());
+        let watchdog = executor.spawn(watchdog::run_while_waiting().boxed_local());
 
         let work = async {
             let result = work.await;
@@ -105,7 +106,7 @@ impl<'a> WaitingServer<'a> {
         let frontend = solder_api::Frontend::Waiting(self.handler.clone());
         let stopped = stop.clone().triggered();
         let serving = frontend.into_server(options, executor.clone()).serve(listeners, stopped);
-        executor.spawn(Box::pin(serving))
+        executor.spawn(serving.boxed_local())
     }
 
     /// Retries until all outputs are safe or the wait ends. An attempt always finishes, so it

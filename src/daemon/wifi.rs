@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use rustix::ioctl::{Opcode, Updater, ioctl};
+use solder_base::blocking::unblock;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
@@ -74,7 +75,7 @@ async fn find_power_saving(mut interfaces: Vec<String>) -> Option<String> {
 
     // The ioctls wait for the kernel's network configuration lock, which a driver can hold for
     // seconds.
-    smol::unblock(|| interfaces.into_iter().find(|name| saves_power(name))).await
+    unblock(|| interfaces.into_iter().find(|name| saves_power(name))).await
 }
 
 fn warning(name: &str) -> Condition {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
+use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_cluster::member::Cluster;
@@ -168,7 +169,7 @@ impl DeviceAgent {
                 (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
             }
         };
-        let (Restored { outputs, guards }, rows, sensors) = smol::unblock(read_files).await;
+        let (Restored { outputs, guards }, rows, sensors) = unblock(read_files).await;
 
         let lines = OpenLines::new(&settings.chips);
         let config =
@@ -317,7 +318,7 @@ impl DeviceAgent {
         }
 
         let files = self.files.clone();
-        let write = smol::unblock(move || files.write(all, durable, &left_on));
+        let write = unblock(move || files.write(all, durable, &left_on));
         self.spawn(write, |agent, now, result| {
             agent.controller.saved(now, result.map_err(EffectError::new));
         });
@@ -325,7 +326,7 @@ impl DeviceAgent {
 
     fn save_guards(&mut self, guards: Guards) {
         let file = self.guard_file.clone();
-        let write = smol::unblock(move || file.write(guards));
+        let write = unblock(move || file.write(guards));
         self.spawn(write, |agent, now, result| {
             agent.controller.guards_saved(now, result.map_err(EffectError::new));
         });
@@ -599,7 +600,7 @@ impl DeviceAgent {
         let failed_outputs = reports.into_keys().collect();
 
         let files = self.files.clone();
-        let write = smol::unblock(move || files.mark_stopped(failed_outputs));
+        let write = unblock(move || files.mark_stopped(failed_outputs));
         self.spawn(write, move |_, _, ()| drop(caller));
     }
 

@@ -9,6 +9,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::tz::TimeZone;
+use solder_base::blocking::unblock;
 use solder_base::logging;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
@@ -105,7 +106,7 @@ impl ClockMonitor {
         let trusts_clock = self.trusts_clock;
         let was_confirmed = self.is_confirmed;
         Some(async move {
-            let zone = smol::unblock(TimeZone::system).await;
+            let zone = unblock(TimeZone::system).await;
             let is_confirmed =
                 if trusts_clock { None } else { Some(was_confirmed || clock::confirm().await) };
             ClockCheck { is_confirmed, zone }

@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_base::types::{Error, ReservePurpose, Revision};
 use solder_cluster::member::Cluster;
 use solder_device_logic::{DeviceName, KeyPart, KeyRow};
@@ -69,7 +70,7 @@ pub(super) async fn begin(
     };
 
     let dir = data_dir.to_owned();
-    let old_checksums = smol::unblock(move || program_file::read(&dir)).await;
+    let old_checksums = unblock(move || program_file::read(&dir)).await;
 
     let migration = KeyMigration {
         data_dir: data_dir.to_owned(),
@@ -181,7 +182,7 @@ impl KeyMigration {
         }
 
         let dir = self.data_dir.clone();
-        if let Err(error) = smol::unblock(move || program_file::update(&dir, &checksums)).await {
+        if let Err(error) = unblock(move || program_file::update(&dir, &checksums)).await {
             log::warn!(
                 "cannot record the programs of this board's devices: {error}. A device that \
                  shares its program loses its rules and its limit if you rename it"

@@ -14,6 +14,7 @@ use std::mem;
 use std::time::Duration;
 
 use smol::channel::Sender;
+use solder_base::blocking::unblock;
 use solder_device_logic::KeyRow;
 use solder_device_logic::controller::{Reconfiguration, Retirement};
 
@@ -169,14 +170,14 @@ impl DeviceAgent {
         let earlier_migration = self.keys.migration.clone();
 
         async move {
-            let sensors = smol::unblock(sensor_names).await;
+            let sensors = unblock(sensor_names).await;
             if changes == DeviceChanges::default() {
                 return Preparation { sensors, ..Preparation::default() };
             }
 
             let data_dir = files.data_dir().to_owned();
             if new.values().any(DeviceConfig::is_output) {
-                smol::unblock(move || files.create_live()).await;
+                unblock(move || files.create_live()).await;
             }
 
             earlier_migration.settle(&cluster).await;

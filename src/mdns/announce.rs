@@ -14,6 +14,7 @@ use async_io::Timer;
 use futures_lite::future::or;
 use if_addrs::IfAddr;
 use log::Level;
+use solder_base::blocking::unblock;
 use solder_base::signal::{Signal, sleep_until};
 
 use super::avahi::{Avahi, AvahiStop};
@@ -119,7 +120,7 @@ impl Announcer {
             let mut recheck_at = None;
             if member.is_some() {
                 // The server keeps responding while the addresses are being listed.
-                member_networks = or(smol::unblock(multicast_networks), server.serve()).await?;
+                member_networks = or(unblock(multicast_networks), server.serve()).await?;
                 recheck_at = Some(Instant::now() + ADDRESS_CHECK_INTERVAL);
             }
 

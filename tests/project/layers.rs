@@ -55,10 +55,7 @@ const LAYERS: &[LayeredDir] = &[
             &["startup", "recipes"],
         ],
     },
-    LayeredDir {
-        path: "peer",
-        bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]],
-    },
+    LayeredDir { path: "peer", bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]] },
     LayeredDir {
         path: "api",
         bottom_up: &[

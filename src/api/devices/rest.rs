@@ -18,6 +18,7 @@
 
 use serde::Serialize;
 use serde_json::json;
+use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
 use solder_device_logic::{Action, Feature, Level};
@@ -78,7 +79,7 @@ async fn list_all(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Ha
 
     // A 1-Wire sensor may have been connected since the start.
     if let Some(this_board) = overview.boards.get_mut(&api.member.name()) {
-        this_board.sensors = smol::unblock(sensor_names).await;
+        this_board.sensors = unblock(sensor_names).await;
     }
     send_json(exchange, to_json(&overview)).await
 }

@@ -23,11 +23,11 @@ mod body;
 mod calls;
 mod compat;
 mod connection;
-mod core;
 mod diagnose;
 mod endpoint;
 mod error;
 mod error_kind;
+mod failover;
 mod head;
 mod history;
 mod keepalive;
@@ -43,9 +43,9 @@ mod watch;
 mod watch_position;
 
 pub use self::connection::Keepalive;
-pub use self::core::{Client, Options};
 pub use self::endpoint::Endpoint;
 pub use self::error::ClientError;
+pub use self::failover::{Client, Options};
 pub use self::keepalive::KeepAlive;
 pub use self::leaders::Leaders;
 pub use self::plain::{PlainAnswer, PlainRequest, ask_plain, ask_status};
@@ -55,8 +55,8 @@ pub use self::turn::Turn;
 pub use self::watch::Watch;
 #[doc(hidden)]
 pub use self::{
-    core::{reason, within},
     error_kind::ErrorKind,
+    failover::{reason, within},
     history::Seen,
     plain::{PlainError, send_for_status, send_plain},
     trace::TRACE_HEADER,

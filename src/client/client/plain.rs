@@ -7,7 +7,7 @@ use std::time::Duration;
 use solder_base::signal::within;
 
 use super::connection::{Connection, Request};
-use super::core::reason;
+use super::failover::reason;
 use super::{Endpoint, ErrorKind, Keepalive};
 
 /// Limits the memory that a server can make the client use for a response.

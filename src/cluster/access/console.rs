@@ -11,6 +11,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
+use solder_base::blocking::unblock;
 use solder_base::system::if_exists;
 use solder_base::types::hex;
 
@@ -30,7 +31,7 @@ impl Access {
     pub async fn verify_console_proof(&self, digits: &[u8]) -> bool {
         let path = self.engine.options().data_dir.join(FILE);
         let digits = digits.to_vec();
-        smol::unblock(move || consume_proof(&path, &digits)).await.unwrap_or(false)
+        unblock(move || consume_proof(&path, &digits)).await.unwrap_or(false)
     }
 }
 

@@ -32,6 +32,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::types::{CompareValue, Error, from_hex, hex, scaled_timeout};
@@ -135,7 +136,7 @@ impl Access {
 
         let text: String = self.cache.borrow().expired().map(|hash| hex(hash) + "\n").collect();
         let dir = self.engine.tls_dir();
-        let saved = smol::unblock(move || {
+        let saved = unblock(move || {
             DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             write_atomic(&dir.join(EXPIRED_FILE), &text)
         });

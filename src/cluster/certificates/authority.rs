@@ -5,6 +5,7 @@
 //! admit a board. Learners have only the CA's certificate.
 
 use smol::lock::MutexGuardArc;
+use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_base::types::{Bytes, NodeId};
 use solder_peer::{IdentityError, PeerListener, Tls, TlsIdentity};
@@ -29,7 +30,7 @@ impl Certificates {
         let hardware = self.engine.options().hardware.clone();
         let on_keys_created = self.engine.options().membership.on_keys_created;
 
-        let created = smol::unblock(move || {
+        let created = unblock(move || {
             let mut tls = TlsIdentity::open_or_create(&dir)?;
             if let Some(on_keys_created) = on_keys_created {
                 on_keys_created(&dir, &hardware);
@@ -61,7 +62,7 @@ impl Certificates {
                 tls.issue_certificate(&public_key, member).map_err(CertificateError::Signing)?;
             Ok(IssuedCertificate { ca, certificate })
         };
-        smol::unblock(issue).await
+        unblock(issue).await
     }
 
     /// Checks that this board or a reachable voter can sign certificates. A voter that lacks the CA

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use rustls::ServerConfig;
+use solder_base::blocking::unblock;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
@@ -112,7 +113,7 @@ impl Certificates {
         let dir = self.engine.tls_dir();
         let wanted_names = names.to_vec();
         let StoredKeys { https, is_current, signer } =
-            smol::unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
+            unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
 
         let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
         let wants_upgrade = may_upgrade && !https.has_authority_key_id();
@@ -143,7 +144,7 @@ impl Certificates {
         request: HttpsCertRequest,
     ) -> Result<Bytes, CertificateError> {
         if let Some(signer) = signer {
-            return Ok(smol::unblock(move || signer.issue_https_certificate(&request)).await?);
+            return Ok(unblock(move || signer.issue_https_certificate(&request)).await?);
         }
 
         let response = self.engine.with_peers(|peers| peers.request_https_certificate(request))?;
@@ -220,7 +221,7 @@ async fn save_certificate(
     mut https: HttpsIdentity,
     certificate: Bytes,
 ) -> Result<HttpsIdentity, CertificateError> {
-    smol::unblock(move || {
+    unblock(move || {
         https.install_certificate(&certificate)?;
         Ok(https)
     })

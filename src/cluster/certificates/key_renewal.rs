@@ -20,6 +20,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, Command, Error, Forming, LeaseId, NodeId, crash_point, hex};
 use solder_peer::{StagedKey, TlsIdentity};
 
@@ -87,7 +88,7 @@ impl Certificates {
 
         // The guard moves to each thread, so the keys stay locked if this future is dropped.
         let dir = self.engine.tls_dir();
-        let started = smol::unblock(move || {
+        let started = unblock(move || {
             let (current, next) = TlsIdentity::begin_renewal(&dir)?;
             Ok::<_, CertificateError>((current, next, key_guard))
         });
@@ -99,7 +100,7 @@ impl Certificates {
         // If the client disconnects, this future is dropped but the thread finishes. So the thread
         // leaves the new key in `renewed_tls`, where `resume_renewal` also finds it.
         let renewed = self.renewed_tls.clone();
-        let saved = smol::unblock(move || {
+        let saved = unblock(move || {
             current.finish_renewal(next, &certificate)?;
             *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(current);
             Ok::<_, CertificateError>(key_guard)
@@ -221,7 +222,7 @@ impl Certificates {
         }
 
         let own_id = self.engine.id();
-        let signed = smol::unblock(move || {
+        let signed = unblock(move || {
             let certificate = current.issue_certificate(&next.public_key(), own_id)?;
             Ok(CertifiedKey { current, next, certificate })
         });

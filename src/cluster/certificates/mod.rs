@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use futures_lite::FutureExt as _;
 use smol::lock::MutexGuardArc;
+use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, hex};
 use solder_peer::{ExchangeError, IdentityError, PeerTlsError, TlsIdentity};
 
@@ -194,7 +195,7 @@ impl Certificates {
         let _key_guard = self.lock_keys().await;
 
         let dir = self.engine.tls_dir();
-        let changed = smol::unblock(move || {
+        let changed = unblock(move || {
             let mut tls = TlsIdentity::open(&dir)?.ok_or(CertificateError::MissingKeyFiles)?;
             let output = change(&mut tls)?;
             Ok::<_, CertificateError>((tls, output))

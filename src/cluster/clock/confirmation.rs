@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use solder_base::blocking::unblock;
 use solder_base::dbus::{Body, Bus, Method};
 use solder_base::logging;
 use solder_base::signal::within;
@@ -81,7 +82,7 @@ async fn check(may_query: fn() -> bool) -> bool {
         return true;
     }
 
-    let is_decided_locally = smol::unblock(confirm_locally).await.is_some();
+    let is_decided_locally = unblock(confirm_locally).await.is_some();
     if is_decided_locally {
         return is_confirmed();
     }

@@ -20,6 +20,7 @@ use std::time::Instant;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
+use solder_base::blocking::unblock;
 use solder_base::types::{Command, Error, Revision};
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
@@ -72,7 +73,7 @@ impl SampleFile {
     /// Returns no samples if the file is missing or belongs to another store.
     async fn try_read(&self) -> Result<Vec<Sample>, SampleFileError> {
         let dir = self.dir.clone();
-        let text = smol::unblock(move || file::read(&dir, FILE_NAME)).await?;
+        let text = unblock(move || file::read(&dir, FILE_NAME)).await?;
         let Some(text) = text else { return Ok(Vec::new()) };
 
         let saved: SavedSamples = toml::from_str(&text)
@@ -86,7 +87,7 @@ impl SampleFile {
     async fn write(&self, samples: Vec<Sample>) {
         let SampleFile { dir, store } = self.clone();
         let saved = SavedSamples { store, samples };
-        if let Err(error) = smol::unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
+        if let Err(error) = unblock(move || file::write(&dir, FILE_NAME, &saved)).await {
             log::warn!("{error}. A restart will delay automatic compaction");
         }
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use async_io::Timer;
+use solder_base::blocking::unblock;
 use solder_base::system::write_atomic;
 use solder_base::types::{Error, LeaseId};
 
@@ -79,7 +80,7 @@ impl StampFile {
 
         let path = self.path.clone();
         let json = serde_json::to_string(current).expect("timestamps serialize");
-        match smol::unblock(move || write_atomic(&path, &json)).await {
+        match unblock(move || write_atomic(&path, &json)).await {
             Ok(()) => self.saved = current.to_vec(),
             Err(error) => log::debug!("cannot save the times of role changes: {error}"),
         }

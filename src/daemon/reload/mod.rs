@@ -22,6 +22,7 @@ use std::{fs, io};
 
 use async_io::Timer;
 use futures_lite::future::or;
+use solder_base::blocking::unblock;
 use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::{CONFIG_INVALID, RELOAD_FAILED, RESTART_NEEDED};
 use solder_config::{Settings, Sources};
@@ -188,7 +189,7 @@ impl Reloader<'_> {
         }
 
         let running = self.config.sources.clone();
-        let new = smol::unblock(move || Candidate::read(&running)).await?;
+        let new = unblock(move || Candidate::read(&running)).await?;
         self.status.clear(CONFIG_INVALID);
 
         if self.config.has_root_copy
@@ -206,7 +207,7 @@ impl Reloader<'_> {
         root_sources: Option<Sources>,
         new: &Candidate,
     ) -> Result<(), ReloadError> {
-        let copy = smol::unblock(self.config.hooks.root_copy).await;
+        let copy = unblock(self.config.hooks.root_copy).await;
         if !copy.is_some_and(|copy| copy.has_same_files(&self.config.sources)) {
             return Err(ReloadError::NoRootCopy);
         }
@@ -246,7 +247,7 @@ impl Reloader<'_> {
     async fn wait_for_root_copy(&self) -> Sources {
         let mut is_reported = false;
         loop {
-            if let Some(copy) = smol::unblock(self.config.hooks.root_copy).await {
+            if let Some(copy) = unblock(self.config.hooks.root_copy).await {
                 return copy;
             }
 

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use solder_base::blocking::unblock;
 use solder_device_logic::controller::SensorSpec;
 use solder_programs::{Program, ProgramRunner};
 
@@ -145,7 +146,7 @@ impl SensorSource {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never
             // return.
             SensorSource::File(file) => {
-                smol::unblock(move || read_scaled(&file, previous, config_scale)).await
+                unblock(move || read_scaled(&file, previous, config_scale)).await
             }
             SensorSource::Program(program) => {
                 let output = runner.run(name, program, None).await?;

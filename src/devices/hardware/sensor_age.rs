@@ -9,6 +9,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
+use solder_base::blocking::unblock;
+
 use super::error::FileProblem;
 
 /// File systems round modification times, by up to 2 s on FAT.
@@ -31,7 +33,7 @@ impl FileAge {
         max_age: Duration,
     ) -> Result<(), FileProblem> {
         let path = path.to_owned();
-        let modified = smol::unblock(move || fs::metadata(path)?.modified()).await;
+        let modified = unblock(move || fs::metadata(path)?.modified()).await;
         let modified = modified.map_err(FileProblem::Unreadable)?;
 
         let wall_clock = SystemTime::now();

@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::Receiver;
+use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_cluster::clock;
 
@@ -164,7 +165,7 @@ impl HistoryRecorder {
         loop {
             // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per
             // write.
-            smol::unblock(clock::confirm_locally).await;
+            unblock(clock::confirm_locally).await;
             let is_confirmed = clock::is_confirmed();
             self.with_files(HistoryFiles::follow_clock).await;
             if is_confirmed {
@@ -188,7 +189,7 @@ impl HistoryRecorder {
         work: impl FnOnce(&mut HistoryFiles) -> T + Send + 'static,
     ) -> T {
         let files = self.0.files.clone();
-        smol::unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
+        unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
     }
 
     async fn record(&self, agent: AgentHandle) {

@@ -25,6 +25,7 @@ use mqtt_protocol_core::mqtt::packet::{
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, SubackReturnCode};
 use mqtt_protocol_core::mqtt::role::Client;
 use mqtt_protocol_core::mqtt::{Connection, Version};
+use solder_base::blocking::unblock;
 use solder_base::signal::{returning, sleep_until, within};
 
 use super::discovery::CONFIG_FILTER;
@@ -486,7 +487,7 @@ fn connect_packet(
 /// Tries the broker's addresses in order until one accepts a TCP connection.
 async fn connect(broker: &Broker) -> Result<Async<TcpStream>, SessionError> {
     let host_and_port = (broker.host.clone(), broker.port);
-    let resolved = smol::unblock(move || host_and_port.to_socket_addrs()).await;
+    let resolved = unblock(move || host_and_port.to_socket_addrs()).await;
 
     let mut last_error = SessionError::NoAddress { host: broker.host.as_str().into() };
     for address in resolved.map_err(SessionError::Connect)? {

@@ -15,6 +15,7 @@ use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::TlsConnector;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
+use solder_base::blocking::unblock;
 use solder_base::logging::format_utc;
 use solder_base::tls::{self, Clock, TlsFileError, Trust};
 
@@ -38,7 +39,7 @@ pub(super) async fn maybe_tls(
 
     let tls = broker.tls.clone();
     // The file is read for each connection, so a new CA needs no restart.
-    let config = smol::unblock(move || client_config(&tls)).await?;
+    let config = unblock(move || client_config(&tls)).await?;
     let name = ServerName::try_from(broker.host.clone())
         .map_err(|_| TransportError::InvalidHost { host: broker.host.clone() })?;
 

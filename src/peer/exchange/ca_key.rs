@@ -21,6 +21,7 @@
 use std::io;
 use std::rc::Rc;
 
+use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, NodeId};
 
 use super::error::ExchangeError;
@@ -105,5 +106,5 @@ async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
 /// Reads this board's key directory on another thread, because the disk may be slow.
 pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, IdentityError> {
     let Some(dir) = shared.key_dir() else { return Ok(None) };
-    smol::unblock(move || TlsIdentity::open(&dir)).await
+    unblock(move || TlsIdentity::open(&dir)).await
 }

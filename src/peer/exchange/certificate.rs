@@ -17,6 +17,7 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, NodeId};
 
 use super::ca_key::load_identity;
@@ -119,7 +120,7 @@ async fn handle_request(
 async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, IssueError> {
     let dir = dir.ok_or(IssueError::NoKeyDir)?;
 
-    let signing = smol::unblock(move || {
+    let signing = unblock(move || {
         let identity = TlsIdentity::open(&dir)?.ok_or(IssueError::KeysMissing)?;
         match &frame {
             Frame::Certify(public_key) => Ok(identity.issue_certificate(public_key, member)?),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_io::Async;
 use smol::lock::Semaphore;
+use solder_base::blocking::unblock;
 use solder_base::input::Url;
 use solder_base::signal::within;
 
@@ -57,7 +58,7 @@ async fn resolve_blocking(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec
     let host = url.host.clone();
     let port = url.port;
 
-    smol::unblock(move || {
+    unblock(move || {
         let _permit = permit;
         let mut addresses: Vec<SocketAddr> = (host.as_str(), port).to_socket_addrs()?.collect();
         addresses.sort_by_key(SocketAddr::is_ipv6);

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use smol::Task;
+use solder_base::blocking::unblock;
 use solder_base::signal::finished;
 use solder_client::rpc::conditions::{SERVICES_FILE_DAMAGED, SERVICES_MISSING};
 use solder_cluster::member::Cluster;
@@ -74,7 +75,7 @@ impl Persistence {
     /// Reads the file again. While it is unread, this must succeed before any change.
     pub(super) async fn reopen(&mut self) -> Result<(), ServiceError> {
         let data_dir = self.data_dir.clone();
-        let entries = smol::unblock(move || saved::read_or_back_up(&data_dir)).await;
+        let entries = unblock(move || saved::read_or_back_up(&data_dir)).await;
 
         self.entries = entries.map_err(ServiceError::Unread)?;
         self.state = FileState::Current;

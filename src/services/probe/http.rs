@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use solder_base::blocking::unblock;
 use solder_base::secret::{Secret, SecretUrl};
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Security, send_for_status};
@@ -122,7 +123,7 @@ impl HttpCheck {
 
     async fn security(&self) -> Result<Security, CheckError> {
         let trust = match self.rules {
-            Rules::Consul { verifies_tls: true } => smol::unblock(tls::system_authorities)
+            Rules::Consul { verifies_tls: true } => unblock(tls::system_authorities)
                 .await
                 .map(Trust::Authorities)
                 .map_err(|error| CheckError::Tls { reason: error.to_string() })?,

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs 
 use std::time::Duration;
 
 use async_io::Async;
+use solder_base::blocking::unblock;
 use solder_base::signal::within;
 
 use super::error::ConnectError;
@@ -135,7 +136,7 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
     }
 
     let host_and_port = (host.to_owned(), port);
-    Ok(smol::unblock(move || host_and_port.to_socket_addrs()).await?.collect())
+    Ok(unblock(move || host_and_port.to_socket_addrs()).await?.collect())
 }
 
 /// Returns `HOST:PORT`, with an IPv6 address in brackets.

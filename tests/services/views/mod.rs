@@ -8,8 +8,8 @@
 //! After each round of changes, every view on every online board must report an instance as healthy
 //! exactly if it accepts connections, is not drained, and is on an online board.
 
-mod model;
 mod client;
+mod model;
 
 use std::error::Error;
 use std::net::TcpListener;
@@ -20,8 +20,8 @@ use test_support::http::Request;
 use test_support::wait::{TIMEOUT, until_ok};
 use test_support::{random, require};
 
-use self::model::{BOARDS, CatalogModel, TestInstance, View};
 use self::client::{CatalogClient, items};
+use self::model::{BOARDS, CatalogModel, TestInstance, View};
 
 const SERVICES: [&str; 2] = ["web", "node_exporter"];
 const INITIAL_INSTANCES_PER_BOARD: usize = 3;

@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 
+use solder_base::blocking::unblock;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::ALERT_FAILED;
 use solder_cluster::member::Cluster;
@@ -37,7 +38,7 @@ impl AlertProgram {
     /// Checks the program's file, so that a wrong path is noticed before the first alert.
     pub(super) async fn check_file(&mut self) {
         let program = self.program.clone();
-        let result = smol::unblock(move || program.check()).await;
+        let result = unblock(move || program.check()).await;
 
         // A separate systemd unit can run programs that the server cannot see.
         let runs_in_unit = self.runner.0.is_some();
