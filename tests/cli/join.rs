@@ -1,8 +1,8 @@
 //! `solder join` writes an invite URL to the service's config file, restarts the service, and waits
 //! until the server is a member.
 //!
-//! No real join happens here: `tests/cluster/joining` covers that. The fake systemd reports a fixed state,
-//! and an ordinary server responds at the service's address.
+//! No real join happens here: `tests/cluster/joining` covers that. The fake systemd reports a fixed
+//! state, and an ordinary server responds at the service's address.
 //!
 //! An invite URL, `https://HOST/join/ID#SECRET.PIN`, lets a new board join a cluster. It is stored
 //! as the setting `discovery`. The service's directory holds `solder.toml` and the data directory

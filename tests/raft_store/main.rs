@@ -1,5 +1,4 @@
-//! Tests of `solder-raft-store` without sockets or servers. `Cargo.toml` compiles that crate with full
-//! optimization in the test profile, which speeds up the simulations.
+//! Tests of `solder-raft-store` without sockets or servers.
 //!
 //! `released` checks that the store can open the databases that released versions wrote.
 

@@ -11,7 +11,8 @@
 //!
 //! - `event`, `effect`: the inputs and outputs. A log of them is a flight recorder, and events from
 //!   a seeded generator make a simulation.
-//! - `state_machine`: passes events to Raft, and turns its `Ready` into effects in the required order.
+//! - `state_machine`: passes events to Raft, and turns its `Ready` into effects in the required
+//!   order.
 //! - `clients`, `requests`: the handling of client requests; their IDs and deadlines.
 //! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
 //! - `peer_request`: requests between members that bypass Raft.

@@ -1,5 +1,5 @@
-//! Tests of the Raft node. Start with the golden scripts in `tests/raft_store/scripts/raft`, which `script`
-//! runs and documents.
+//! Tests of the Raft node. Start with the golden scripts in `tests/raft_store/scripts/raft`, which
+//! `script` runs and documents.
 
 mod invalid_messages;
 mod random;

@@ -1,7 +1,8 @@
 //! Tests of the write-ahead log (WAL) on a simulated disk. Start with the golden scripts in
 //! `tests/raft_store/scripts/wal`, which `script` runs and documents.
 //!
-//! `src/raft_store/wal/mod.rs` describes the format. `tests/cluster/storage/wal_files` tests real files.
+//! `src/raft_store/wal/mod.rs` describes the format. `tests/cluster/storage/wal_files` tests real
+//! files.
 
 mod batching;
 mod crash;

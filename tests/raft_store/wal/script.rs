@@ -1,5 +1,5 @@
-//! Runs the golden scripts in `tests/raft_store/scripts/wal` against a real write-ahead log (WAL) on a
-//! simulated disk.
+//! Runs the golden scripts in `tests/raft_store/scripts/wal` against a real write-ahead log (WAL)
+//! on a simulated disk.
 //!
 //! A script is a series of blocks: commands, then `---`, then their expected output. A command that
 //! starts with `!` must fail. `UPDATE_GOLDENFILES=1` records the output.

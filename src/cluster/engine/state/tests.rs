@@ -183,8 +183,8 @@ fn the_store_is_not_woken_for_the_sync_of_entries_that_it_does_not_have() {
     assert!(is_store_told(&state));
 }
 
-/// Takes the link reports and test requests that the engine has sent. Returns the recipient of each,
-/// and the peers that it lists.
+/// Takes the link reports and test requests that the engine has sent. Returns the recipient of
+/// each, and the peers that it lists.
 fn sent_link_messages(state: &mut EngineState) -> Vec<(NodeId, Vec<NodeId>)> {
     let mut sent = Vec::new();
     for message in state.outbox.to_peers.drain(..) {

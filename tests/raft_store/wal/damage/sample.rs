@@ -27,7 +27,8 @@ pub(super) const SEGMENT_BLOCKS: u32 = 5;
 /// The checksums of segments that recovery creates depend on this seed.
 pub(super) const RECOVERY_SEED: u64 = 2;
 
-/// The field of a batch header that holds the size of the payload. See `src/raft_store/wal/batch.rs`.
+/// The field of a batch header that holds the size of the payload. See
+/// `src/raft_store/wal/batch.rs`.
 const PAYLOAD_SIZE_FIELD: Range<usize> = 24..28;
 
 /// An undamaged WAL with entries, votes and truncations, in files that have been reused.
