@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release-lto/solder cargo test --test integration what_devices_cost -- --ignored --nocapture
 //! ```
 //!
 //! The boards are `m0` to `m2`, with simulated GPIO lines. An *automation* is a schedule, or a

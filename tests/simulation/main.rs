@@ -2,11 +2,11 @@
 //! faults. A seed determines everything that happens in a run.
 //!
 //! ```text
-//! cargo test --test simulation                                     the quick tests
-//! SEED=17 cargo test --test simulation random_faults               one seed
-//! TRACE=1 SEED=17 cargo test --test simulation random_faults -- --nocapture      prints every event
-//! SEEDS=0..500000 cargo test --profile soak --test simulation random_faults      about an hour
-//! BUG=AppliedTwice cargo test --test simulation finds_every -- --ignored        one deliberate bug
+//! cargo test --test simulation                                     # the quick tests
+//! SEED=17 cargo test --test simulation random_faults               # one seed
+//! TRACE=1 SEED=17 cargo test --test simulation random_faults -- --nocapture      # prints every event
+//! SEEDS=0..500000 cargo test --profile soak --test simulation random_faults      # about an hour
+//! BUG=AppliedTwice cargo test --test simulation finds_every -- --ignored        # one deliberate bug
 //! ```
 //!
 //! A passing run proves little if nothing happened in it. The tests guard against that in two ways.

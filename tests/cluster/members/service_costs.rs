@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_services_cost -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release-lto/solder cargo test --test integration what_services_cost -- --ignored --nocapture
 //! ```
 //!
 //! Only one server runs. The other boards exist only as keys `services/SERVICE/BOARD`, each of

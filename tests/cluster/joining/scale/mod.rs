@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! cargo build --release
-//! SOLDER_UNDER_TEST=target/release/solder cargo test --test integration what_a_cluster_costs -- --ignored --nocapture
+//! SOLDER_UNDER_TEST=target/release-lto/solder cargo test --test integration what_a_cluster_costs -- --ignored --nocapture
 //! ```
 //!
 //! All members are processes on this machine, connected over loopback. Their data is in `TMPDIR`.

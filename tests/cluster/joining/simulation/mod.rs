@@ -7,9 +7,9 @@
 //! seed determines the whole run.
 //!
 //! ```text
-//! cargo test --test integration joining::simulation                  the default seeds
-//! SEED=17 cargo test --test integration joining::simulation          one seed
-//! SEEDS=0..1500 cargo test --test integration joining::simulation    enough seeds to check the coverage
+//! cargo test --test integration joining::simulation                  # the default seeds
+//! SEED=17 cargo test --test integration joining::simulation          # one seed
+//! SEEDS=0..1500 cargo test --test integration joining::simulation    # enough seeds to check the coverage
 //! ```
 
 mod board;
