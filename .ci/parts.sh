@@ -254,7 +254,8 @@ part_arm_core() {
 # Tests in which servers and clients race are left out, because emulation changes the race.
 part_arm_servers() {
     # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
-    step arm_test --lib -- --include-ignored --test-threads=1
+    # The emulator lacks IP_MULTICAST_IF, so the test that sends a multicast query runs only natively.
+    step arm_test --lib -- --include-ignored --test-threads=1 --skip a_multicast_query_finds_a_published_member
     step arm_test --test config -- --include-ignored
     step arm_test --test integration -- --include-ignored \
         config:: check_config_files:: daemon:: joining::simulation:: project::fuzz:: storage::wal_files::
