@@ -54,7 +54,7 @@ pub(super) async fn read_parts(
     Ok(status)
 }
 
-/// Stands in for the result of [`read_parts`].
+/// Replaces the result of [`read_parts`].
 pub(super) fn missing_parts(api: &Api, error: &Error) -> ClusterStatus {
     let conditions = vec![incomplete(api, "devices and services", error)];
     ClusterStatus { conditions, ..ClusterStatus::default() }

@@ -1,6 +1,6 @@
 //! The queue of events from peers to the engine, the member's event loop.
 //!
-//! Each [session](super::session) pushes what it receives, and the engine takes all events at once.
+//! Each [session](super::session) pushes its events, and the engine takes them in batches.
 //! If the engine falls behind, the sessions stop reading, so that TCP slows the senders down.
 
 use std::cell::{Cell, RefCell};
