@@ -76,6 +76,7 @@ codes! {
         CLUSTER_REPLACED = "cluster-replaced",
         CLUSTER_SPLIT = "cluster-split",
         DISK_FULL = "disk-full",
+        MAP_FULL = "map-full",
         BOARD_STALLED = "board-stalled",
         ALARM_NOSPACE = "alarm-nospace",
         ALARM_CORRUPT = "alarm-corrupt",
@@ -95,6 +96,9 @@ codes! {
         BOARD_UNRESPONSIVE = "board-unresponsive",
         OLD_BOARD_ONLINE = "old-board-online",
         FORCE_NEW_CLUSTER_SET = "force-new-cluster-set",
+        DISK_NEARLY_FULL = "disk-nearly-full",
+        QUOTA_NEARLY_FULL = "quota-nearly-full",
+        QUOTA_EXCEEDED = "quota-exceeded",
         DISK_SLOW = "disk-slow",
         CARD_WEAR = "card-wear",
         STORAGE_UNSAFE = "storage-unsafe",
@@ -190,7 +194,17 @@ impl Condition {
 
     /// Tells whether the board misses changes although it is online.
     pub fn makes_stale(&self) -> bool {
-        self.is_any_of(&[DISK_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK])
+        // A full disk is only a warning while the board can use the space that it has reserved.
+        if self.is(DISK_FULL) {
+            return self.severity != "warning";
+        }
+        self.is_any_of(&[MAP_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK])
+    }
+
+    /// Lowers the severity of an error that has no effect yet.
+    #[doc(hidden)]
+    pub fn into_warning(self) -> Condition {
+        Condition { severity: "warning".to_owned(), ..self }
     }
 
     /// Makes a board the subject of the condition.

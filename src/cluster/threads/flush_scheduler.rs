@@ -42,8 +42,8 @@ pub(crate) const BULK_WRITE_BYTES: usize = 32 << 10;
 /// How a flush has ended, unless the store has failed.
 pub(super) enum FlushOutcome {
     Written,
-    /// The scheduler retries the flush.
-    DiskFull,
+    /// The disk or the database's map is full. The scheduler retries the flush.
+    NoSpace,
 }
 
 /// Decides when to flush.
@@ -64,6 +64,8 @@ pub(super) struct FlushScheduler {
     back_off: Duration,
     /// Whether to keep flushing until no changes are pending.
     flush_all: bool,
+    /// A flush is due until the database has this entry.
+    flush_through: Index,
     /// Whether a bulk write was applied since the last flush ended.
     has_bulk_write: bool,
     /// How long the last flush has taken.
@@ -88,6 +90,7 @@ impl FlushScheduler {
             paused_until: None,
             back_off: BACK_OFF_MIN,
             flush_all: false,
+            flush_through: Index(0),
             has_bulk_write: false,
             last_duration: Duration::ZERO,
             is_urgent: Arc::default(),
@@ -126,7 +129,8 @@ impl FlushScheduler {
 
     fn is_due(&self, store: &Store, now: Instant) -> bool {
         let interval_elapsed = self.pending_since.is_some_and(|since| now >= since + self.interval);
-        store.flush_due() || interval_elapsed || (self.flush_all && has_pending(store))
+        let is_requested = self.flush_all || store.flushed().index < self.flush_through;
+        store.flush_due() || interval_elapsed || (is_requested && has_pending(store))
     }
 
     /// The earliest time at which a flush may start. `None` means immediately.
@@ -178,7 +182,7 @@ impl FlushScheduler {
                     );
                 }
                 self.schedule_retry(now);
-                Ok(FlushOutcome::DiskFull)
+                Ok(FlushOutcome::NoSpace)
             }
             Err(error) => Err(error),
         }
@@ -223,6 +227,17 @@ impl FlushScheduler {
     /// Makes all pending changes due immediately.
     pub(super) fn flush_all(&mut self) {
         self.flush_all = true;
+        self.clear_delays();
+    }
+
+    /// Makes the changes up to `index` due. Unlike `flush_all`, this ends under a steady load.
+    pub(super) fn flush_through(&mut self, index: Index) {
+        self.flush_through = index;
+    }
+
+    /// Forgets a failed flush, whose changes a copy of another member's store replaces.
+    pub(super) fn cancel_retry(&mut self) {
+        self.back_off = BACK_OFF_MIN;
         self.clear_delays();
     }
 

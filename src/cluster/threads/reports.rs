@@ -15,7 +15,7 @@ use solder_base::types::{
 use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::raft::WriteTicket;
 use solder_raft_store::replica::TransferDone;
-use solder_raft_store::store::{Lease, StoreError, Usage};
+use solder_raft_store::store::{Lease, Store, StoreError, Usage};
 use solder_raft_store::wal::WalError;
 
 use super::oneshot::Deliver;
@@ -34,13 +34,13 @@ pub(crate) enum ThreadReport {
     WalSpace(bool),
     /// Whether the store can apply more entries. False while pending changes are at their limit.
     StoreSpace(bool),
-    /// Whether the database has enough free disk space for the maximum amount of pending changes.
-    DatabaseSpace(bool),
+    /// Whether the database has space for the maximum amount of pending changes.
+    DatabaseSpace(DatabaseSpace),
     Applied(Box<AppliedReport>),
     /// The store has finished a step of sending or receiving a copy of its contents.
     Transfer(TransferDone),
-    /// There is not enough space for the store that the leader is sending. Holds the error. The
-    /// transfer is retried.
+    /// There is not enough disk space for the store that the leader is sending. Holds the error.
+    /// The transfer is retried.
     TransferDiskFull(String),
     /// A slice of history, for watchers that are behind.
     Scanned(ScanResult),
@@ -50,12 +50,38 @@ pub(crate) enum ThreadReport {
     /// there was one.
     Flushed {
         index: Index,
-        usage: Usage,
-        /// The size of the changes that are still pending.
-        pending_bytes: u64,
+        size: StoreSize,
         took: Option<Duration>,
     },
     Failed(ThreadError),
+}
+
+/// Whether the database can grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DatabaseSpace {
+    Available,
+    DiskFull,
+    /// The database has reached the size of its memory map. Free disk space does not help.
+    MapFull,
+}
+
+/// The size of the store at one instant.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StoreSize {
+    pub(crate) database: Usage,
+    pub(crate) pending_bytes: u64,
+    /// The size includes compacted history that is yet to be removed.
+    pub(crate) has_garbage: bool,
+}
+
+impl StoreSize {
+    pub(crate) fn of(store: &Store) -> StoreSize {
+        StoreSize {
+            database: store.usage(),
+            pending_bytes: store.pending_bytes(),
+            has_garbage: !store.is_gc_done(store.compacted()),
+        }
+    }
 }
 
 /// A failure of a worker thread. It stops the member.
@@ -88,7 +114,9 @@ pub(crate) struct AppliedReport {
     pub(crate) pin: Option<HistoryPin>,
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
-    pub(crate) pending_bytes: u64,
+    pub(crate) size: StoreSize,
+    /// One of these entries has put a key or granted a lease, which the quota limits.
+    pub(crate) has_added_data: bool,
     /// When the first of these entries was handed to the store.
     pub(crate) queued_at: Instant,
     /// How long applying took, and for how many entries.

@@ -1,152 +1,142 @@
-//! The store's size quota. It is checked only before a proposal, because every board must apply all
-//! committed entries.
+//! Compares the size of the store with a quota.
+//!
+//! Every board must apply all committed entries, so a quota can only stop later writes. Every board
+//! also stores the same data, so this store's size stands for that of the other members.
+//! `state::quotas` decides whose quota applies.
 
+mod limits;
 mod reserve;
 
+pub(super) use self::limits::PeerLimits;
+pub(crate) use self::limits::StoreLimits;
 pub(super) use self::reserve::Reserve;
+use crate::threads::reports::StoreSize;
 
-/// The quota usage, in percent, above which Solder logs a warning.
+/// The quota usage, in percent, above which Solder warns.
 const WARN_PERCENT: u64 = 80;
 
 /// The percentage of the quota that clients with a restricted access token may fill. The rest is
 /// reserved for other clients and for device commands.
 const RESTRICTED_PERCENT: u64 = 90;
 
-pub(crate) struct Quota {
-    quota_bytes: u64,
-    /// The pages of the database that are in use, as of the last flush.
-    used_bytes: u64,
-    /// The changes that are applied in memory, but not flushed to the database yet.
-    pending_bytes: u64,
-    /// The database has enough free disk space for the maximum amount of pending changes.
-    has_disk_space: bool,
-    warned: bool,
-    /// Counts the device writes that are allowed beyond the quota.
-    pub(crate) reserve: Reserve,
+/// The part of the store that counts against a quota.
+#[derive(Default)]
+pub(crate) struct QuotaUsage {
+    size: StoreSize,
+    /// While compacted history awaits its removal: the total size when that wait began.
+    bytes_at_compaction: Option<u64>,
 }
 
-impl Quota {
-    pub(super) fn new(quota_bytes: u64, used_bytes: u64, pending_bytes: u64) -> Quota {
-        Quota {
-            quota_bytes,
-            used_bytes,
-            pending_bytes,
-            has_disk_space: true,
-            warned: false,
-            reserve: Reserve::default(),
+impl QuotaUsage {
+    pub(super) fn new(size: StoreSize) -> QuotaUsage {
+        let mut usage = QuotaUsage::default();
+        usage.update(size);
+        usage
+    }
+
+    pub(super) fn update(&mut self, size: StoreSize) {
+        self.size = size;
+
+        if !size.has_garbage {
+            self.bytes_at_compaction = None;
+        } else if self.bytes_at_compaction.is_none() {
+            self.bytes_at_compaction = Some(self.total_bytes());
         }
     }
 
-    /// Records a flush. Both values must change together, or the flushed bytes would be counted
-    /// twice.
-    pub(crate) fn on_flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
-        self.used_bytes = used_bytes;
-        self.pending_bytes = pending_bytes;
-
-        // Warn once each time the limit is crossed.
-        let needs_warning = self.used_bytes > self.warn_bytes();
-        if needs_warning && !self.warned {
-            log::warn!(
-                "the store uses {} of {} bytes of its quota. To free space, delete keys, and run \
-                 `solder compaction` and `solder defrag`. To raise the quota, set \
-                 --quota-backend-bytes",
-                self.used_bytes,
-                self.quota_bytes
-            );
-        }
-        self.warned = needs_warning;
+    /// The pages of the database that are in use, plus the changes that are not flushed yet.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.size.database.used_bytes.saturating_add(self.size.pending_bytes)
     }
 
-    pub(crate) fn on_applied(&mut self, pending_bytes: u64) {
-        self.pending_bytes = pending_bytes;
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.size.pending_bytes
     }
 
-    pub(crate) fn pending_bytes(&self) -> u64 {
-        self.pending_bytes
+    pub(super) fn has_garbage(&self) -> bool {
+        self.size.has_garbage
     }
 
-    pub(crate) fn has_disk_space(&self) -> bool {
-        self.has_disk_space
+    /// Returns whether a write of `more_bytes` is allowed.
+    ///
+    /// Each member removes compacted history at its own pace, and only then knows its true size. A
+    /// slow member must not raise the alarm again in the meantime. So the store may grow by half of
+    /// the quota during the removal. The map has space for that, as it is at least twice the quota.
+    pub(super) fn allows(&self, more_bytes: u64, quota_bytes: u64) -> bool {
+        let limit_bytes = match self.bytes_at_compaction {
+            Some(bytes) => quota_bytes.max(bytes.saturating_add(quota_bytes / 2)),
+            None => quota_bytes,
+        };
+        self.total_bytes().saturating_add(more_bytes) <= limit_bytes
     }
 
-    /// Returns true if the value changed.
-    pub(crate) fn set_disk_space(&mut self, has_disk_space: bool) -> bool {
-        let has_changed = self.has_disk_space != has_disk_space;
-        self.has_disk_space = has_disk_space;
-        has_changed
-    }
-
-    /// Returns whether the quota allows this many more bytes.
-    pub(crate) fn allows(&self, more_bytes: u64) -> bool {
-        self.total_bytes().saturating_add(more_bytes) <= self.quota_bytes
+    pub(super) fn exceeds(&self, limit_bytes: u64) -> bool {
+        self.total_bytes() > limit_bytes
     }
 
     /// Returns whether more than `WARN_PERCENT` of the quota is used.
-    pub(super) fn is_nearly_full(&self) -> bool {
-        self.total_bytes() > self.warn_bytes()
+    pub(super) fn nearly_fills(&self, quota_bytes: u64) -> bool {
+        self.exceeds(quota_bytes / 100 * WARN_PERCENT)
     }
 
     /// Returns whether restricted clients may still write. See `RESTRICTED_PERCENT`.
-    pub(crate) fn allows_restricted_writes(&self) -> bool {
-        self.total_bytes() < self.quota_bytes / 100 * RESTRICTED_PERCENT
-    }
-
-    fn total_bytes(&self) -> u64 {
-        self.used_bytes.saturating_add(self.pending_bytes)
-    }
-
-    fn warn_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * WARN_PERCENT
+    pub(super) fn allows_restricted_writes(&self, quota_bytes: u64) -> bool {
+        self.total_bytes() < quota_bytes / 100 * RESTRICTED_PERCENT
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use solder_raft_store::store::Usage;
+
     use super::*;
+
+    const QUOTA: u64 = 1000;
+
+    fn size(used_bytes: u64, pending_bytes: u64) -> StoreSize {
+        let database = Usage { used_bytes, ..Usage::default() };
+        StoreSize { database, pending_bytes, has_garbage: false }
+    }
 
     #[test]
     fn counts_used_pending_and_requested_bytes() {
-        let mut quota = Quota::new(1000, 600, 300);
-        assert!(quota.allows(100));
-        assert!(!quota.allows(101));
+        let mut usage = QuotaUsage::new(size(600, 300));
+        assert!(usage.allows(100, QUOTA));
+        assert!(!usage.allows(101, QUOTA));
 
-        quota.on_applied(0);
-        assert!(quota.allows(400));
-
-        quota.on_flushed(1000, 0);
-        assert!(quota.allows(0));
-
-        quota.on_flushed(1001, 0);
-        assert!(!quota.allows(0));
+        usage.update(size(1001, 0));
+        assert!(!usage.allows(0, QUOTA));
     }
 
     #[test]
     fn an_unlimited_quota_does_not_overflow() {
-        assert!(Quota::new(u64::MAX, 1, 1).allows(u64::MAX));
-        assert!(!Quota::new(u64::MAX, 1 << 40, 0).is_nearly_full());
+        let usage = QuotaUsage::new(size(1 << 40, 1));
+        assert!(usage.allows(u64::MAX, u64::MAX));
+        assert!(!usage.nearly_fills(u64::MAX));
     }
 
     #[test]
     fn rejects_restricted_writes_before_the_quota_is_reached() {
-        let mut quota = Quota::new(1000, 500, 300);
-        assert!(!quota.is_nearly_full());
+        let mut usage = QuotaUsage::new(size(500, 300));
+        assert!(!usage.nearly_fills(QUOTA));
 
-        quota.on_applied(301);
-        assert!(quota.is_nearly_full());
-        assert!(quota.allows_restricted_writes());
+        usage.update(size(500, 301));
+        assert!(usage.nearly_fills(QUOTA));
+        assert!(usage.allows_restricted_writes(QUOTA));
 
-        quota.on_applied(400);
-        assert!(!quota.allows_restricted_writes());
-        assert!(quota.allows(100));
+        usage.update(size(500, 400));
+        assert!(!usage.allows_restricted_writes(QUOTA));
+        assert!(usage.allows(100, QUOTA));
     }
 
     #[test]
-    fn reports_each_change_of_disk_space_once() {
-        let mut quota = Quota::new(1000, 0, 0);
+    fn allows_bounded_growth_until_compacted_history_is_removed() {
+        let mut usage = QuotaUsage::new(StoreSize { has_garbage: true, ..size(1100, 0) });
+        usage.update(StoreSize { has_garbage: true, ..size(1100, 400) });
+        assert!(usage.allows(100, QUOTA));
+        assert!(!usage.allows(101, QUOTA));
 
-        assert!(!quota.set_disk_space(true));
-        assert!(quota.set_disk_space(false));
-        assert!(!quota.set_disk_space(false));
-        assert!(quota.set_disk_space(true));
+        usage.update(size(1001, 0));
+        assert!(!usage.allows(0, QUOTA));
     }
 }

@@ -1,5 +1,6 @@
 //! Explains the NOSPACE and CORRUPT alarms to operators. A `Condition` is a problem with its fix.
 
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
@@ -27,7 +28,28 @@ impl EngineState {
         }
     }
 
+    fn quota_alarm_condition(&self, member: NodeId, quota_bytes: u64) -> Condition {
+        let alarm = self.describe_alarm(member, AlarmKind::NoSpace);
+        let quota = format_size(quota_bytes, SizeStyle::Plain);
+        let details =
+            format!("{alarm}. The store has reached its quota of {quota}. All members reject puts");
+        let fix = format!(
+            "delete keys and run `solder compaction REVISION`, or restart {} with a larger \
+             --quota-backend-bytes. Then run `solder alarm disarm`",
+            self.display_name(member)
+        );
+
+        self.attribute_to(member, ALARM_NOSPACE.with(details, fix))
+    }
+
+    /// An alarm does not record its cause. Unless that is clearly the quota, this covers both.
     fn no_space_condition(&self, member: NodeId) -> Condition {
+        if let Some(limits) = self.limits_of(member)
+            && self.is_alarm_for_quota(member)
+        {
+            return self.quota_alarm_condition(member, limits.quota_bytes);
+        }
+
         let alarm = self.describe_alarm(member, AlarmKind::NoSpace);
         let is_blocked = self.replica.node().is_blocked_by_full_disk();
         let rejected = if is_blocked { "all writes" } else { "puts" };

@@ -9,7 +9,8 @@
 //!
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
-//! store reaches its quota, and CORRUPT when the members' checksums differ.
+//! store reaches a voter's quota (see `quotas`), and then stays until an operator clears it. CORRUPT
+//! is raised when the members' checksums differ.
 
 use std::mem;
 
@@ -18,7 +19,7 @@ use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, 
 use super::EngineState;
 use crate::engine::checksums::Checksums;
 use crate::engine::quota::Reserve;
-use crate::threads::reports::AppliedReport;
+use crate::threads::reports::{AppliedReport, DatabaseSpace};
 
 /// Takes the place of a member in a CORRUPT alarm if no majority agrees on the data.
 pub(super) const WHOLE_CLUSTER: NodeId = NodeId(0);
@@ -31,6 +32,8 @@ pub(crate) struct AlarmState {
     pub(super) is_proposed: bool,
     /// This member's alarm was caused by a full disk, not by its quota.
     pub(super) is_for_full_disk: bool,
+    /// The voter for whose quota this member has raised the current alarm.
+    raised_for_quota_of: Option<NodeId>,
     pub(super) checksums: Checksums,
     /// This member's data differs from the majority's, so it refuses all requests.
     pub(crate) is_corrupt: bool,
@@ -62,13 +65,16 @@ impl EngineState {
         let change = |action, member, kind| AlarmRequest { action, member, kind };
 
         // Clear this member's alarm if a full disk caused it, and the disk has space again.
-        let has_recovered = self.alarms.is_for_full_disk && self.storage.quota.has_disk_space();
+        let has_recovered = self.alarms.is_for_full_disk
+            && self.storage.space == DatabaseSpace::Available
+            && !self.replica.node().is_catching_up()
+            && !self.is_alarm_for_quota(self.id());
         if has_recovered && self.has_no_space_alarm(self.id()) {
             return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
         }
 
         for id in self.replica.node().needed_despite_full() {
-            if !self.has_no_space_alarm(id) {
+            if self.is_voter(id) && !self.has_no_space_alarm(id) {
                 return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
             }
         }
@@ -83,30 +89,35 @@ impl EngineState {
         None
     }
 
-    /// Any alarm of a removed member is obsolete, and so is the NOSPACE alarm of a paused member.
+    /// Any alarm of a removed member is obsolete, and so is the alarm for the full disk of a paused
+    /// member.
     fn is_alarm_obsolete(&self, id: NodeId, kind: AlarmKind) -> bool {
         // Until the removal is applied, its entry may still be replaced.
         let is_removed =
             self.membership().removed.contains(&id) && self.member_table.row(id).is_none();
-        is_removed || (kind == AlarmKind::NoSpace && self.replica.node().is_peer_paused(id))
+
+        let awaits_limits = self.storage.quota.peers.awaited().contains(&id) && self.is_online(id);
+        let may_be_for_quota = awaits_limits || self.is_alarm_for_quota(id);
+        let is_for_disk = kind == AlarmKind::NoSpace && !may_be_for_quota;
+        is_removed || (is_for_disk && self.replica.node().is_peer_paused(id))
     }
 
-    /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
-    pub(crate) fn raise_quota_alarm(&mut self) {
-        if self.alarms.is_proposed || self.has_no_space_alarm(self.id()) {
-            return;
+    /// Returns whether the member's NOSPACE alarm is known to be due to its quota.
+    pub(super) fn is_alarm_for_quota(&self, id: NodeId) -> bool {
+        let is_exceeded = self.alarms.raised_for_quota_of == Some(id) || self.exceeds_quota_of(id);
+        is_exceeded && self.is_voter(id)
+    }
+
+    /// Returns the command that raises the alarm for the member's quota, and records that cause.
+    /// Returns `None` for a learner, or if puts are rejected already.
+    pub(crate) fn begin_quota_alarm(&mut self, member: NodeId) -> Option<Command> {
+        if !self.is_voter(member) || self.has_alarm(AlarmKind::NoSpace) {
+            return None;
         }
 
-        log::error!(
-            "the store has reached its quota of {} bytes, so puts are rejected (NOSPACE). Run \
-             `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`, or raise \
-             --quota-backend-bytes",
-            self.metrics.quota_bytes
-        );
-
-        self.alarms.is_proposed = true;
-        self.alarms.is_for_full_disk = false;
-        self.raise_alarm(self.id(), AlarmKind::NoSpace);
+        self.alarms.raised_for_quota_of = Some(member);
+        let kind = AlarmKind::NoSpace;
+        Some(Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }))
     }
 
     pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
@@ -118,8 +129,25 @@ impl EngineState {
     /// is not stored. If the store is well below its quota, the cause was a full disk, and this
     /// member clears the alarm once it has free space.
     pub(crate) fn adopt_alarm(&mut self) {
-        if self.has_no_space_alarm(self.id()) && !self.storage.quota.is_nearly_full() {
+        if self.has_no_space_alarm(self.id()) && !self.is_near_own_quota() {
             self.alarms.is_for_full_disk = true;
+        }
+    }
+
+    fn is_near_own_quota(&self) -> bool {
+        self.storage.quota.usage.nearly_fills(self.own_quota().bytes)
+    }
+
+    /// Forgets the causes of earlier alarms, which must not be taken for those of a later alarm.
+    fn forget_old_causes(&mut self, before: &[(NodeId, AlarmKind)]) {
+        if !self.has_alarm(AlarmKind::NoSpace) {
+            self.alarms.raised_for_quota_of = None;
+        }
+
+        let had_alarm = before.contains(&(self.id(), AlarmKind::NoSpace));
+        if !had_alarm && self.storage.space == DatabaseSpace::Available && self.is_near_own_quota()
+        {
+            self.alarms.is_for_full_disk = false;
         }
     }
 
@@ -129,11 +157,12 @@ impl EngineState {
 
         let before = mem::replace(&mut self.alarms.active, alarms);
         self.apply_corrupt_alarm(&before);
+        self.forget_old_causes(&before);
         self.log_alarm_changes(&before);
 
         // The reserve is an allowance for device commands beyond the quota. Refill it once the
         // store accepts ordinary writes again.
-        if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
+        if self.alarms.active.is_empty() && self.quota_exceeded_by(0).is_none() {
             self.storage.quota.reserve = Reserve::default();
         }
 

@@ -8,7 +8,7 @@
 //!
 //! - `WalSpace`: disk space for the WAL. A flush may free some.
 //! - `StoreSpace`: memory for pending changes. Writes are deferred until a flush ends.
-//! - `DatabaseSpace`: disk space for the database. Puts are rejected.
+//! - `DatabaseSpace`: space for the database, on the disk and in its map. Puts are rejected.
 //!
 //! `step` passes an event to the *replica*, the Raft state machine.
 
@@ -18,14 +18,15 @@ use std::time::{Duration, Instant};
 use solder_base::types::{AuthState, Bytes, Index, NodeId, ROOT};
 use solder_raft_store::raft::{Node, WriteTicket};
 use solder_raft_store::replica::{DigestScope, Event};
-use solder_raft_store::store::{Store, Usage};
+use solder_raft_store::store::Store;
 
 use super::progress::Transfers;
+use super::quotas::QuotaState;
 use super::{EngineState, Stage};
-use crate::engine::quota::Quota;
+use crate::engine::quota::QuotaUsage;
 use crate::engine::revision_times::RevisionTimes;
 use crate::engine::{EngineEvent, FatalError, role_times};
-use crate::threads::reports::{AppliedReport, Compaction, ThreadReport};
+use crate::threads::reports::{AppliedReport, Compaction, DatabaseSpace, StoreSize, ThreadReport};
 use crate::threads::store_thread::StoreJob;
 use crate::threads::token_feed::TokenRow;
 use crate::threads::wal_thread::WalJob;
@@ -36,7 +37,8 @@ const FLUSH_GRACE: Duration = Duration::from_secs(2);
 /// The engine's view of the WAL and the store, which other threads own.
 pub(crate) struct StorageState {
     pub(crate) progress: LogProgress,
-    pub(crate) quota: Quota,
+    pub(crate) quota: QuotaState,
+    pub(crate) space: DatabaseSpace,
     /// How many entries other than bulk writes this process has appended to the log.
     pub(crate) small_entries: u64,
     /// The store can accept more pending changes.
@@ -71,7 +73,7 @@ pub(crate) struct LogProgress {
 }
 
 impl StorageState {
-    pub(super) fn new(node: &Node, store: &Store, quota_bytes: u64, now: Instant) -> StorageState {
+    pub(super) fn new(node: &Node, store: &Store, now: Instant) -> StorageState {
         StorageState {
             progress: LogProgress {
                 replay_until: node.last().index.next(),
@@ -81,7 +83,8 @@ impl StorageState {
                 durable_sent: Index(0),
                 apply_sent: Index(0),
             },
-            quota: Quota::new(quota_bytes, store.usage().used_bytes, store.pending_bytes()),
+            quota: QuotaState::new(StoreSize::of(store)),
+            space: DatabaseSpace::Available,
             small_entries: 0,
             store_has_space: true,
             wal_has_space: true,
@@ -100,7 +103,7 @@ impl EngineState {
             ThreadReport::Persisted { ticket, took } => self.on_persisted(ticket, took),
             ThreadReport::WalSpace(has_space) => self.set_wal_space(has_space),
             ThreadReport::StoreSpace(has_space) => self.set_store_space(has_space),
-            ThreadReport::DatabaseSpace(has_space) => self.set_database_space(has_space),
+            ThreadReport::DatabaseSpace(space) => self.set_database_space(space),
             ThreadReport::Applied(report) => self.on_applied(*report)?,
             ThreadReport::Scanned(scanned) => self.watches.on_scanned(scanned, self.leases.now()),
             ThreadReport::Transfer(done) => {
@@ -113,9 +116,7 @@ impl EngineState {
                     result.deliver();
                 }
             }
-            ThreadReport::Flushed { index, usage, pending_bytes, took } => {
-                self.on_flushed(index, usage, pending_bytes, took);
-            }
+            ThreadReport::Flushed { index, size, took } => self.on_flushed(index, size, took),
             ThreadReport::Failed(error) => {
                 return Err(FatalError { message: error.to_string(), is_permanent: false });
             }
@@ -133,23 +134,21 @@ impl EngineState {
         self.step(Event::Persisted(ticket));
     }
 
-    fn on_flushed(
-        &mut self,
-        index: Index,
-        usage: Usage,
-        pending_bytes: u64,
-        took: Option<Duration>,
-    ) {
+    fn on_flushed(&mut self, index: Index, size: StoreSize, took: Option<Duration>) {
         if let Some(took) = took {
             self.metrics.flushes.observe(took);
         }
-        self.metrics.db_file_bytes = usage.file_bytes;
-        self.metrics.db_used_bytes = usage.used_bytes;
+        self.record_size(size);
 
         self.storage.progress.flushed = index;
-        self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
         // The WAL may now reuse the segments that hold only flushed entries.
         self.outbox.to_wal.push(WalJob::Release(index));
+    }
+
+    fn record_size(&mut self, size: StoreSize) {
+        self.metrics.db_file_bytes = size.database.file_bytes;
+        self.metrics.db_used_bytes = size.database.used_bytes;
+        self.storage.quota.usage.update(size);
     }
 
     /// The WAL reports low space before it has used up its segments. It can reuse a segment once
@@ -177,12 +176,16 @@ impl EngineState {
         }
     }
 
-    fn set_database_space(&mut self, has_space: bool) {
-        let has_changed = self.storage.quota.set_disk_space(has_space);
-        if !has_changed {
+    fn set_database_space(&mut self, space: DatabaseSpace) {
+        if self.storage.space == space {
             return;
         }
+        self.storage.space = space;
+        if let Some(condition) = self.full_map_condition(self.id()) {
+            log::error!("{condition}");
+        }
 
+        let has_space = space == DatabaseSpace::Available;
         if !has_space {
             self.alarms.is_for_full_disk = true;
         }
@@ -205,10 +208,15 @@ impl EngineState {
     /// Updates the engine's copies of the store's state from a batch of applied entries.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
         self.record_apply_metrics(&report);
-        self.storage.quota.on_applied(report.pending_bytes);
+        self.record_size(report.size);
+        if report.alarms.is_some() {
+            // The growth before an alarm or a copy of the store must not count against later writes.
+            self.storage.quota.usage = QuotaUsage::new(report.size);
+        }
 
         let alarms_affected = report.alarms.is_some() || report.members.is_some();
         self.apply_alarms(&mut report);
+        self.check_applied_writes(&report);
         if let Some(members) = report.members {
             self.update_member_table(&members)?;
         }
@@ -260,6 +268,7 @@ impl EngineState {
     fn update_member_table(&mut self, rows: &[(NodeId, Bytes)]) -> Result<(), FatalError> {
         let users_before = self.member_table.users.clone();
         self.member_table.update(rows);
+        self.storage.quota.peers.forget(&self.replica.node().membership().removed);
 
         log_root_password_change(&users_before, &self.member_table.users);
         self.member_table_changed()
