@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
 
@@ -26,11 +27,43 @@ const SLOW_SCORE_MAX: u32 = 2 * SLOW_SCORE;
 /// An idle board does not sync, so its last measurement expires.
 const SLOW_DISK_TTL: Duration = Duration::from_secs(600);
 
+/// A disk with less free space is full: it has no space for another WAL segment.
+const FULL_BELOW_BYTES: u64 = 4 << 20;
+
+/// A disk is nearly full if less than a tenth of it is free, and less than this. A large disk can
+/// run for years on its last tenth.
+const NEARLY_FULL_BELOW_BYTES: u64 = 256 << 20;
+
 /// The file system that holds this member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskUsage {
     pub free_bytes: u64,
     pub size_bytes: u64,
+}
+
+impl DiskUsage {
+    /// Warns about low free space. Writes fail only once the member has also used up the space that
+    /// it has reserved, which takes an idle board forever.
+    fn condition(self) -> Option<Condition> {
+        // A file system without a limit reports a size of 0, and so is never full.
+        if self.free_bytes >= NEARLY_FULL_BELOW_BYTES.min(self.size_bytes / 10) {
+            return None;
+        }
+
+        let free = format_size(self.free_bytes, SizeStyle::Plain);
+        let size = format_size(self.size_bytes, SizeStyle::Plain);
+        let fix = "free some space on that board";
+        if self.free_bytes >= FULL_BELOW_BYTES {
+            let details = format!("the disk is nearly full ({free} of {size} free)");
+            return Some(conditions::DISK_NEARLY_FULL.with(details, fix));
+        }
+
+        let details = format!(
+            "the disk is full ({free} of {size} free). The board rejects puts once it has used up \
+             the space that it has reserved"
+        );
+        Some(conditions::DISK_FULL.with(details, fix).into_warning())
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -46,6 +79,8 @@ pub(super) struct DiskMonitor {
     last_slow_sync: Option<SlowSync>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
     paused_members: BTreeSet<NodeId>,
+    /// The current warning about a quota has been logged.
+    is_quota_logged: bool,
 }
 
 impl DiskMonitor {
@@ -67,6 +102,17 @@ impl DiskMonitor {
         let details = format!("the disk is slow (a sync takes {} ms)", sync.duration.as_millis());
         let fix = "stop other programs that write to the disk, or replace the SD card";
         Some(conditions::DISK_SLOW.with(details, fix))
+    }
+
+    /// Logs a warning each time that the data gets close to a quota.
+    pub(super) fn log_quota(&mut self, engine: &Engine) {
+        let condition = engine.quota_condition();
+        if let Some(condition) = &condition
+            && !self.is_quota_logged
+        {
+            log::warn!("{condition}");
+        }
+        self.is_quota_logged = condition.is_some();
     }
 
     /// Logs when the leader stops or resumes sending entries to a member with a full disk.
@@ -95,6 +141,10 @@ impl DiskMonitor {
 }
 
 fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
+    if let Some(condition) = engine.full_map_condition(id) {
+        return condition;
+    }
+
     let member = engine.describe_member(id);
     let details =
         format!("the disk of {member} is full, so the cluster continues without that member");
@@ -102,11 +152,14 @@ fn paused_condition(engine: &Engine, id: NodeId) -> Condition {
     conditions::DISK_FULL.with(details, fix).about_board(id, engine.display_name(id))
 }
 
-/// Returns a condition if this board's disk is full. The board may then never receive the
+/// Returns a condition if this board's disk or map is full. The board may then never receive the
 /// entries that a request waits for.
 pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
     if engine.has_disk_space() {
         return None;
+    }
+    if let Some(condition) = engine.full_map_condition(engine.id()) {
+        return Some(condition);
     }
 
     let name = engine.name();
@@ -117,7 +170,29 @@ pub(super) fn full_condition(engine: &Engine) -> Option<Condition> {
     Some(conditions::DISK_FULL.with(details, fix))
 }
 
+/// Removes the leader's `disk-full` error about each member that reports a full map. The leader may
+/// know only that the member has no space.
+pub(super) fn remove_mistaken_full_disks(all: &mut Vec<Condition>) {
+    let full_maps = all.iter().filter(|condition| condition.is(conditions::MAP_FULL));
+    let members: BTreeSet<String> = full_maps.map(|condition| condition.member.clone()).collect();
+
+    all.retain(|condition| {
+        let is_disk_error = condition.is(conditions::DISK_FULL) && condition.makes_stale();
+        !(is_disk_error && members.contains(&condition.member))
+    });
+}
+
 impl Health {
+    /// Warns about this board's free space, unless `found` already says that its disk is full.
+    pub(super) fn free_space_condition(&self, found: &[Condition]) -> Option<Condition> {
+        let id = self.engine.id();
+        let warning = self.disk_usage()?.condition()?.about_board(id, self.engine.display_name(id));
+
+        let is_known =
+            |other: &Condition| other.is(conditions::DISK_FULL) && other.member == warning.member;
+        if found.iter().any(is_known) { None } else { Some(warning) }
+    }
+
     /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
     pub fn disk_usage(&self) -> Option<DiskUsage> {
         let stats = rustix::fs::statvfs(&self.engine.options().data_dir).ok()?;

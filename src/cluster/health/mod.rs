@@ -107,6 +107,7 @@ impl Health {
     fn tick(&self, now: Instant) {
         self.rollback.borrow_mut().remind(&self.engine, now);
         self.disk.borrow_mut().log_paused_members(&self.engine);
+        self.disk.borrow_mut().log_quota(&self.engine);
         self.measure_stall(now);
         self.split.borrow_mut().forget_silent_boards(now);
         self.timeouts.borrow_mut().sample(&self.engine, now);
@@ -140,6 +141,7 @@ impl Health {
             all.push(condition);
         }
         all.extend(self.detected_conditions());
+        all.extend(self.free_space_condition(&all));
 
         all.into_iter().map(name_members).collect()
     }
@@ -153,6 +155,7 @@ impl Health {
             all.push(engine.alarm_condition(alarm));
         }
         all.extend(self.disk.borrow().paused_conditions(engine));
+        all.extend(engine.quota_condition());
         all.extend(self.own_conditions());
         all.extend(self.split.borrow().conditions(engine));
 
@@ -216,6 +219,7 @@ impl Health {
 
         let mut all = self.conditions();
         all.extend(others);
+        disk::remove_mistaken_full_disks(&mut all);
         all
     }
 
@@ -224,6 +228,7 @@ impl Health {
         let mut all = self.conditions();
         if include_followers {
             all.extend(self.collect_from_followers().await);
+            disk::remove_mistaken_full_disks(&mut all);
         }
 
         all.truncate(CONDITIONS_MAX);

@@ -185,8 +185,8 @@ fn deletes_and_compactions_work_on_a_full_disk() {
 #[test]
 #[ignore = "needs root"]
 fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
-    // Only the condition of a blocked transfer suggests this flag.
-    const SUGGESTED_FLAG: &str = "--db-map-bytes";
+    // Only the condition of a blocked transfer has this advice.
+    const ADVICE: &str = "use a larger disk";
     let disk = mount_disk(96 * MIB);
     let mut cluster = Cluster::with_voters(1);
     let value = "v".repeat(200_000);
@@ -199,7 +199,7 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
     let (learner, _) = cluster.spawn_learner_on_disk(disk.path());
     let is_blocked = || {
         let conditions = cluster.server(learner).conditions("disk-full");
-        json!(conditions).to_string().contains(SUGGESTED_FLAG)
+        json!(conditions).to_string().contains(ADVICE)
     };
     wait::until("the transfer is blocked", is_blocked);
     let log = cluster.log(learner);
@@ -208,7 +208,7 @@ fn learner_without_space_for_the_store_reports_it_and_resumes_later() {
 
     // The learner keeps retrying, but warns only once and does not affect the voter.
     thread::sleep(Duration::from_millis(2500));
-    assert_eq!(cluster.log(learner).matches(SUGGESTED_FLAG).count(), 1);
+    assert_eq!(cluster.log(learner).matches(ADVICE).count(), 1);
     assert!(is_blocked());
     put(&cluster, ONLY_VOTER).ok();
 
