@@ -9,7 +9,7 @@
 //!
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
-//! store reaches a voter's quota (see `quotas`), and then stays until an operator clears it. CORRUPT
+//! store reaches a voter's quota (see `quotas`), and stays until an operator clears it. CORRUPT
 //! is raised when the members' checksums differ.
 
 use std::mem;

@@ -210,7 +210,7 @@ impl EngineState {
         self.record_apply_metrics(&report);
         self.record_size(report.size);
         if report.alarms.is_some() {
-            // The growth before an alarm or a copy of the store must not count against later writes.
+            // Growth before an alarm or a copy of the store must not count against later writes.
             self.storage.quota.usage = QuotaUsage::new(report.size);
         }
 
