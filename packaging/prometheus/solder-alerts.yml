@@ -85,8 +85,8 @@ groups:
           summary: "{{ $labels.service }} on {{ $labels.board }} is down"
           description: Run `solder status` for the cause and the fix.
 
-      # A board reports disk-full only after it has used up the space that it had reserved, which
-      # can take days in a quiet cluster.
+      # Before version 0.4, a board reports disk-full only after it has used up the space that it
+      # had reserved, which can take days in a quiet cluster.
       - alert: SolderDiskFull
         expr: |
           count by (job, subject) (

@@ -239,13 +239,13 @@ expect_alerts "${expected[@]}"
 expect 1 value "count($send_failures)"
 passed "one alert each for a dead learner, a dead service, a failed sensor and a full disk"
 
-# So far, SolderDiskFull has fired because b2 has less than 4 MB free. A board reports disk-full itself only after it
+# So far, SolderDiskFull has fired because b2 has less than 4 MB free. The condition becomes an error only after b2
 # has used up the space that it had reserved. Both causes together must still fire only one alert.
 #
-# write_to_full_disk: uses up some of b2's reserved space, and prints 1 if the cluster reports disk-full.
+# write_to_full_disk: uses up some of b2's reserved space, and prints 1 if the cluster reports that error.
 write_to_full_disk() {
     head -c 1000000 /dev/zero | on b1 put large >/dev/null
-    value 'solder:condition{code="disk-full", subject="b2"}'
+    value 'solder:condition{code="disk-full", severity="error", subject="b2"}'
 }
 expect 1 write_to_full_disk
 expect_alerts "${expected[@]}"

@@ -118,6 +118,11 @@ impl Engine {
         let mut wal_jobs = self.with_state(EngineState::final_wal_jobs);
         self.workers.threads.wal.send_all(&mut wal_jobs);
 
+        // The flush may never fit, and a restart is one of the fixes.
+        if self.is_map_full() {
+            return;
+        }
+
         // Wait only for entries applied so far, so that later writes by other members cannot delay
         // shutdown.
         let applied = self.applied_index();

@@ -61,6 +61,7 @@ pub(crate) use self::messages::{Departure, EngineEvent};
 use self::messages::{EngineRequest, Proposer};
 pub use self::metrics::{DiskLatency, MemberMetrics};
 use self::peer_rpc::PeerRpcs;
+pub(crate) use self::quota::StoreLimits;
 use self::requests::bulk_writes::BulkWrites;
 pub(crate) use self::requests::internal_keys;
 pub use self::requests::range::RangeReader;

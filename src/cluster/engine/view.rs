@@ -19,6 +19,7 @@ use super::{Engine, MemberMetrics};
 use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::threads::liveness::Liveness;
+use crate::threads::reports::DatabaseSpace;
 
 /// This member's identity and settings.
 impl Engine {
@@ -204,13 +205,22 @@ impl Engine {
     }
 
     pub(crate) fn has_disk_space(&self) -> bool {
-        self.state().storage.quota.has_disk_space()
+        self.state().storage.space == DatabaseSpace::Available
+    }
+
+    pub(crate) fn is_map_full(&self) -> bool {
+        self.state().storage.space == DatabaseSpace::MapFull
+    }
+
+    /// The size of the store, as it counts against a quota.
+    pub(crate) fn store_bytes(&self) -> u64 {
+        self.state().storage.quota.usage.total_bytes()
     }
 
     /// Returns whether clients with a restricted access token may still write. They may fill only
     /// part of the quota.
     pub(crate) fn allows_restricted_writes(&self) -> bool {
-        self.state().storage.quota.allows_restricted_writes()
+        self.state().allows_restricted_writes()
     }
 
     /// Returns whether this member's data differs from the majority's.
@@ -257,6 +267,14 @@ impl Engine {
 
     pub(crate) fn alarm_condition(&self, alarm: (NodeId, AlarmKind)) -> Condition {
         self.state().alarm_condition(alarm)
+    }
+
+    pub(crate) fn quota_condition(&self) -> Option<Condition> {
+        self.state().quota_condition()
+    }
+
+    pub(crate) fn full_map_condition(&self, member: NodeId) -> Option<Condition> {
+        self.state().full_map_condition(member)
     }
 
     pub(crate) fn formation_condition(&self) -> Option<Condition> {

@@ -12,6 +12,7 @@ mod board_calls;
 mod client_urls;
 mod cluster;
 mod compactor;
+mod full_map;
 mod hidden_compares;
 mod hidden_keys;
 mod hidden_leases;
@@ -23,6 +24,7 @@ mod maintenance;
 mod own_lease;
 mod role_times;
 mod start;
+mod store_reports;
 
 use std::cell::Cell;
 use std::rc::Rc;

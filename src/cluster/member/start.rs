@@ -42,6 +42,7 @@ impl OpenedMember {
         member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
         client_urls::initialize(&member);
         member.serve_absences();
+        member.serve_store_reports();
 
         (member.clone(), Box::pin(member.run()))
     }
@@ -88,6 +89,9 @@ impl Member {
         self.engine
             .serve_peer_requests(|from, request| self.handle_peer_request(from, request))
             .or(self.engine.compute_checksums())
+            .or(self.engine.watch_quota())
+            .or(self.collect_limits())
+            .or(self.recover_from_full_map())
             .or(self.health().check_currency())
             .or(self.certificates().run())
             .or(self.joining().run())

@@ -98,6 +98,12 @@ impl RoleReason {
         RoleReason::new(id, is_voter, Contact::Pending, &state)
     }
 
+    /// Describes a reachable learner that is too small to vote.
+    pub fn over_quota(id: NodeId) -> RoleReason {
+        let is_voter = false;
+        RoleReason::new(id, is_voter, Contact::Reachable, "the cluster's data exceeds its quota")
+    }
+
     /// Says only whether the member responds to the leader, because an operator chose its role.
     pub fn without_autopilot(id: NodeId, is_voter: bool, responds: bool) -> RoleReason {
         if responds {

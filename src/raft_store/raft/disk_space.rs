@@ -24,6 +24,7 @@
 
 use solder_base::types::NodeId;
 
+use super::fresh_copy::CopyDemand;
 use super::node::RoleState;
 use super::progress::{Progress, ProgressState};
 use super::{Message, Node, quorum};
@@ -50,6 +51,7 @@ impl Node {
         }
 
         self.space.disk_full = if has_space { None } else { Some(DiskFull::default()) };
+        self.space.copy_demand = CopyDemand::IfBehind;
         if let RoleState::Leader(leader) = &mut self.state {
             // Skip the usual wait, so that a voter that has long had free space can take over
             // immediately.

@@ -42,6 +42,12 @@ impl Node {
         }
 
         let Some(round) = round else { return };
+        if self.wants_fresh_copy() {
+            self.send(from, Message::HeartbeatAck { round, has_room: true });
+            self.send(from, Message::ProbeRequest { last: self.log.last() });
+            return;
+        }
+
         self.send(from, Message::HeartbeatAck { round, has_room: self.space.is_available() });
         self.report_if_disk_full(from);
         // A member with rolled-back storage asks for the entries that it has lost.

@@ -45,6 +45,7 @@ mod disk_space;
 mod election;
 mod first_election;
 mod follower;
+mod fresh_copy;
 mod leader;
 mod log;
 mod log_merge;

@@ -11,6 +11,7 @@ use super::disk_space::DiskFull;
 use super::election::Candidacy;
 use super::first_election::ConnectedVoters;
 use super::follower::LogMatch;
+use super::fresh_copy::CopyDemand;
 use super::leader::Leader;
 use super::log::RaftLog;
 use super::log_tail::AppliedSamples;
@@ -97,6 +98,7 @@ pub(super) struct LocalSpace {
     pub(super) reject_reason: Option<RejectReason>,
     /// This board's disk is nearly full: see `disk_space`.
     pub(super) disk_full: Option<DiskFull>,
+    pub(super) copy_demand: CopyDemand,
 }
 
 impl LocalSpace {

@@ -45,7 +45,10 @@ impl Node {
         self.record_append();
         self.follower.leader_commit = self.follower.leader_commit.max(commit.min(INDEX_MAX));
 
-        if self.follower.catching_up {
+        if self.is_catch_up_suspended() {
+            return;
+        }
+        if self.follower.catching_up || self.wants_fresh_copy() {
             self.reject_append(from, prev, Need::StoreCopy);
             return;
         }

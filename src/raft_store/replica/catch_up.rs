@@ -86,6 +86,8 @@ pub enum TransferDone {
     Begun { session: TransferSession, after: KeyRev, committed: EntryId },
     /// Receiver: a chunk is durable, and the store needs more.
     Stored { session: TransferSession, after: KeyRev, committed: EntryId },
+    /// Receiver: the store has reached its maximum size, so the transfer cannot continue.
+    Overflowed { session: TransferSession },
     /// Receiver: the store is complete as of entry `at`.
     Finished { session: TransferSession, at: EntryId, membership: Membership },
 }

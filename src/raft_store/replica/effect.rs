@@ -68,6 +68,8 @@ pub enum TransferJob {
     /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content
     /// useless.
     Begin { session: TransferSession, base: TransferBase },
+    /// Receiver: like `Begin`, but always wipe the store, which has reached its maximum size.
+    BeginFresh { session: TransferSession, base: TransferBase },
     /// Receiver: store a chunk, durably. A chunk with a tail completes the transfer.
     Store { session: TransferSession, piece: Box<TransferChunk> },
 }

@@ -63,6 +63,8 @@ pub enum Event {
     /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster
     /// continues without this member.
     DiskSpace(bool),
+    /// This member's store has reached its maximum size, but a copy of the leader's would fit.
+    FreshCopyFits,
     /// Whether this member's data differs from the majority's. If so, it does not relay entries to
     /// learners.
     Corrupt(bool),

@@ -42,7 +42,10 @@ fn proposal_of(entry: &Entry) -> Option<ProposalId> {
 /// Tells whether this job changes data that a flush is working on.
 pub fn conflicts_with_flush(job: &TransferJob) -> bool {
     match job {
-        TransferJob::Open { .. } | TransferJob::Begin { .. } | TransferJob::Store { .. } => true,
+        TransferJob::Open { .. }
+        | TransferJob::Begin { .. }
+        | TransferJob::BeginFresh { .. }
+        | TransferJob::Store { .. } => true,
         TransferJob::Read { .. } | TransferJob::Close { .. } => false,
     }
 }
@@ -72,6 +75,10 @@ pub fn transfer(
         }
         TransferJob::Begin { session, base } => {
             let after = store.receive_begin(base)?;
+            TransferDone::Begun { session, after, committed: known_committed(store) }
+        }
+        TransferJob::BeginFresh { session, base } => {
+            let after = store.receive_begin_fresh(base)?;
             TransferDone::Begun { session, after, committed: known_committed(store) }
         }
         TransferJob::Store { session, piece: chunk } => store_chunk(store, session, &chunk)?,

@@ -241,6 +241,7 @@ impl Replica {
                 self.set_free_space(FreeSpace { in_store, ..self.free_space })
             }
             Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
+            Event::FreshCopyFits => self.node.request_fresh_copy(),
             Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
             Event::Transfer(done) => self.on_transfer_done(done, effects),

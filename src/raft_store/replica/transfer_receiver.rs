@@ -104,13 +104,19 @@ impl TransferReceiver {
             return;
         }
 
-        if needs_transfer(node, base.applied) {
-            node.begin_catch_up();
-            self.stage = ReceiveState::Working { session, sender: from };
-            effects.push(Effect::Transfer(TransferJob::Begin { session, base }));
+        let wants_fresh_copy = node.take_fresh_copy_request();
+        let job = if wants_fresh_copy && node.would_advance_to(base.applied.index) {
+            TransferJob::BeginFresh { session, base }
+        } else if needs_transfer(node, base.applied) {
+            TransferJob::Begin { session, base }
         } else {
             effects.push(self.decline(from, session, node));
-        }
+            return;
+        };
+
+        node.begin_catch_up();
+        self.stage = ReceiveState::Working { session, sender: from };
+        effects.push(Effect::Transfer(job));
     }
 
     /// Stores the chunk if it is the one that was requested, and if a last chunk would leave the
@@ -157,6 +163,12 @@ impl TransferReceiver {
                 self.committed = committed;
                 self.stage = ReceiveState::Waiting { session, sender, after };
                 effects.push(self.request_next(sender, session, after));
+            }
+            TransferDone::Overflowed { session } => {
+                assert_eq!(session, current, "one job at a time");
+                self.stage = ReceiveState::Idle;
+                node.suspend_catch_up();
+                effects.push(self.decline(sender, session, node));
             }
             TransferDone::Finished { session, at, membership } => {
                 assert_eq!(session, current, "one job at a time");

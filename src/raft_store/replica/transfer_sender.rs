@@ -189,6 +189,7 @@ impl TransferSender {
             // These are for `TransferReceiver`.
             TransferDone::Begun { .. }
             | TransferDone::Stored { .. }
+            | TransferDone::Overflowed { .. }
             | TransferDone::Finished { .. } => {}
         }
     }

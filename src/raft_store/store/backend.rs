@@ -114,6 +114,17 @@ pub trait Backend: Send + Sync {
     /// the transactions may still find enough space.
     fn reserve_space(&self) -> Result<(), StoreError>;
 
+    /// Returns whether the last `Full` error is due to the maximum size instead of the disk.
+    fn is_at_capacity(&self) -> Result<bool, StoreError> {
+        Ok(false)
+    }
+
+    /// Lets the file exceed its maximum size by enough to clear its tables, until the next
+    /// `adopt_copy`.
+    fn extend_for_clearing(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Creates an empty file on the database's disk, which is deleted when it is closed.
     fn temporary_file(&self) -> io::Result<File> {
         Err(io::ErrorKind::Unsupported.into())

@@ -350,6 +350,11 @@ impl Store {
         }
     }
 
+    /// Returns whether a `Full` error is due to the database's maximum size instead of the disk.
+    pub fn is_at_capacity(&self) -> Result<bool, StoreError> {
+        self.backend.is_at_capacity()
+    }
+
     /// The size of the database after the last flush, without pending changes.
     pub fn usage(&self) -> Usage {
         self.usage

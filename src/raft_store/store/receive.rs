@@ -97,14 +97,36 @@ impl Store {
             state::raise_format(txn)?;
             state::put_mark(txn, Some(&mark))?;
             if !keeps_records {
-                txn.clear(Table::Keys)?;
-                txn.clear(Table::Revs)?;
-                txn.clear(Table::LeaseKeys)?;
+                clear_records(txn)?;
             }
             Ok(())
         })?;
 
         self.load()?;
+        Ok(mark.cursor)
+    }
+
+    /// Like `receive_begin`, but discards all records. It also works in a database that has reached
+    /// its maximum size.
+    pub fn receive_begin_fresh(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
+        assert_eq!(self.job, None, "a transfer began during a job");
+        let before = self.receive_mark.unwrap_or_else(|| self.initial_mark());
+        let committed = later_entry(before.committed, sender.applied);
+        let mark = ReceiveMark { cursor: KeyRev::default(), base: sender, committed };
+
+        self.backend.extend_for_clearing()?;
+        self.backend.write(&mut |txn| {
+            state::raise_format(txn)?;
+            state::put_mark(txn, Some(&mark))?;
+            clear_records(txn)
+        })?;
+        self.load()?;
+
+        // The next transaction can neither reuse the freed pages yet, nor extend the file. So
+        // replace the file with a defragmented copy, which is tiny.
+        self.backend.make_copy()?;
+        self.backend.adopt_copy(&mut |_| Ok(()))?;
+        self.usage = self.backend.usage()?;
         Ok(mark.cursor)
     }
 
@@ -203,6 +225,12 @@ impl Store {
 
         has_same_or_later_entry || has_later_records || has_later_compaction
     }
+}
+
+fn clear_records(txn: &mut dyn Transaction) -> Result<(), StoreError> {
+    txn.clear(Table::Keys)?;
+    txn.clear(Table::Revs)?;
+    txn.clear(Table::LeaseKeys)
 }
 
 fn later_entry(a: EntryId, b: EntryId) -> EntryId {

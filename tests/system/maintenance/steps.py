@@ -24,7 +24,7 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
-from house import CONFIG_FILE, Backup, Board, House, eventually
+from house import CONFIG_FILE, Backup, Board, House, eventually, require
 from invariants import check_all, check_level, check_login_required, check_outputs, check_reports
 from machine import SHARED_DIR
 
@@ -200,12 +200,13 @@ def fill_disk(house: House, board: Board, random: Random) -> None:
     writer = random.choice(house.others(board))
 
     def write_until_reported() -> None:
-        # The board has space left in the files that it has already allocated. It only notices the full disk once the
+        # The board has space left in the files that it has already allocated. The warning becomes an error once the
         # replicated values, 500 kB in each attempt, have used up that space.
         board.fill_disk()
         writer.run("head -c 500000 /dev/zero | tr '\\0' x >/run/ballast")
         writer.solder("put ballast </run/ballast")
-        check_reports(writer, "disk-full")
+        errors = [found["code"] for found in writer.status()["conditions"] if found["severity"] == "error"]
+        require("disk-full" in errors, f"{writer.name} does not report the error disk-full, only {errors}")
 
     eventually(write_until_reported)
     change_weather(house, is_cold=False)

@@ -97,7 +97,7 @@ impl Engine {
 
         let max_bytes = self.options.storage.store.pending_bytes_max;
         let has_space = || {
-            let pending_bytes = self.state().storage.quota.pending_bytes();
+            let pending_bytes = self.state().storage.quota.usage.pending_bytes();
             has_space_for_bulk_write(max_bytes, pending_bytes, in_flight.used() as u64)
         };
         self.wait_until(has_space).await;

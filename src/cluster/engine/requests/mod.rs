@@ -9,5 +9,6 @@ mod leader_requests;
 mod lessor;
 mod proposals;
 mod queries;
+mod quotas;
 pub(super) mod range;
 pub(super) mod watches;

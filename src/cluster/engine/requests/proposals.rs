@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_base::types::{
-    AlarmKind, Bytes, Command, Error, MembershipChange, NodeId, OpOutcome, Outcome, ReservePurpose,
-    TxnOp, TxnRequest, limits,
+    Bytes, Command, Error, MembershipChange, NodeId, OpOutcome, Outcome, ReservePurpose, TxnOp,
+    TxnRequest, limits,
 };
 use solder_raft_store::store;
 
@@ -60,7 +60,7 @@ impl Engine {
 
         // etcd checks the quota before anything else.
         if needs_quota(command) {
-            self.check_quota(command, data.len() as u64)?;
+            self.check_quota(command, data.len() as u64).await?;
         }
 
         self.propose_encoded(command, data).await
@@ -114,7 +114,11 @@ impl Engine {
         }
     }
 
-    async fn propose_encoded(&self, command: &Command, data: Bytes) -> Result<Applied, Error> {
+    pub(super) async fn propose_encoded(
+        &self,
+        command: &Command,
+        data: Bytes,
+    ) -> Result<Applied, Error> {
         store::check(command)?;
         if data.len() > limits::COMMAND_BYTES_MAX || command.level() == Command::LARGE_LEVEL {
             // Boxed, because few commands are large.
@@ -171,29 +175,6 @@ impl Engine {
             Some((missing, size)) => Err(Error::StillForming { missing, size }),
             None => Ok(()),
         }
-    }
-
-    /// Fails with `NoSpace` if the command is a transaction and a NOSPACE alarm is active, if the
-    /// disk is full, or if `bytes` would exceed the quota. Exceeding the quota also raises the
-    /// alarm.
-    fn check_quota(&self, command: &Command, bytes: u64) -> Result<(), Error> {
-        self.with_state(|state| {
-            // The store enforces the alarm when it applies a command, but overlooks nested puts. So
-            // transactions must be rejected here.
-            if matches!(command, Command::Txn(_)) && state.has_alarm(AlarmKind::NoSpace) {
-                return Err(Error::NoSpace);
-            }
-
-            if !state.storage.quota.allows(bytes) {
-                state.raise_quota_alarm();
-                return Err(Error::NoSpace);
-            }
-
-            if !state.storage.quota.has_disk_space() {
-                return Err(Error::NoSpace);
-            }
-            Ok(())
-        })
     }
 }
 

@@ -43,6 +43,13 @@ impl EngineState {
         change: MembershipChange,
         info: &[u8],
     ) -> Option<RejectReason> {
+        if let MembershipChange::Promote(id) = change
+            && self.is_leader()
+            && self.is_too_small_to_vote(id)
+        {
+            return Some(RejectReason::LearnerNotReady);
+        }
+
         let (MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id)) = change else {
             return None;
         };

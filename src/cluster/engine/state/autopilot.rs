@@ -203,7 +203,7 @@ impl EngineState {
             is_replica: row.is_some_and(|row| row.is_replica),
             hardware_id: row.map(|row| row.board.clone()).unwrap_or_default(),
             is_reachable,
-            is_caught_up,
+            is_caught_up: is_caught_up && !self.is_too_small_to_vote(id),
             // This and `is_tested` also become true when the wait for them times out.
             has_ca_key: self.is_key_wait_over(id, now),
             is_tested: self.is_test_done(id, now),

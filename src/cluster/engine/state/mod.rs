@@ -26,6 +26,8 @@ pub(super) mod names;
 mod peers;
 mod progress;
 mod publish;
+mod quota_conditions;
+mod quotas;
 mod requests;
 mod role_reasons;
 mod slow_requests;
@@ -163,7 +165,7 @@ impl EngineState {
             watches: Watches::new(store.revision(), store.compacted()),
             leases,
             requests: Requests::default(),
-            storage: StorageState::new(node, store, options.storage.quota_bytes, now),
+            storage: StorageState::new(node, store, now),
             peers: PeerState::new(node.membership().clone(), now),
             autopilot: AutopilotState::new(node.membership().voters.contains(&node.id())),
             alarms: AlarmState::new(store.alarms().collect()),
@@ -296,6 +298,7 @@ impl EngineState {
         }
 
         self.check_wal_space(now);
+        self.maybe_flush_compaction();
 
         self.maybe_propose_alarm();
         self.record_revision_time(now);
@@ -435,7 +438,7 @@ impl EngineState {
             is_leader: self.is_leader(),
             proposals_committed: node.commit().0,
             proposals_pending: (self.requests.waiting.len() + self.requests.deferred.len()) as u64,
-            pending_bytes: self.storage.quota.pending_bytes(),
+            pending_bytes: self.storage.quota.usage.pending_bytes(),
             ..self.metrics.clone()
         }
     }

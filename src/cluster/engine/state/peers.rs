@@ -80,6 +80,7 @@ impl EngineState {
             PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
             PeerEvent::Connected(id) => {
                 self.peers.exited.remove(&id);
+                self.storage.quota.peers.on_connected(id);
                 self.outbox.events.push_back(EngineEvent::PeerConnected(id));
                 self.step(Event::PeerConnected(id));
             }

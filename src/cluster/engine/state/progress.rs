@@ -72,7 +72,7 @@ impl Transfers {
                 }
             }
             TransferJob::Close { peer } => self.finish_sending(*peer),
-            TransferJob::Begin { .. } => {
+            TransferJob::Begin { .. } | TransferJob::BeginFresh { .. } => {
                 log::info!("copying the cluster's data from the leader");
                 self.incoming = Some(TransferProgress::new(now));
             }
@@ -109,9 +109,8 @@ impl Transfers {
             "this member has too little free space for the cluster's store, after receiving \
              {records} records ({what})"
         );
-        let fix = "free some space, use a larger disk, or raise --db-map-bytes. The member needs \
-                   somewhat more than the DB SIZE in `solder endpoint status --cluster`, and then \
-                   continues automatically";
+        let fix = "free some space, or use a larger disk. The member needs somewhat more than the \
+                   DB SIZE in `solder endpoint status --cluster`, and then continues automatically";
 
         let blocked = conditions::DISK_FULL.with(details, fix);
         log::error!("{blocked}");
@@ -120,6 +119,11 @@ impl Transfers {
 
     /// Tracks a job that the store thread has completed.
     pub(super) fn on_done(&mut self, done: &TransferDone) {
+        if matches!(done, TransferDone::Overflowed { .. }) {
+            self.incoming = None;
+            self.blocked = None;
+        }
+
         let is_incoming = matches!(
             done,
             TransferDone::Begun { .. }

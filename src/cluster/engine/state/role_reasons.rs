@@ -29,6 +29,8 @@ impl EngineState {
         for reason in &mut reasons {
             if is_new_leader && reason.contact == Contact::Unreachable {
                 *reason = RoleReason::pending(reason.id, reason.is_voter);
+            } else if reason.contact == Contact::Reachable && self.is_too_small_to_vote(reason.id) {
+                *reason = RoleReason::over_quota(reason.id);
             }
 
             for note in self.role_notes(reason.id) {

@@ -15,7 +15,7 @@ use crate::engine::Proposer;
 use crate::engine::opened::OpenedMember;
 use crate::startup::open::open;
 use crate::threads::oneshot::Slot;
-use crate::threads::reports::AppliedReport;
+use crate::threads::reports::{AppliedReport, StoreSize};
 use crate::threads::watch_feed::EventBatch;
 
 /// Runs the first election, completing the replica's effects synchronously.
@@ -312,7 +312,8 @@ fn applied_report() -> ThreadReport {
         pin: None,
         revision: Revision(1),
         compacted: Revision(0),
-        pending_bytes: 100,
+        size: StoreSize { pending_bytes: 100, ..StoreSize::default() },
+        has_added_data: false,
         queued_at: Instant::now(),
         took: Duration::ZERO,
         entries: 1,

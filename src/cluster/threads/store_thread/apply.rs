@@ -15,7 +15,7 @@ use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::store::{ApplyStatus, StoreError};
 
 use super::{OrderedJob, StoreThread};
-use crate::threads::reports::{AppliedReport, Compaction, ThreadReport};
+use crate::threads::reports::{AppliedReport, Compaction, StoreSize, ThreadReport};
 
 /// The results of applying some entries.
 #[derive(Default)]
@@ -26,6 +26,7 @@ struct AppliedBatch {
     pin: Option<Revision>,
     leases: Vec<LeaseChange>,
     compactions: Vec<Compaction>,
+    has_added_data: bool,
     /// This flag and the next two say that the alarms, the member table or the access tokens may
     /// have changed.
     alarms_changed: bool,
@@ -151,6 +152,8 @@ impl StoreThread {
         }
 
         match outcome {
+            Outcome::Put(_) | Outcome::LeaseGranted { .. } => batch.has_added_data = true,
+            Outcome::Txn(txn) => batch.has_added_data |= txn.parts.iter().any(has_put),
             Outcome::Compacted { .. } => batch.compactions.push(Compaction {
                 entry: self.store.applied(),
                 hash: self.store.state_hash(),
@@ -198,7 +201,8 @@ impl StoreThread {
             pin,
             revision: self.store.revision(),
             compacted: self.store.compacted(),
-            pending_bytes: self.store.pending_bytes(),
+            size: StoreSize::of(&self.store),
+            has_added_data: batch.has_added_data,
             queued_at,
             took,
             entries: batch.entries,
@@ -216,11 +220,19 @@ impl StoreThread {
 
     /// Tells the engine when entries start or stop waiting. While they wait, a leader accepts no
     /// proposals.
-    fn set_waits_for_flush(&mut self, waits: bool) {
+    pub(super) fn set_waits_for_flush(&mut self, waits: bool) {
         if self.work.waits_for_flush != waits {
             self.work.waits_for_flush = waits;
             self.inbox.send(ThreadReport::StoreSpace(!waits));
         }
+    }
+}
+
+fn has_put(part: &OpOutcome) -> bool {
+    match part {
+        OpOutcome::Put(_) => true,
+        OpOutcome::Txn { parts, .. } => parts.iter().any(has_put),
+        OpOutcome::Range { .. } | OpOutcome::Delete(_) => false,
     }
 }
 

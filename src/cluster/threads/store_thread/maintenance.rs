@@ -12,7 +12,7 @@ use solder_raft_store::store::{DefragmentReport, Defragmented, FlushReport, Stor
 use super::{SPACE_CHECK_INTERVAL, StoreThread};
 use crate::threads::defragment::{DefragmentError, DefragmentReply};
 use crate::threads::flush_scheduler::FlushOutcome;
-use crate::threads::reports::ThreadReport;
+use crate::threads::reports::{DatabaseSpace, StoreSize, ThreadReport};
 
 impl StoreThread {
     /// Starts a requested defragmentation or a flush, if either is due.
@@ -26,7 +26,7 @@ impl StoreThread {
     pub(super) fn flush_done(&mut self, result: Result<FlushReport, StoreError>, took: Duration) {
         match self.flush.on_flush_done(&mut self.store, result, took, Instant::now()) {
             Ok(FlushOutcome::Written) => self.report_flushed(Some(took)),
-            Ok(FlushOutcome::DiskFull) => self.inbox.send(ThreadReport::DatabaseSpace(false)),
+            Ok(FlushOutcome::NoSpace) => self.report_no_space(),
             Err(error) => self.fail(error),
         }
     }
@@ -103,8 +103,7 @@ impl StoreThread {
     fn report_flushed(&mut self, took: Option<Duration>) {
         self.inbox.send(ThreadReport::Flushed {
             index: self.store.flushed().index,
-            usage: self.store.usage(),
-            pending_bytes: self.store.pending_bytes(),
+            size: StoreSize::of(&self.store),
             took,
         });
         self.check_space();
@@ -114,7 +113,14 @@ impl StoreThread {
     /// notice new free space.
     pub(super) fn recheck_space(&mut self) {
         let is_due = self.space_check_at.is_some_and(|at| Instant::now() >= at);
-        if is_due && !self.flush.is_running() {
+        if !is_due || self.flush.is_running() {
+            return;
+        }
+
+        if self.space == DatabaseSpace::MapFull && self.flush.is_disk_full() {
+            // The unused pages were not enough for the flush, so only its retry can tell.
+            self.space_check_at = None;
+        } else {
             self.check_space();
         }
     }
@@ -127,7 +133,7 @@ impl StoreThread {
         match self.store.reserve_space_for(needed_bytes) {
             Ok(()) => {
                 self.space_check_at = None;
-                self.inbox.send(ThreadReport::DatabaseSpace(true));
+                self.report_space(DatabaseSpace::Available);
             }
             Err(StoreError::Full { what }) => {
                 let was_full = self.space_check_at.is_some();
@@ -135,9 +141,23 @@ impl StoreThread {
                 if !was_full {
                     log::warn!("{what}");
                 }
-                self.inbox.send(ThreadReport::DatabaseSpace(false));
+                self.report_no_space();
             }
             Err(error) => self.fail(error),
         }
+    }
+
+    /// Reports which limit has caused a `StoreError::Full`.
+    fn report_no_space(&mut self) {
+        match self.store.is_at_capacity() {
+            Ok(true) => self.report_space(DatabaseSpace::MapFull),
+            Ok(false) => self.report_space(DatabaseSpace::DiskFull),
+            Err(error) => self.fail(error),
+        }
+    }
+
+    pub(super) fn report_space(&mut self, space: DatabaseSpace) {
+        self.space = space;
+        self.inbox.send(ThreadReport::DatabaseSpace(space));
     }
 }

@@ -41,7 +41,7 @@ use super::long_commands::LongCommandLog;
 use super::mailbox::Mailbox;
 use super::oneshot::{Deliver, Query};
 use super::pins::{HistoryPin, Pins};
-use super::reports::{ReportInbox, ThreadError, ThreadReport};
+use super::reports::{DatabaseSpace, ReportInbox, ThreadError, ThreadReport};
 use super::token_feed::TokenFeed;
 use super::watch_feed::WatchFeed;
 
@@ -73,6 +73,8 @@ pub(crate) enum StoreJob {
     DefragmentDone(Result<DefragmentReport, StoreError>),
     /// Write all pending changes into the database as soon as possible, not only when they are due.
     FlushAll,
+    /// Like `FlushAll`, but only for the entries up to this index.
+    FlushThrough(Index),
     /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Ping,
 }
@@ -111,6 +113,8 @@ pub(crate) struct StoreThread {
     pub(super) watch_feed: WatchFeed,
     /// Sends the access tokens to the engine whenever they may have changed.
     tokens: TokenFeed,
+    /// What was last reported to the engine.
+    space: DatabaseSpace,
     /// Set while the disk is full: when to check for free space again.
     space_check_at: Option<Instant>,
     failed: bool,
@@ -182,6 +186,7 @@ impl StoreThread {
             durable: Index(0),
             watch_feed,
             tokens,
+            space: DatabaseSpace::Available,
             space_check_at: None,
             failed: false,
         }
@@ -275,6 +280,7 @@ impl StoreThread {
             StoreJob::Defragment(reply) => self.request_defragment(reply),
             StoreJob::DefragmentDone(result) => self.defragment_done(result),
             StoreJob::FlushAll => self.flush.flush_all(),
+            StoreJob::FlushThrough(index) => self.flush.flush_through(index),
             StoreJob::Ping => {}
         }
     }
@@ -325,6 +331,8 @@ impl StoreThread {
 
     /// Runs ordered jobs until the queue is empty or a job has to wait.
     fn run_ordered_jobs(&mut self) {
+        self.drop_entries_that_block_transfer();
+
         while let Some(job) = self.work.pop_ready() {
             let unfinished = match job {
                 OrderedJob::Apply { entries, queued_at } => self.apply(entries, queued_at),

@@ -2,16 +2,17 @@
 //!
 //! The leader sends a copy, in chunks, to a member that is too far behind to catch up from the Raft
 //! log. The replica decides on each step, and this module runs it. A step that fails on a full disk
-//! is retried.
+//! is retried. If the database's map is full instead, waiting cannot help, so the transfer ends.
 
 use std::time::Instant;
 
 use solder_base::types::pause_point;
-use solder_raft_store::replica::{TransferDone, TransferJob, jobs};
+use solder_raft_store::replica::{TransferDone, TransferJob, TransferSession, jobs};
 use solder_raft_store::store::StoreError;
 
 use super::{OrderedJob, SPACE_CHECK_INTERVAL, StoreThread};
-use crate::threads::reports::ThreadReport;
+use crate::threads::long_commands::LongCommandLog;
+use crate::threads::reports::{DatabaseSpace, ThreadReport};
 use crate::threads::saved_access::SavedAccess;
 
 /// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two
@@ -26,12 +27,32 @@ impl StoreThread {
             return Ok(Some(OrderedJob::Transfer(job)));
         }
 
+        if let TransferJob::Begin { session, .. } | TransferJob::Store { session, .. } = job
+            && self.space == DatabaseSpace::MapFull
+        {
+            self.report_overflow(session);
+            return Ok(None);
+        }
+
         match self.run_transfer_step(&job) {
             Ok(done) => {
+                if matches!(job, TransferJob::BeginFresh { .. }) {
+                    self.flush.cancel_retry();
+                    self.check_space();
+                }
                 self.finish_transfer_step(done)?;
                 Ok(None)
             }
             Err(StoreError::Full { what }) => {
+                if let Some(session) = incoming_session(&job)
+                    && self.store.is_at_capacity()?
+                {
+                    // A recheck would count the unused pages, which were not enough.
+                    self.space_check_at = None;
+                    self.report_overflow(session);
+                    return Ok(None);
+                }
+
                 if !self.work.transfer_blocked {
                     self.work.transfer_blocked = true;
                     self.inbox.send(ThreadReport::TransferDiskFull(what));
@@ -40,6 +61,31 @@ impl StoreThread {
                 Ok(Some(OrderedJob::Transfer(job)))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Ends an incoming transfer that does not fit into the map.
+    fn report_overflow(&mut self, session: TransferSession) {
+        self.work.transfer_blocked = false;
+        self.report_space(DatabaseSpace::MapFull);
+        self.inbox.send(ThreadReport::Transfer(TransferDone::Overflowed { session }));
+    }
+
+    /// With a full map, entries may wait forever for a flush. They are not needed once a transfer
+    /// is queued: Raft applies nothing until a transfer has finished, and continues from its end.
+    pub(super) fn drop_entries_that_block_transfer(&mut self) {
+        if self.space != DatabaseSpace::MapFull {
+            return;
+        }
+
+        let is_incoming = |job: &OrderedJob| match job {
+            OrderedJob::Transfer(job) => incoming_session(job).is_some(),
+            OrderedJob::Apply { .. } => false,
+        };
+        if self.work.jobs.iter().any(is_incoming) {
+            self.work.jobs.retain(|job| matches!(job, OrderedJob::Transfer(_)));
+            self.work.long_command = LongCommandLog::default();
+            self.set_waits_for_flush(false);
         }
     }
 
@@ -52,7 +98,8 @@ impl StoreThread {
             self.store.reserve_space_for(WRITE_AMPLIFICATION * self.options.chunk_bytes)?;
         }
 
-        if matches!(job, TransferJob::Begin { .. }) && self.store.receive_mark().is_none() {
+        let begins = matches!(job, TransferJob::Begin { .. } | TransferJob::BeginFresh { .. });
+        if begins && self.store.receive_mark().is_none() {
             SavedAccess::save(&self.store, &self.options.tls_dir)?;
         }
         jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes)
@@ -78,5 +125,15 @@ impl StoreThread {
             self.queries.waiting.push(query);
         }
         Ok(())
+    }
+}
+
+/// Returns `None` for the jobs of a sender.
+fn incoming_session(job: &TransferJob) -> Option<TransferSession> {
+    match *job {
+        TransferJob::Begin { session, .. }
+        | TransferJob::BeginFresh { session, .. }
+        | TransferJob::Store { session, .. } => Some(session),
+        TransferJob::Open { .. } | TransferJob::Read { .. } | TransferJob::Close { .. } => None,
     }
 }

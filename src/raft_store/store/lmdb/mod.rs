@@ -36,7 +36,7 @@ use std::io;
 use std::ops::Deref;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use heed::MdbError;
@@ -86,6 +86,8 @@ pub struct Lmdb {
     txn_gate: TxnGate,
     options: LmdbOptions,
     is_read_only: bool,
+    /// The last write has failed because the map has its maximum size.
+    has_overflowed: AtomicBool,
     dir: PathBuf,
     /// Released last, after LMDB has been closed. `None`: the file system is read-only and has no
     /// lock file.
@@ -178,6 +180,7 @@ impl Lmdb {
             txn_gate: TxnGate::default(),
             options,
             is_read_only,
+            has_overflowed: AtomicBool::new(false),
             dir: dir.to_path_buf(),
             _lock: lock,
         }
@@ -265,13 +268,23 @@ impl Lmdb {
         Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
+    fn map_has_headroom(&self) -> Result<bool, StoreError> {
+        let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
+        Ok(used_bytes + self.options.headroom_bytes <= capacity_bytes)
+    }
+
     /// Doubles the map. Returns false if it is already at its maximum size.
     fn grow(&self) -> Result<bool, StoreError> {
+        let map_bytes = self.lock_shared().env.info().map_size as u64;
+        self.grow_to(map_bytes.saturating_mul(2).min(self.options.map_bytes_max))
+    }
+
+    /// Returns false if the map has at least this size already.
+    fn grow_to(&self, wanted_bytes: u64) -> Result<bool, StoreError> {
         let exclusive = self.lock_exclusive();
         let open = exclusive.as_ref().expect(STILL_OPEN);
 
         let map_bytes = open.env.info().map_size as u64;
-        let wanted_bytes = map_bytes.saturating_mul(2).min(self.options.map_bytes_max);
         let larger = map_size(wanted_bytes, open.page_bytes)?;
         if larger as u64 <= map_bytes {
             return Ok(false);
@@ -325,6 +338,7 @@ impl Backend for Lmdb {
     /// Runs `work` in a transaction. If the map is full, doubles the map and runs `work` again,
     /// until the map has its maximum size.
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        self.has_overflowed.store(false, Ordering::Relaxed);
         loop {
             let Err(TxnError { error, map_is_full }) = self.try_write(work) else { return Ok(()) };
 
@@ -334,6 +348,7 @@ impl Backend for Lmdb {
                 if has_grown {
                     continue;
                 }
+                self.has_overflowed.store(true, Ordering::Relaxed);
             }
 
             if matches!(error, StoreError::Full { .. }) {
@@ -348,9 +363,19 @@ impl Backend for Lmdb {
     fn reserve_space(&self) -> Result<(), StoreError> {
         self.allocate(&self.lock_shared())?;
 
-        let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
-        let has_space = used_bytes + self.options.headroom_bytes <= capacity_bytes;
-        if has_space { Ok(()) } else { Err(map_full(&self.dir)) }
+        if self.map_has_headroom()? { Ok(()) } else { Err(map_full(&self.dir)) }
+    }
+
+    fn is_at_capacity(&self) -> Result<bool, StoreError> {
+        Ok(self.has_overflowed.load(Ordering::Relaxed) || !self.map_has_headroom()?)
+    }
+
+    fn extend_for_clearing(&self) -> Result<(), StoreError> {
+        // LMDB writes a list of the freed pages, with up to 8 bytes for each 4 KiB, and may have to
+        // rewrite that list within the commit. 1 MiB covers the few other pages.
+        let file_bytes = self.usage()?.file_bytes;
+        self.grow_to(file_bytes + file_bytes / 128 + (1 << 20))?;
+        Ok(())
     }
 
     fn temporary_file(&self) -> io::Result<File> {
