@@ -177,25 +177,28 @@ impl MembershipHandle<'_> {
         if is_known { Ok(()) } else { Err(Error::MemberNotFound) }
     }
 
-    /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have
-    /// started.
+    /// With `--strict-reconfig-check`, the voters that have started and are stably connected must
+    /// be a quorum even if the new member never starts.
     ///
-    /// In addition, no member at all is added unless this member has a stable connection to every
-    /// other voter.
+    /// etcd 3.5.30 counts a new learner like a voter here. A learner does not change the quorum, so
+    /// Solder also accepts it while one of three voters is offline.
     fn check_addition(self, is_learner: bool) -> Result<(), Error> {
         if !self.engine.options().membership.strict_reconfig {
             return Ok(());
         }
 
-        if !is_learner {
-            let (started, voters) = self.count_started_voters(None);
-            // A cluster of one voter may always get its second one: otherwise it could never grow.
-            if voters > 1 && started < majority_of(voters + 1) {
-                return Err(Error::NotEnoughStartedMembers);
-            }
-        }
+        let (started, voters) = self.count_started_voters(None);
+        let voters_after = if is_learner { voters } else { voters + 1 };
+        // A cluster of one voter may always get its second one: otherwise it could never grow.
+        let needed = majority_of(voters_after).min(voters);
 
-        if self.engine.is_healthy() { Ok(()) } else { Err(Error::UnhealthyCluster) }
+        if !is_learner && voters > 1 && started < needed {
+            return Err(Error::NotEnoughStartedMembers);
+        }
+        if self.count_connected_voters(None) < needed {
+            return Err(Error::UnhealthyCluster);
+        }
+        Ok(())
     }
 
     /// Like `check_addition`, but for a promotion. The promoted member counts as started.
@@ -232,12 +235,17 @@ impl MembershipHandle<'_> {
             return Ok(());
         }
 
-        let is_online = |voter: NodeId| voter == engine.id() || engine.is_stably_connected(voter);
-        let online = engine.voters().into_iter().filter(|&voter| voter != id && is_online(voter));
-        if online.count() < quorum {
+        if self.count_connected_voters(Some(id)) < quorum {
             return Err(Error::UnhealthyCluster);
         }
         Ok(())
+    }
+
+    /// Counts the voters other than `without` that are this member, or stably connected to it.
+    fn count_connected_voters(self, without: Option<NodeId>) -> usize {
+        let engine = self.engine;
+        let is_connected = |id| id == engine.id() || engine.is_stably_connected(id);
+        engine.voters().into_iter().filter(|&id| Some(id) != without && is_connected(id)).count()
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both

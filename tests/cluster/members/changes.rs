@@ -129,6 +129,31 @@ fn rejects_a_new_voter_until_the_members_have_been_connected_for_5_s() {
 
 #[test]
 #[ignore = "slow"]
+fn adds_a_member_while_a_voter_is_offline_unless_that_loses_the_quorum() {
+    require::solder();
+    for size in [3, 4] {
+        let mut cluster = Cluster::with_voters(size);
+        let leader = cluster.leader();
+        cluster.kill(cluster.follower());
+        cluster.server(leader).wait_for_condition("board-offline");
+        let add = |is_learner: bool| {
+            let request = json!({"peerURLs": [unreachable_url()], "isLearner": is_learner});
+            change(&cluster, leader, "add", &request)
+        };
+
+        wait::until("a learner is added", || add(true).status == 200);
+        // Three running voters are a quorum of five, but not of six. Two are no quorum of four.
+        if size == 4 {
+            add(false).ok();
+        }
+        assert_eq!(add(false).error(), errors::UNHEALTHY);
+
+        cluster.put(leader, "key", "value");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn rejects_a_removal_that_would_lose_the_quorum() {
     let mut cluster = Cluster::with_voters(3);
     wait_for_stable_connections();
