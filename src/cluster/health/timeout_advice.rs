@@ -1,260 +1,152 @@
-//! Suggests Raft timeouts based on the round-trip and sync times that the leader measures.
+//! Suggests longer Raft timeouts after repeated failures that they would have prevented.
 //!
-//! - The heartbeat interval should be at least one round trip (etcd's tuning guide). Otherwise
-//!   responses always arrive late.
-//! - An election (request, response, and a sync at both ends) must finish well before another
-//!   member's election timeout.
-//!
-//! The advice uses the second worst measurement of the last few minutes, so that a single outlier
-//! has no effect.
+//! Such a failure is a *gap*: this voter gave up on a silent leader, which then turned out to be
+//! running. Slow syncs are no reason for advice, because heartbeats do not wait for the disk, and
+//! elections wait as long as it needs.
 
-use std::mem;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::TIMEOUTS_TOO_SHORT;
+use solder_raft_store::raft::Notice;
 
 use crate::engine::Engine;
 
-/// How often to sample round-trip times. It matches the ping interval
-/// (`solder_peer::Limits::tick_interval`).
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest election timeout to suggest, which is that of the slowest board's profile. Replacing
+/// a dead leader takes up to twice as long. A longer gap is an outage, and deserves an election.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
 
-/// How often to repeat the advice on timeouts.
+/// How long a gap counts.
+const GAP_TTL: Duration = Duration::from_secs(600);
+
+/// A single gap does not justify a slower failover.
+const GAPS_MIN: usize = 2;
+
+/// Only this many of the latest gaps are kept.
+const GAPS_MAX: usize = 16;
+
+/// How often to repeat the advice in the log.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Measurements count for at least one window and at most two.
-const WINDOW: Duration = Duration::from_secs(150);
+/// Suggested election timeouts are multiples of this.
+const STEP_MS: u128 = 500;
 
-/// The minimum number of measurements needed for advice.
-const SAMPLES_MIN: u32 = 5;
+/// The ratio of etcd's default timeouts.
+const HEARTBEATS_PER_ELECTION: u128 = 10;
 
-/// Suggested timeouts are multiples of this.
-const STEP_MS: u128 = 50;
-
-/// The election timeout covers this many round trips and heartbeats, as etcd's defaults do.
-const ELECTION_TIMEOUT_FACTOR: u32 = 10;
-
-/// The election timeout also covers this many whole elections, as a margin for slower ones.
-const ELECTIONS_PER_TIMEOUT: u32 = 3;
-
-/// The two longest measurements of a window.
-#[derive(Clone, Copy, Debug, Default)]
-struct SampleWindow {
-    samples: u32,
-    longest: Duration,
-    second_longest: Duration,
+#[derive(Debug)]
+struct Gap {
+    ended_at: Instant,
+    length: Duration,
 }
 
-impl SampleWindow {
-    fn add(&mut self, duration: Duration) {
-        self.samples = self.samples.saturating_add(1);
-
-        if duration > self.longest {
-            self.second_longest = self.longest;
-            self.longest = duration;
-        } else if duration > self.second_longest {
-            self.second_longest = duration;
-        }
-    }
-}
-
-/// The measurements of this window and the previous window.
-#[derive(Debug, Default)]
-struct RecentSamples {
-    current: SampleWindow,
-    previous: SampleWindow,
-}
-
-impl RecentSamples {
-    fn start_window(&mut self) {
-        self.previous = mem::take(&mut self.current);
-    }
-
-    /// The second longest measurement in both windows, or `None` if there are too few.
-    fn second_longest(&self) -> Option<Duration> {
-        if self.current.samples + self.previous.samples < SAMPLES_MIN {
-            return None;
-        }
-
-        let mut combined = self.current;
-        combined.add(self.previous.longest);
-        combined.add(self.previous.second_longest);
-        Some(combined.second_longest)
-    }
-}
-
-/// Collects measurements and compares them with the current timeouts.
+/// Collects gaps and compares them with the current timeouts.
 #[derive(Debug)]
 pub(super) struct TimeoutAdvisor {
-    window_start: Instant,
-    round_trips: RecentSamples,
-    syncs: RecentSamples,
-    /// When the round trips were last read, which is as often as peers are pinged.
-    sampled_at: Instant,
+    /// Oldest first.
+    gaps: VecDeque<Gap>,
     log_limit: RateLimit,
 }
 
 impl TimeoutAdvisor {
-    pub(super) fn new(now: Instant) -> TimeoutAdvisor {
-        TimeoutAdvisor {
-            window_start: now,
-            round_trips: RecentSamples::default(),
-            syncs: RecentSamples::default(),
-            sampled_at: now,
-            log_limit: RateLimit::every(ADVICE_INTERVAL),
-        }
+    pub(super) fn new() -> TimeoutAdvisor {
+        TimeoutAdvisor { gaps: VecDeque::new(), log_limit: RateLimit::every(ADVICE_INTERVAL) }
     }
 
-    /// Takes the latest round trip to each voter, and logs advice on timeouts if it is due. The
-    /// sampling rate matches the ping rate, so that no measurement is counted twice.
-    pub(super) fn sample(&mut self, engine: &Engine, now: Instant) {
-        let is_due = now.saturating_duration_since(self.sampled_at) >= SAMPLE_INTERVAL;
-        if !is_due || !engine.has_others() {
-            return;
-        }
-        self.sampled_at = now;
+    /// Records the gap that a notice reports, and logs advice if it is due.
+    pub(super) fn handle_notice(&mut self, engine: &Engine, notice: &Notice) {
+        let Notice::LeaderWasSilent { silent_ticks } = *notice else { return };
+        let now = Instant::now();
+        self.record_gap(engine.heartbeat_interval().saturating_mul(silent_ticks), now);
 
-        self.advance_window(now);
-        for peer in engine.peer_metrics() {
-            if engine.is_voter(peer.id)
-                && let Some(round_trip) = peer.round_trip
-            {
-                self.record_round_trip(round_trip);
-            }
-        }
-
-        if engine.is_leader() {
-            self.log_advice(engine, now);
-        }
-    }
-
-    fn log_advice(&mut self, engine: &Engine, now: Instant) {
-        let Some(suggestion) = self.condition(engine) else { return };
-
-        let may_log = self.log_limit.try_acquire(now).is_some();
-        if may_log {
-            log::warn!("{suggestion}");
+        if engine.is_leader()
+            && let Some(advice) = self.condition(engine)
+            && self.log_limit.try_acquire(now).is_some()
+        {
+            log::warn!("{advice}");
         }
     }
 
     pub(super) fn condition(&self, engine: &Engine) -> Option<Condition> {
-        self.suggest(engine.heartbeat_interval(), engine.election_timeout())
+        self.suggest(engine.election_timeout(), Instant::now())
     }
 
-    fn record_round_trip(&mut self, duration: Duration) {
-        self.round_trips.current.add(duration);
-    }
-
-    pub(super) fn record_sync(&mut self, duration: Duration) {
-        self.syncs.current.add(duration);
-    }
-
-    /// Starts a new window if the current window has ended.
-    fn advance_window(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.window_start) >= WINDOW {
-            self.window_start = now;
-            self.round_trips.start_window();
-            self.syncs.start_window();
+    fn record_gap(&mut self, length: Duration, now: Instant) {
+        if self.gaps.len() == GAPS_MAX {
+            self.gaps.pop_front();
         }
+        self.gaps.push_back(Gap { ended_at: now, length });
     }
 
-    /// If the current timeouts are too short, returns a condition with the measurements and
-    /// suitable timeouts.
-    fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<Condition> {
-        let round_trip = self.round_trips.second_longest()?;
-        let sync = self.syncs.second_longest().unwrap_or_default();
-
-        let needed_heartbeat = round_up(round_trip);
-        let needed_election = round_up(min_election_timeout(round_trip, sync));
-        if needed_heartbeat <= heartbeat && needed_election <= election {
+    /// Suggests timeouts that cover the recent gaps, if `election` does not.
+    fn suggest(&self, election: Duration, now: Instant) -> Option<Condition> {
+        let avoidable: Vec<Duration> = self
+            .gaps
+            .iter()
+            .filter(|gap| now.saturating_duration_since(gap.ended_at) < GAP_TTL)
+            .map(|gap| gap.length)
+            .filter(|length| (election..ELECTION_MAX).contains(length))
+            .collect();
+        if avoidable.len() < GAPS_MIN {
             return None;
         }
 
-        // Never suggest shortening a timeout.
-        let heartbeat = needed_heartbeat.max(heartbeat);
-        let election = needed_election.max(election).max(ELECTION_TIMEOUT_FACTOR * heartbeat);
+        // Leave a margin of one half for longer gaps.
+        let longest_ms = avoidable.iter().max()?.as_millis();
+        let election_ms =
+            (longest_ms * 3 / 2).next_multiple_of(STEP_MS).min(ELECTION_MAX.as_millis());
+        let heartbeat_ms = election_ms / HEARTBEATS_PER_ELECTION;
 
         let details = format!(
-            "the timeouts are too short for round trips of {} ms and syncs of {} ms",
-            round_trip.as_millis(),
-            sync.as_millis()
+            "the timeouts are too short: the leader timed out {} times although it was running, \
+             and was silent for up to {longest_ms} ms",
+            avoidable.len()
         );
         let fix = format!(
-            "run `solder cluster set --heartbeat-interval {} --election-timeout {}`",
-            heartbeat.as_millis(),
-            election.as_millis()
+            "run `solder cluster set --heartbeat-interval {heartbeat_ms} --election-timeout \
+             {election_ms}`"
         );
         Some(TIMEOUTS_TOO_SHORT.with(details, fix))
     }
-}
-
-fn min_election_timeout(round_trip: Duration, sync: Duration) -> Duration {
-    // The candidate and the voter each sync their vote.
-    let election = round_trip + 2 * sync;
-    Duration::max(ELECTION_TIMEOUT_FACTOR * round_trip, ELECTIONS_PER_TIMEOUT * election)
-}
-
-/// Rounds up to a multiple of `STEP_MS`.
-fn round_up(time: Duration) -> Duration {
-    let steps = time.as_millis().div_ceil(STEP_MS);
-    Duration::from_millis(u64::try_from(steps * STEP_MS).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const MS: Duration = Duration::from_millis(1);
-
-    fn suggest(round_trips: &[u32], syncs: &[u32]) -> Option<String> {
-        let mut advisor = TimeoutAdvisor::new(Instant::now());
-        for &ms in round_trips {
-            advisor.record_round_trip(ms * MS);
-        }
-        for &ms in syncs {
-            advisor.record_sync(ms * MS);
-        }
-
-        advisor.suggest(100 * MS, 1000 * MS).map(|condition| condition.fix)
-    }
-
-    fn advises(suggestion: Option<String>, heartbeat_ms: u32, election_ms: u32) -> bool {
-        let timeouts =
-            format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}`");
-        suggestion.is_some_and(|text| text.contains(&timeouts))
-    }
-
-    #[test]
-    fn gives_no_advice_without_repeated_slow_samples() {
-        assert_eq!(suggest(&[1; 9], &[5; 9]), None);
-        assert_eq!(suggest(&[1, 1, 900, 1, 1], &[5; 9]), None, "one outlier");
-        assert_eq!(suggest(&[900; 4], &[]), None, "too few samples");
-    }
-
-    #[test]
-    fn slow_links_and_disks_need_longer_timeouts() {
-        assert!(advises(suggest(&[240; 5], &[5; 9]), 250, 2500));
-        assert!(advises(suggest(&[2, 2, 2, 240, 240], &[]), 250, 2500), "two outliers");
-        assert!(advises(suggest(&[10; 5], &[400; 5]), 100, 2450));
-    }
-
-    #[test]
-    fn samples_expire_after_two_windows() {
+    /// The election timeout that is suggested `age` after these gaps.
+    fn advice_ms(gaps_ms: &[u64], election_ms: u64, age: Duration) -> Option<u64> {
         let start = Instant::now();
-        let mut advisor = TimeoutAdvisor::new(start);
-        for _ in 0..9 {
-            advisor.record_round_trip(500 * MS);
+        let mut advisor = TimeoutAdvisor::new();
+        for &ms in gaps_ms {
+            advisor.record_gap(Duration::from_millis(ms), start);
         }
 
-        advisor.advance_window(start + WINDOW);
-        assert!(advisor.suggest(100 * MS, 1000 * MS).is_some());
+        let fix = advisor.suggest(Duration::from_millis(election_ms), start + age)?.fix;
+        Some(fix.trim_end_matches('`').rsplit(' ').next().unwrap().parse().unwrap())
+    }
 
-        advisor.advance_window(start + 2 * WINDOW);
-        for _ in 0..9 {
-            advisor.record_round_trip(MS);
+    #[test]
+    fn advises_only_after_repeated_recent_gaps() {
+        assert_eq!(advice_ms(&[1200, 1900], 1000, Duration::ZERO), Some(3000));
+
+        assert_eq!(advice_ms(&[1900], 1000, Duration::ZERO), None, "a single gap");
+        assert_eq!(advice_ms(&[1900, 7500, 60_000], 1000, Duration::ZERO), None, "outages");
+        assert_eq!(advice_ms(&[1200, 1900], 1000, GAP_TTL), None, "old gaps");
+    }
+
+    #[test]
+    fn advice_is_capped_and_ends_once_it_is_followed() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        for _ in 0..1000 {
+            let gaps: Vec<u64> = (0..rng.usize(..40)).map(|_| rng.u64(..20_000)).collect();
+            let current = rng.u64(5..8000);
+            let Some(advised) = advice_ms(&gaps, current, Duration::ZERO) else { continue };
+
+            assert!(current < advised && advised <= 5000, "{advised} for {gaps:?}");
+            assert_eq!(advice_ms(&gaps, advised, Duration::ZERO), None, "{gaps:?}");
         }
-        assert_eq!(advisor.suggest(100 * MS, 1000 * MS), None);
     }
 }

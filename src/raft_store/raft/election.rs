@@ -34,12 +34,20 @@ const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 /// campaign early, without the full timeout, at startup or when their leader has exited.
 const CAMPAIGN_TURN_TICKS: u32 = 2;
 
+/// Whether each voter that has responded granted its vote.
+type Votes = BTreeMap<NodeId, bool>;
+
 #[derive(Debug)]
 pub(super) struct Candidacy {
     /// This is a pre-vote, not the election itself.
     pub(super) pre: bool,
-    /// Whether each voter that has responded granted its vote.
-    votes: BTreeMap<NodeId, bool>,
+    /// The responses to the pre-vote for the next term.
+    pre_votes: Votes,
+    /// The election of the current term, if this node has begun it. It stays open during later
+    /// pre-votes, so that a late vote still wins it.
+    votes: Option<Votes>,
+    /// Lengthens the election timeout after failed elections (see `slow_elections`).
+    timeout_factor: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,17 +66,39 @@ impl Node {
             return;
         }
 
-        let may_campaign = self.may_campaign();
-        let timeout_ticks =
-            if may_campaign { self.election.timeout_ticks } else { self.learner_timeout_ticks() };
-        if self.election.elapsed_ticks < timeout_ticks {
+        if self.is_syncing_vote() {
+            self.election.elapsed_ticks = 0;
             return;
         }
 
+        let may_campaign = self.may_campaign();
+        let timeout_ticks =
+            if may_campaign { self.election.timeout_ticks } else { self.learner_timeout_ticks() };
+        if self.election.elapsed_ticks < timeout_ticks.saturating_mul(self.timeout_factor()) {
+            self.maybe_repeat_vote_requests();
+            return;
+        }
+
+        self.give_up_on_leader();
         self.reset_election_timer();
-        self.leader = None;
         if may_campaign {
             self.campaign(Campaign::PreVote);
+        }
+    }
+
+    fn timeout_factor(&self) -> u32 {
+        match &self.state {
+            RoleState::Candidate(candidacy) => candidacy.timeout_factor,
+            RoleState::Follower | RoleState::Leader(_) => 1,
+        }
+    }
+
+    /// Repeats the requests of a lengthened election, before any voter's own timeout expires.
+    fn maybe_repeat_vote_requests(&mut self) {
+        let interval_ticks = (self.options.election_ticks / 2).max(1);
+        let is_due = self.election.elapsed_ticks.is_multiple_of(interval_ticks);
+        if is_due && self.timeout_factor() > 1 && self.may_campaign() {
+            self.request_votes(Campaign::Election, self.hard_state.term);
         }
     }
 
@@ -88,6 +118,7 @@ impl Node {
     pub fn peer_lost(&mut self, id: NodeId) {
         self.peer_disconnected(id);
         self.relay_on_peer_lost(id);
+        self.take_silent_leader(id);
 
         if self.leader == Some(id) && id != self.options.id {
             self.leader = None;
@@ -148,9 +179,7 @@ impl Node {
         let term = self.hard_state.term.next();
 
         self.leader = None;
-        // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
-        let votes = BTreeMap::from([(own_id, true)]);
-        self.state = RoleState::Candidate(Candidacy { pre, votes });
+        self.state = RoleState::Candidate(self.next_candidacy(pre));
 
         if !pre {
             self.end_early_campaigns();
@@ -161,6 +190,26 @@ impl Node {
 
         self.request_votes(kind, term);
         self.count_votes();
+    }
+
+    fn next_candidacy(&mut self, pre: bool) -> Candidacy {
+        // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
+        let own_vote = Votes::from([(self.options.id, true)]);
+        if !pre {
+            let timeout_factor = self.election.backoff.begin_election();
+            return Candidacy {
+                pre,
+                pre_votes: Votes::new(),
+                votes: Some(own_vote),
+                timeout_factor,
+            };
+        }
+
+        let votes = match &mut self.state {
+            RoleState::Candidate(previous) => previous.votes.take(),
+            RoleState::Follower | RoleState::Leader(_) => None,
+        };
+        Candidacy { pre, pre_votes: own_vote, votes, timeout_factor: 1 }
     }
 
     /// Sends a vote request for `term` to the other voters.
@@ -190,12 +239,21 @@ impl Node {
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, pre: bool, granted: bool) {
         let RoleState::Candidate(candidacy) = &mut self.state else { return };
-        if candidacy.pre != pre || !self.members.is_voter(from) {
+        if !self.members.is_voter(from) {
             return;
         }
+        let votes = match &mut candidacy.votes {
+            Some(votes) if !pre => votes,
+            _ if pre && candidacy.pre => &mut candidacy.pre_votes,
+            _ => return,
+        };
 
         // Only a voter's first response counts.
-        candidacy.votes.entry(from).or_insert(granted);
+        votes.entry(from).or_insert(granted);
+        if !granted {
+            // There is a rival or a newer log, so waiting longer may not help.
+            candidacy.timeout_factor = 1;
+        }
         self.count_votes();
     }
 
@@ -204,16 +262,21 @@ impl Node {
     pub(super) fn count_votes(&mut self) {
         let RoleState::Candidate(candidacy) = &self.state else { return };
         let voters = &self.members.latest().voters;
-        let has_won = quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&true));
-        let has_lost = quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&false));
+        let has_quorum = |votes: &Votes, granted: bool| {
+            quorum::has_quorum(voters, |id| votes.get(&id) == Some(&granted))
+        };
+        let is_decided =
+            |granted| candidacy.votes.as_ref().is_some_and(|votes| has_quorum(votes, granted));
+        let has_lost =
+            if candidacy.pre { has_quorum(&candidacy.pre_votes, false) } else { is_decided(false) };
 
-        if has_won {
-            if candidacy.pre {
-                self.reset_election_timer();
-                self.campaign(Campaign::Election);
-            } else if self.writes.durable() == self.hard_state {
+        if is_decided(true) {
+            if self.writes.durable() == self.hard_state {
                 self.become_leader();
             }
+        } else if has_quorum(&candidacy.pre_votes, true) {
+            self.reset_election_timer();
+            self.campaign(Campaign::Election);
         } else if has_lost {
             self.become_follower(self.hard_state.term, None);
         }

@@ -11,6 +11,7 @@
 //! - `requests`: client requests, and forwarding them to the leader.
 //! - `election`, `voting`, `first_election`: campaigns; votes; a faster first election after
 //!   startup.
+//! - `slow_elections`, `silent_leader`: elections that outlast the timeout; needless timeouts.
 //! - `leader`, `progress`, `quorum`: the leader's side of replication; per-peer flow control;
 //!   quorum checks.
 //! - `follower`, `replication`, `log_merge`: the follower's side: heartbeats; Appends; their
@@ -66,6 +67,8 @@ mod relay;
 mod replication;
 mod requests;
 mod rollback;
+mod silent_leader;
+mod slow_elections;
 mod status;
 mod transfer;
 mod voting;

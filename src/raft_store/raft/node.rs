@@ -20,6 +20,8 @@ use super::progress::Progress;
 use super::relay::RelayState;
 use super::requests::{LeaderRequest, is_term_independent};
 use super::rollback::{self, RepeatedProbe, RollbackEvidence, StorageState};
+use super::silent_leader::SilentLeader;
+use super::slow_elections::ElectionBackoff;
 use super::writes::PendingWrites;
 use super::{Envelope, InitialState, Message, Options, Ready, RejectReason, WriteTicket};
 
@@ -71,6 +73,8 @@ pub(super) struct ElectionTimer {
     /// How long a restarted member has waited for the voter with the longest log to campaign (see
     /// `rollback::restart`).
     pub(super) restart_wait_ticks: u32,
+    pub(super) backoff: ElectionBackoff,
+    pub(super) silent_leader: Option<SilentLeader>,
 }
 
 /// What a node tracks in order to follow a leader. It is kept when the role changes.
@@ -223,6 +227,8 @@ impl Node {
         self.tick_disk_space();
         self.tick_relay();
         self.tick_log_tail();
+        self.tick_backoff();
+        self.tick_silent_leader();
 
         match self.state {
             RoleState::Leader(_) => self.tick_leader(),
@@ -242,6 +248,7 @@ impl Node {
         if to != self.options.id || is_bad_sender || term > TERM_MAX {
             return;
         }
+        self.report_if_leader_returned(from);
 
         // A member that may have lost synced data must not vote (see `rollback`).
         let is_admitted = self.admit_message(&envelope);

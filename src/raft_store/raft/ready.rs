@@ -50,6 +50,8 @@ pub enum Notice {
     /// A relay source and this learner have different committed entries at one index. The source's
     /// entries were dropped.
     SourceDiffers { source: NodeId, entry: EntryId },
+    /// This voter's election timeout expired, but the leader was only silent for this long.
+    LeaderWasSilent { silent_ticks: u32 },
 }
 
 /// A write to the WAL. The fields are written in order.

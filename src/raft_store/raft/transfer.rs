@@ -58,6 +58,16 @@ impl Node {
         Ok(())
     }
 
+    /// Leader: returns whether this voter could take over now and accept writes, and no transfer is
+    /// in progress.
+    pub fn can_hand_over_to(&self, id: NodeId) -> bool {
+        let Some(leader) = self.state.as_leader() else { return false };
+        let Some(peer) = leader.peers.get(&id) else { return false };
+
+        let is_healthy = peer.space.is_available && !peer.is_rolled_back;
+        is_healthy && self.is_caught_up(id) && leader.transfer.is_none()
+    }
+
     /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the
     /// store (`CatchUp`), or that have stopped responding, rank last. In an idle cluster, a voter
     /// that has just gone offline has all entries too, so ties go to the latest response.

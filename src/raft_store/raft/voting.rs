@@ -13,6 +13,7 @@
 
 use solder_base::types::{Bug, EntryId, NodeId, Term};
 
+use super::node::RoleState;
 use super::{Envelope, Message, Node};
 
 impl Node {
@@ -77,11 +78,16 @@ impl Node {
         let message = Message::VoteResponse { pre, granted: true };
         let envelope = Envelope { from: self.options.id, to, term, message };
         if pre {
-            // A pre-vote promises nothing, so it need not be durable.
-            self.out.send.push(envelope);
+            // A pre-vote promises nothing, so it need not be durable. But it must not end an
+            // election that is only waiting for this disk (see `slow_elections`).
+            if !self.is_syncing_vote() {
+                self.out.send.push(envelope);
+            }
             return;
         }
 
+        // This node's own pre-vote ends, because winning it would depose the chosen candidate.
+        self.state = RoleState::Follower;
         self.hard_state.vote = Some(to);
         self.end_early_campaigns();
         self.reset_election_timer();

@@ -13,7 +13,7 @@ use solder_raft_store::raft::{Envelope, InitialState, Node, Notice, Options, Pee
 use crate::raft::sim_node::voters;
 
 pub(super) const LEADER: u64 = 1;
-pub(super) const ELECTION_TICKS: u32 = 10;
+pub(crate) const ELECTION_TICKS: u32 = 10;
 /// The interval at which the leader checks the position of each learner.
 pub(super) const CHECK_TICKS: u32 = 150;
 /// The most learners that one source feeds.
@@ -185,7 +185,7 @@ impl RelayCluster {
     }
 }
 
-fn options(id: NodeId) -> Options {
+pub(crate) fn options(id: NodeId) -> Options {
     Options {
         id,
         election_ticks: ELECTION_TICKS,

@@ -13,7 +13,7 @@
 //! *periodic check*: it asks each learner that has a source for its commit index. Unless a comment
 //! names a deadline, a wait for a multiple of these times just lets the cluster settle.
 
-mod cluster;
+pub(super) mod cluster;
 
 use std::collections::BTreeSet;
 
