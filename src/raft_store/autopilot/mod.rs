@@ -22,12 +22,16 @@
 //!   board that returns is an ordinary learner. If the number of voters is right and all are
 //!   connected, nothing changes.
 //!
+//! `handover` decides when another voter should lead, because it has better connections.
+//!
 //! This module does no I/O and does not call Raft. The caller passes in the time.
 
 mod candidates;
 mod explain;
+mod handover;
 mod key_recipients;
 mod plan;
+mod stopwatch;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -37,6 +41,7 @@ use std::time::Duration;
 use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 
 pub use self::explain::{Contact, RoleReason, span};
+pub use self::handover::{Handover, HandoverStep, VoterLinks};
 pub use self::tracker::Autopilot;
 
 /// How long a learner must be continuously reachable and caught up before it may be promoted. A

@@ -22,6 +22,7 @@ use solder_base::types::NodeId;
 
 use super::key_recipients::KeyRecipients;
 use super::plan::Planner;
+use super::stopwatch::Stopwatch;
 use super::{Advice, AutopilotSettings, MemberState, Observation, STABILIZATION_TIME, explain};
 
 /// The observations of autopilot, which chooses the cluster's voters automatically. One instance
@@ -63,31 +64,6 @@ struct MemberTimers {
     overlap: Stopwatch,
     /// The overlap lasted longer than `overlap_max`, so the two members are different boards.
     is_distinct: bool,
-}
-
-/// Measures how long a condition has held without a break.
-#[derive(Clone, Copy, Debug, Default)]
-struct Stopwatch {
-    since: Option<Duration>,
-}
-
-impl Stopwatch {
-    fn update(&mut self, now: Duration, condition: bool) {
-        if !condition {
-            self.since = None;
-        } else if self.since.is_none() {
-            self.since = Some(now);
-        }
-    }
-
-    /// Returns `None` if the condition does not hold.
-    fn elapsed(&self, now: Duration) -> Option<Duration> {
-        self.since.map(|since| now.saturating_sub(since))
-    }
-
-    fn has_run_for(&self, now: Duration, duration: Duration) -> bool {
-        self.elapsed(now).is_some_and(|elapsed| elapsed >= duration)
-    }
 }
 
 impl Autopilot {

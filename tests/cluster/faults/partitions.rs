@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 use test_support::client::b64;
 use test_support::wait::{self, TIMEOUT};
-use test_support::{Client, Cluster, print_uncaptured};
+use test_support::{Client, Cluster, print_uncaptured, require};
 
 use super::availability::{measure_downtime, wait_for_write};
 use super::{FAST_ELECTIONS, operations, start_cluster};
@@ -50,6 +50,24 @@ fn cut_off_follower(cluster: &Cluster, leader: usize) {
 
     cluster.net().heal_all();
     thread::sleep(Duration::from_millis(500));
+}
+
+/// The fifth voter is offline, which must not prevent the handover.
+#[test]
+#[ignore = "needs root"]
+fn leadership_moves_to_the_voter_that_reaches_everyone() {
+    require::solder();
+    let mut cluster = start_cluster(5, &[]);
+    let [leader, cut_off, badly_connected, hub, offline] = [0, 1, 2, 3, 4];
+    cluster.move_leader_to(leader);
+
+    cluster.kill(offline);
+    cluster.net().cut(cut_off, leader);
+    cluster.net().cut_both(cut_off, badly_connected);
+
+    wait::until("the hub leads", || cluster.newest_leader() == hub);
+    wait::until("the voter serves again", || cluster.can_read(cut_off));
+    assert_eq!(cluster.leader(), hub);
 }
 
 #[test]

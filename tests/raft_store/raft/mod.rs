@@ -1,9 +1,11 @@
 //! Tests of the Raft node. Start with the golden scripts in `tests/raft_store/scripts/raft`, which
 //! `script` runs and documents.
 
+mod handover;
 mod invalid_messages;
 mod random;
 mod relay;
 mod script;
 pub(crate) mod scripting;
 mod sim_node;
+mod slow_elections;

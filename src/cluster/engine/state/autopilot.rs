@@ -18,7 +18,8 @@ use solder_base::types::{
     RoleChange, Term, scaled_timeout,
 };
 use solder_raft_store::autopilot::{
-    Autopilot, AutopilotSettings, MembershipStep, Observation, RoleReason, STABILIZATION_TIME,
+    Autopilot, AutopilotSettings, Handover, MembershipStep, Observation, RoleReason,
+    STABILIZATION_TIME,
 };
 use solder_raft_store::replica::{Event, RequestResult};
 
@@ -41,6 +42,8 @@ pub(crate) const LEVEL: u32 = 2;
 #[derive(Debug, Default)]
 pub(super) struct AutopilotState {
     advisor: Autopilot,
+    /// Runs even if autopilot is off (see `link_handover`).
+    pub(super) handover: Handover,
     /// The term in which this member leads.
     term: Option<Term>,
     term_since: Option<Instant>,
@@ -81,6 +84,7 @@ impl AutopilotState {
         self.term_since = Some(now);
 
         self.advisor.reset_leader_view();
+        self.handover.reset_leader_view();
         self.checked_at = None;
         self.role_reasons.clear();
         self.ca_key.clear_awaiting();
@@ -99,12 +103,21 @@ impl EngineState {
         }
         self.autopilot.set_leader_term(term, now);
 
+        if self.is_leader() {
+            self.check_handover(now);
+        }
+
         if !self.runs_autopilot() {
             self.autopilot.role_reasons.clear();
             self.set_awaiting_key(Vec::new(), now);
         } else if self.autopilot.is_due(now) {
             self.check_members(now);
         }
+    }
+
+    /// The time on autopilot's clock.
+    pub(super) fn uptime(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.peers.started_at)
     }
 
     /// Returns whether this member is the leader and autopilot is enabled.
@@ -129,7 +142,7 @@ impl EngineState {
             node.membership().members().map(|id| (id, is_reachable(id))).collect();
 
         self.autopilot.checked_at = Some(now);
-        let uptime = now.saturating_duration_since(self.peers.started_at);
+        let uptime = self.uptime(now);
         self.autopilot.advisor.record_members(uptime, members);
     }
 
@@ -147,7 +160,7 @@ impl EngineState {
         let members: Vec<Observation> =
             self.membership().members().map(|id| self.observe_member(id, now)).collect();
         let settings = self.autopilot_settings();
-        let uptime = now.saturating_duration_since(self.peers.started_at);
+        let uptime = self.uptime(now);
         let advice = self.autopilot.advisor.advise(uptime, &settings, me, &members);
 
         self.autopilot.role_reasons = advice.reasons;
@@ -156,7 +169,9 @@ impl EngineState {
         self.set_hardware_clashes(advice.distinct);
 
         if let Some((step, why)) = advice.step {
-            self.propose_step(step, why);
+            if !self.awaits_handover(step, now) {
+                self.propose_step(step, why);
+            }
         } else if is_formed && members.iter().all(|member| member.is_caught_up) {
             self.autopilot.is_founding = false;
         }

@@ -4,6 +4,7 @@
 //! - A voter that cannot reach another voter reports the broken link. The leader warns operators.
 //! - Before the leader promotes a learner, it requests a *test*: the learner and the voters connect
 //!   to each other for a while. The leader decides once the learner has reported the result.
+//! - A leader that cannot reach a voter also requests a test, to learn whether another voter can.
 //!
 //! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4
 //! KB every 10 seconds. Only a few learners are tested at a time, regardless of the cluster's size.

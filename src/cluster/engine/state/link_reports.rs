@@ -4,7 +4,8 @@
 //! Before the leader promotes a learner, it asks the learner to *test* its links and report them.
 //!
 //! Autopilot, which chooses the voters, uses `is_test_done` and `disconnected_from`.
-//! `link_conditions` shows the `lasting_broken_links` to operators.
+//! `link_conditions` shows the `lasting_broken_links` to operators. `link_handover` uses the
+//! reports to find a better connected leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -107,16 +108,24 @@ impl EngineState {
             reports.under_test.entry(id).or_insert(now);
         }
 
-        let is_request_due =
-            has_new_learner || is_due(reports.requested_at, UNREACHABLE_AFTER, now);
-        if learners.is_empty() || !is_request_due {
+        if has_new_learner {
+            reports.requested_at = None;
+        }
+        if !learners.is_empty() {
+            self.send_link_tests(now);
+        }
+    }
+
+    /// Asks the voters and the learners under test for reports, unless they were asked recently.
+    pub(super) fn send_link_tests(&mut self, now: Instant) {
+        if !is_due(self.peers.link_reports.requested_at, UNREACHABLE_AFTER, now) {
             return;
         }
-        reports.requested_at = Some(now);
+        self.peers.link_reports.requested_at = Some(now);
 
         let me = self.id();
         let mut testers = self.voters();
-        testers.extend_from_slice(learners);
+        testers.extend(self.peers.link_reports.under_test.keys());
         for &to in testers.iter().filter(|id| **id != me) {
             let peers = testers.iter().copied().filter(|id| *id != to).collect();
             self.outbox.to_peers.push(PeerMessage::LinkTest { from: me, to, peers });
@@ -139,16 +148,20 @@ impl EngineState {
         has_reported || is_due(Some(requested_at), TEST_TIMEOUT, now)
     }
 
+    /// A member's last report, unless it has expired.
+    pub(super) fn recent_link_report(&self, id: NodeId) -> Option<&BrokenLinks> {
+        let report = self.peers.link_reports.by_member.get(&id)?;
+        (report.received_at.elapsed() < REPORT_TTL).then_some(&report.broken)
+    }
+
     /// The peers that a member has last reported as unreachable. Members that this leader does not
     /// reach either are left out.
     fn broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let node = self.replica.node();
         let responds = move |id: NodeId| node.membership().contains(id) && node.is_responsive(id);
 
-        let broken = match self.peers.link_reports.by_member.get(&id) {
-            Some(report) if report.received_at.elapsed() < REPORT_TTL && responds(id) => {
-                report.broken.as_slice()
-            }
+        let broken = match self.recent_link_report(id) {
+            Some(broken) if responds(id) => broken.as_slice(),
             _ => &[],
         };
         broken.iter().filter(move |(peer, _)| responds(*peer))

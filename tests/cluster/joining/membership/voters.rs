@@ -162,6 +162,24 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
     assert_ne!(is_learner(&lan, 1), is_learner(&lan, 2));
 }
 
+#[test]
+#[ignore = "needs root"]
+fn leadership_moves_before_a_cut_off_voter_is_replaced() {
+    let mut lan = LanFixture::with_boards(4);
+    let url = lan.start_first_board_and_invite(&["--voters=3", REPLACE_OFFLINE_VOTERS_AFTER_5S]);
+    lan.join(1, &url);
+    lan.join(2, &url);
+    lan.assert_one_healthy_cluster_of(&[0, 1, 2], Voters(3));
+    lan.join(3, &url);
+    lan.move_leader_to(0);
+
+    lan.net().cut_both(0, 2);
+
+    // If board 2 were demoted first, the leader would have no reason to hand over.
+    wait::until("the voter that reaches both leads", || lan.newest_leader() == 1);
+    wait::until("the board serves again", || lan.can_read(2));
+}
+
 /// A replica is a board that joined with an invitation for `--role=replica`.
 #[test]
 #[ignore = "needs root"]

@@ -1,0 +1,55 @@
+//! Moves leadership to a better connected voter if the leader's link to a voter is down.
+//! `Handover` decides, from the voters' reports (`link_reports`).
+
+use std::time::Instant;
+
+use solder_base::types::{AlarmKind, NodeId};
+use solder_raft_store::autopilot::{HandoverStep, MembershipStep, VoterLinks};
+use solder_raft_store::replica::Event;
+
+use super::{EngineState, RequestWaiter};
+use crate::threads::oneshot::Slot;
+
+impl EngineState {
+    /// Called at each tick of a leader.
+    pub(super) fn check_handover(&mut self, now: Instant) {
+        let others = self.membership().voters.iter().filter(|id| **id != self.id());
+        let voters: Vec<VoterLinks> = others.map(|&id| self.voter_links(id)).collect();
+
+        let uptime = self.uptime(now);
+        match self.autopilot.handover.advise(uptime, &voters) {
+            Some(HandoverStep::TestLinks) => self.send_link_tests(now),
+            Some(HandoverStep::Transfer { to, cut_off }) => self.hand_over(to, cut_off),
+            None => {}
+        }
+    }
+
+    /// Returns whether `step` would demote a voter that another leader may be able to reach.
+    pub(super) fn awaits_handover(&self, step: MembershipStep, now: Instant) -> bool {
+        let MembershipStep::Demote(id) = step else { return false };
+        !self.is_online(id) && self.autopilot.handover.is_pending(self.uptime(now))
+    }
+
+    fn voter_links(&self, id: NodeId) -> VoterLinks {
+        let is_corrupt = self.alarms.active.contains(&(id, AlarmKind::Corrupt));
+        let report = self.recent_link_report(id);
+
+        VoterLinks {
+            id,
+            is_reachable: self.is_online(id),
+            can_lead: self.replica.node().can_hand_over_to(id) && !is_corrupt,
+            broken: report.map(|broken| broken.iter().map(|(peer, _)| *peer).collect()),
+        }
+    }
+
+    fn hand_over(&mut self, to: NodeId, cut_off: NodeId) {
+        log::warn!(
+            "moving the leadership to {}, which reaches {} while this board does not",
+            self.display_name(to),
+            self.display_name(cut_off)
+        );
+
+        let event = |request| Event::TransferLeader { request, to: Some(to) };
+        self.submit(RequestWaiter::Done(Slot::new()), event);
+    }
+}
