@@ -23,11 +23,6 @@ impl Engine {
         }
     }
 
-    /// Returns whether this member has a stable connection to every other voter.
-    pub(crate) fn is_healthy(&self) -> bool {
-        self.voters().into_iter().all(|id| id == self.id() || self.is_stably_connected(id))
-    }
-
     /// Returns whether the connection to `id` has been up for `STABLE_AFTER`. A newer connection
     /// may drop again.
     pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {

@@ -79,18 +79,16 @@ impl Health {
             rollback: RefCell::new(RollbackLog::new(now)),
             split: RefCell::default(),
             currency: RefCell::default(),
-            timeouts: RefCell::new(TimeoutAdvisor::new(now)),
+            timeouts: RefCell::new(TimeoutAdvisor::new()),
         }
     }
 
     pub(crate) fn handle_event(&self, event: &EngineEvent) {
         match event {
             EngineEvent::Tick(now) => self.tick(*now),
-            EngineEvent::Synced(took) => {
-                self.disk.borrow_mut().record_sync(*took);
-                self.timeouts.borrow_mut().record_sync(*took);
-            }
+            EngineEvent::Synced(took) => self.disk.borrow_mut().record_sync(*took),
             EngineEvent::Notice(notice) => {
+                self.timeouts.borrow_mut().handle_notice(&self.engine, notice);
                 self.rollback.borrow_mut().log_notice(&self.engine, notice)
             }
             EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
@@ -110,7 +108,6 @@ impl Health {
         self.disk.borrow_mut().log_quota(&self.engine);
         self.measure_stall(now);
         self.split.borrow_mut().forget_silent_boards(now);
-        self.timeouts.borrow_mut().sample(&self.engine, now);
         self.warn_without_leader(now);
     }
 

@@ -67,6 +67,7 @@ impl RollbackLog {
             Notice::Contradiction { leader, commit } => {
                 self.log_leader_conflict(engine, leader, commit);
             }
+            Notice::LeaderWasSilent { .. } => {}
         }
     }
 

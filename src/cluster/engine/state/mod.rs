@@ -21,6 +21,7 @@ mod corruption;
 mod eviction;
 mod formation;
 mod link_conditions;
+mod link_handover;
 mod link_reports;
 pub(super) mod names;
 mod peers;

@@ -7,6 +7,7 @@ use solder_base::types::{
     Command, Entry, EntryId, Forming, Index, MemberRow, ProposalId, PutRequest, Revision,
 };
 use solder_peer::PeerReachability;
+use solder_raft_store::autopilot::MembershipStep;
 use solder_raft_store::raft::{Envelope, Message};
 
 use super::*;
@@ -303,6 +304,30 @@ fn a_leader_reports_voters_that_cannot_reach_each_other() {
     state.receive_link_report(reporter, Vec::new());
     assert_eq!(state.disconnected_from(reporter), []);
     assert_eq!(state.link_conditions(), []);
+}
+
+#[test]
+fn a_leader_hands_over_to_the_voter_that_reaches_a_cut_off_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut state, [hub, cut_off]) = one_of_three(dir.path());
+    let term = elect_and_replicate(&mut state, [hub, cut_off]);
+    while state.is_online(cut_off) {
+        state.step(Event::Tick);
+        receive(&mut state, hub, term, Message::HeartbeatAck { round: 1, has_room: true });
+    }
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+
+    state.run_autopilot(at(0));
+    state.run_autopilot(at(10));
+    assert!(sent_link_messages(&mut state).iter().any(|(to, _)| *to == hub));
+    assert!(state.awaits_handover(MembershipStep::Demote(cut_off), at(10)));
+
+    state.receive_link_report(hub, Vec::new());
+    state.run_autopilot(at(11));
+    state.run_autopilot(at(21));
+    let transfer = Envelope { from: state.id(), to: hub, term, message: Message::TimeoutNow };
+    assert!(matches!(&state.outbox.to_peers[..], [PeerMessage::Raft(sent)] if *sent == transfer));
 }
 
 fn applied_report() -> ThreadReport {
