@@ -18,7 +18,7 @@ use async_io::{Async, Timer};
 use futures_lite::future::yield_now;
 
 use super::exchange::join::JoinSession;
-use super::exchange::{ca_key, certificate, member_query};
+use super::exchange::{ca_key, certificate, lost_certificates, member_query};
 use super::link::{
     Greetings, PeerEvent, PeerListener, Shared, error_text, read_greeting, session, write_greeting,
 };
@@ -107,7 +107,11 @@ async fn serve(
             with_timeout(timeout, ca_key::serve(&shared, stream, &theirs)).await;
         }
         Purpose::Certificate => {
-            with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await;
+            if let Some(member) = shared.member_to_recertify(&theirs, &stream) {
+                with_timeout(timeout, lost_certificates::serve(&shared, stream, &member)).await;
+            } else {
+                with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await;
+            }
         }
         Purpose::MemberList => {
             with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await;

@@ -87,7 +87,8 @@ pub use self::protocol::{
     MemberList, PeerRejection, ProofRejection, Purpose, token_label,
 };
 pub use self::tls::{
-    CaBackup, HttpsIdentity, IdentityError, PeerTlsError, StagedKey, Tls, TlsFiles, TlsIdentity,
+    CaBackup, HttpsIdentity, IdentityError, KeyFile, PeerTlsError, ReplacementCertificates,
+    StagedKey, Tls, TlsFiles, TlsIdentity, read_uncached,
 };
 
 /// The members of the cluster, as far as this board knows them.

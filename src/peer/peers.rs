@@ -20,7 +20,7 @@ use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft_store::replica::PeerMessage;
 
-use super::exchange::{ca_key, certificate};
+use super::exchange::{ca_key, certificate, lost_certificates};
 use super::link::{
     AcceptMetrics, JoinHandler, LocalMember, Peer, PeerEvent, PeerListener, PeerMetrics,
     PeerReachability, Shared, dial,
@@ -28,7 +28,7 @@ use super::link::{
 use super::protocol::{
     BYE_TIMEOUT, CloseReason, Frame, HttpsCertRequest, IDLE_TICKS, Limits, Purpose, with_timeout,
 };
-use super::tls::{Handshaker, Tls};
+use super::tls::{Handshaker, ReplacementCertificates, Tls, TlsIdentity};
 use super::{ExchangeError, MemberAddress, PeerTable, PeerTlsError, accept};
 
 /// How often `Peers::stop` checks whether all connections have closed.
@@ -169,6 +169,15 @@ impl Peers {
         request: HttpsCertRequest,
     ) -> impl Future<Output = Result<Bytes, ExchangeError>> + use<> {
         certificate::request_certificate(self.shared.clone(), Frame::CertifyListener(request))
+    }
+
+    /// Requests what `identity` lacks of the CA certificate and its own certificate, for use with
+    /// `TlsIdentity::restore_certificates`. The error lists each member's failure.
+    pub fn request_lost_certificates(
+        &self,
+        identity: TlsIdentity,
+    ) -> impl Future<Output = Result<ReplacementCertificates, ExchangeError>> + use<> {
+        lost_certificates::request(self.shared.clone(), identity)
     }
 
     /// Queues a message for its recipient without blocking. Any message may be lost. A message for

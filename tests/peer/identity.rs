@@ -10,7 +10,6 @@
 //! key and both certificates on first use. The expected error messages are in `identity.golden`.
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use solder_base::types::NodeId;
 use solder_peer::{IdentityError, TlsIdentity, Validity};
 use tempfile::tempdir;
 use test_support::files::{file_names, permissions};
-use test_support::{assert_contains, golden};
+use test_support::golden;
 
 use super::fixture::{ClusterKeys, open_identity};
 
@@ -187,61 +186,6 @@ fn voter_with_the_ca_key_can_certify_a_new_board() {
 
     new_board.install_certificates(&voter.ca().unwrap(), &certificate).unwrap();
     assert_eq!(new_board.ca_fingerprint(), Some(keys.ca_fingerprint()));
-}
-
-/// Damages one file of a new founder, and returns the error message from opening its directory.
-fn error_after_damage(name: &str, damage: impl FnOnce(&Path)) -> String {
-    let keys = ClusterKeys::new();
-    let dir = keys.member_dir(1);
-    damage(&dir.join(name));
-
-    let message = TlsIdentity::open(&dir).err().expect("the damage is detected").to_string();
-
-    assert_eq!(message.lines().count(), 1, "{message}");
-    assert_contains(&message, dir.to_str().unwrap());
-    assert!(TlsIdentity::open_or_create(&dir).is_err(), "damaged files must not be replaced");
-    message
-}
-
-fn truncate_to_half(path: &Path) {
-    let bytes = fs::read(path).unwrap();
-    fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
-}
-
-#[test]
-fn reports_a_corrupt_file() {
-    for name in FOUNDER_FILES {
-        let message = error_after_damage(name, truncate_to_half);
-        golden::assert_message(&format!("truncated {name}"), &message);
-
-        let message = error_after_damage(name, |path| fs::write(path, "").unwrap());
-        assert_contains(&message, name);
-
-        let message =
-            error_after_damage(name, |path| fs::write(path, "x".repeat(1 << 20)).unwrap());
-        golden::assert_message(&format!("oversized {name}"), &message);
-    }
-}
-
-#[test]
-fn reports_a_file_from_another_cluster() {
-    let other_keys = ClusterKeys::new();
-    for name in FOUNDER_FILES {
-        let foreign = fs::read(other_keys.member_dir(1).join(name)).unwrap();
-
-        let message = error_after_damage(name, |path| fs::write(path, foreign).unwrap());
-
-        golden::assert_message(name, &message);
-    }
-}
-
-#[test]
-fn reports_a_missing_file() {
-    for name in ["member.key", "ca.crt"] {
-        let message = error_after_damage(name, |path| fs::remove_file(path).unwrap());
-
-        golden::assert_message(name, &message);
-    }
 }
 
 /// Checks the certificates with the standard verifiers of rustls.

@@ -296,12 +296,12 @@ async fn switch_to_tls(node: &PeerNode, keys: &ClusterKeys) {
 }
 
 #[test]
-fn start_fails_without_the_ca_certificate() {
+fn start_fails_without_the_member_key() {
     run(async {
         let keys = ClusterKeys::new();
         let options = keys.options(1);
-        fs::remove_file(keys.path("1/ca.crt")).unwrap();
+        fs::remove_file(keys.path("1/member.key")).unwrap();
 
-        assert_contains(&start_error(options), "ca.crt");
+        assert_contains(&start_error(options), "member.key");
     });
 }

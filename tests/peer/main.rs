@@ -3,6 +3,7 @@
 mod ca_backup;
 mod ca_key;
 mod connections;
+mod damaged_files;
 mod fixture;
 mod identity;
 mod join;

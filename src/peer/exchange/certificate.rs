@@ -11,7 +11,7 @@
 //!
 //! The requester must present the key that the member table lists for it, and the certificate is
 //! issued for that member only. The certificate alone admits no board: the table keeps the old key
-//! until a Raft entry replaces it.
+//! until a Raft entry replaces it. A member that cannot present its key uses `lost_certificates`.
 
 use std::io;
 use std::path::PathBuf;
@@ -49,15 +49,17 @@ pub(crate) async fn request_certificate(
     shared: Rc<Shared>,
     request: Frame,
 ) -> Result<Bytes, ExchangeError> {
-    let exchange = async |stream: &mut PeerStream| {
-        write_frame(stream, &request, CA_FRAME_BYTES_MAX).await?;
-        match read_frame(stream, CA_FRAME_BYTES_MAX).await? {
-            Frame::Certificate(certificate) => Ok(certificate),
-            _ => Err(io::Error::other("the response is not a certificate")),
-        }
-    };
+    let send = async |stream: &mut PeerStream| exchange(stream, &request).await;
+    voters::request_any(&shared, None, "a certificate", Purpose::Certificate, send).await
+}
 
-    voters::request_any(&shared, None, "a certificate", Purpose::Certificate, exchange).await
+/// Sends the request that follows the greetings, and reads the certificate.
+pub(super) async fn exchange(stream: &mut PeerStream, request: &Frame) -> io::Result<Bytes> {
+    write_frame(stream, request, CA_FRAME_BYTES_MAX).await?;
+    match read_frame(stream, CA_FRAME_BYTES_MAX).await? {
+        Frame::Certificate(certificate) => Ok(certificate),
+        _ => Err(io::Error::other("the response is not a certificate")),
+    }
 }
 
 /// Serves a certificate request. The caller must apply a timeout.

@@ -5,5 +5,6 @@ pub(super) mod ca_key;
 pub(super) mod certificate;
 pub(super) mod error;
 pub(super) mod join;
+pub(super) mod lost_certificates;
 pub(super) mod member_query;
 pub(super) mod voters;

@@ -38,16 +38,26 @@ pub(crate) async fn connect(
     let addresses = resolved?;
     let handshake = async {
         let mut stream = connect_authenticated(shared, peer, purpose, url, &addresses).await?;
-
-        let ours = shared.greeting(peer.id, purpose, None);
-        write_greeting(&mut stream, &ours).await?;
-        let theirs = read_greeting(&mut stream).await?;
-
-        check_response(peer, &ours, &theirs)?;
-        Ok((stream, Greetings { ours, theirs }))
+        let greetings = greet(shared, peer, purpose, &mut stream).await?;
+        Ok((stream, greetings))
     };
 
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
+}
+
+/// Exchanges greetings with an authenticated peer. Succeeds only if the peer accepts.
+pub(crate) async fn greet(
+    shared: &Shared,
+    peer: &Peer,
+    purpose: Purpose,
+    stream: &mut PeerStream,
+) -> Result<Greetings, DialError> {
+    let ours = shared.greeting(peer.id, purpose, None);
+    write_greeting(stream, &ours).await?;
+    let theirs = read_greeting(stream).await?;
+
+    check_response(peer, &ours, &theirs)?;
+    Ok(Greetings { ours, theirs })
 }
 
 /// Opens a connection, and checks the peer's key before anything is sent. If the check fails, tries

@@ -68,6 +68,22 @@ impl Shared {
         }
     }
 
+    /// Returns the member whose lost certificate a caller without a certificate is asking for. The
+    /// caller is not authenticated.
+    pub(crate) fn member_to_recertify(
+        &self,
+        theirs: &Greeting,
+        stream: &PeerStream,
+    ) -> Option<Rc<Peer>> {
+        let is_anonymous = stream.is_tls() && !self.has_certificate(stream);
+        let is_for_this_board = theirs.cluster == self.local.cluster && theirs.to == self.local.id;
+        let is_removed = self.table.removed.borrow().contains(&theirs.from);
+        if !is_anonymous || !is_for_this_board || is_removed {
+            return None;
+        }
+        self.listed_member(theirs.from).filter(|member| member.has_key())
+    }
+
     /// Whether the stream presented the key that the member table lists for `id`. If no key is
     /// listed and boards are identified by keys, the certificate must have been issued for `id`.
     pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
@@ -83,7 +99,7 @@ impl Shared {
     }
 
     /// Whether the stream presented a certificate or needs none. If boards are identified by keys,
-    /// a connection without a certificate may only join.
+    /// a connection without a certificate may only join, or replace a lost certificate.
     pub(crate) fn has_certificate(&self, stream: &PeerStream) -> bool {
         stream.peer_keys().is_some() || self.key_dir().is_none()
     }

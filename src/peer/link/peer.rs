@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use smol::Task;
 use solder_base::input::Url;
+use solder_base::tls::sha256;
 use solder_base::types::{Bytes, EntryId, NodeId, ProcessStart};
 use solder_raft_store::raft::{Envelope, PeerMemory};
 
@@ -168,6 +169,11 @@ impl Peer {
     pub(crate) fn key_matches(&self, presented: Option<&PresentedKeys>) -> bool {
         let key = self.key.borrow();
         key.is_empty() || presented.is_some_and(|presented| presented.contains(&key))
+    }
+
+    /// Whether the member table lists exactly this public key.
+    pub(crate) fn is_listed_key(&self, public_key: &[u8]) -> bool {
+        self.key.borrow()[..] == sha256(public_key)
     }
 
     pub(crate) fn has_key(&self) -> bool {

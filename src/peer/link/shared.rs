@@ -81,6 +81,8 @@ pub(crate) struct Incoming {
     pub(crate) join_handler: RefCell<Option<Rc<dyn JoinHandler>>>,
     /// Permits for joining boards that are authenticated and waiting for admission.
     pub(crate) join_permits: Semaphore,
+    /// The permit to sign for a caller without a certificate. Any host can request that work.
+    pub(crate) reissue_permit: Arc<Semaphore>,
     /// The tasks of accepted connections that have not identified themselves yet.
     pub(crate) pending: RefCell<PendingConnections<Task<()>>>,
     pub(crate) metrics: RefCell<AcceptMetrics>,
@@ -126,6 +128,7 @@ impl Shared {
             incoming: Incoming {
                 join_handler: RefCell::default(),
                 join_permits: Semaphore::new(JOINERS_MAX),
+                reissue_permit: Arc::new(Semaphore::new(1)),
                 pending: RefCell::new(PendingConnections::new(limits.pending_max)),
                 metrics: RefCell::default(),
             },
@@ -293,7 +296,7 @@ impl Shared {
     }
 
     /// Connects without a certificate, and accepts any CA. The caller must check the key.
-    pub(super) async fn connect_unverified(
+    pub(crate) async fn connect_unverified(
         &self,
         socket: Async<TcpStream>,
     ) -> io::Result<PeerStream> {

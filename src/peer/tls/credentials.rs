@@ -5,6 +5,7 @@
 //! files does not close existing connections. To disconnect a member immediately, remove it from
 //! the cluster.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +17,9 @@ use solder_base::tls::{
     ONLY_TLS13, Reloadable, ServerVerifier,
 };
 
-use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY};
+use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY, PeerCredentials};
 use super::verifier::MEMBER_NAME;
-use super::{PeerTlsError, verifier};
+use super::{PeerTlsError, TlsIdentity, verifier};
 
 /// How often to check the files for changes and expiry, even if no peer connects.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
@@ -28,8 +29,8 @@ pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 pub enum Tls {
     /// Files that an administrator provides. The certificates are for host names, and they expire.
     Files(TlsFiles),
-    /// The directory of a [`crate::TlsIdentity`] that has a certificate. The certificates
-    /// identify keys, and never expire.
+    /// The directory of a [`TlsIdentity`]. The certificates identify keys, and never expire. If
+    /// they are damaged at the start, connections fail until they are repaired.
     Board(PathBuf),
     /// `--peer-auto-tls`: a self-signed certificate that exists only in memory. Connections are
     /// encrypted, but neither side is authenticated.
@@ -52,7 +53,8 @@ pub struct TlsFiles {
     pub rules: CertificateRules,
 }
 
-pub(super) type WatchedConfigs = Reloadable<TlsConfigs>;
+/// Holds `None` while a board waits for its damaged certificates to be repaired.
+pub(super) type WatchedConfigs = Reloadable<Option<TlsConfigs>>;
 
 /// The configurations for accepting and for dialling connections.
 #[derive(Clone)]
@@ -64,11 +66,24 @@ pub(super) struct TlsConfigs {
 /// Loads the files. The result loads them again when they change.
 pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, PeerTlsError> {
     let paths = watched_paths(&tls);
-    Reloadable::load("peer certificates", paths, clock, move || match &tls {
+    let has_loaded = Cell::new(false);
+    Reloadable::load("peer certificates", paths, clock, move || {
+        let is_reload = has_loaded.replace(true);
+        match load(&tls, clock) {
+            Ok((configs, expiry)) => Ok((Some(configs), expiry)),
+            Err(PeerTlsError::LostCertificates) if !is_reload => Ok((None, None)),
+            // A failed reload keeps the previous configurations.
+            Err(error) => Err(error),
+        }
+    })
+}
+
+fn load(tls: &Tls, clock: Clock) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
+    match tls {
         Tls::Files(files) => load_files(files, clock),
         Tls::Board(dir) => Ok((load_board(dir)?, None)),
         Tls::SelfSigned => Ok((generate()?, None)),
-    })
+    }
 }
 
 fn watched_paths(tls: &Tls) -> Vec<PathBuf> {
@@ -131,16 +146,17 @@ fn signers(
 }
 
 fn load_board(dir: &Path) -> Result<TlsConfigs, PeerTlsError> {
-    let mut own = OwnCertificate::read(&dir.join(MEMBER_CERTIFICATE), &dir.join(MEMBER_KEY))?;
-    let ca_path = dir.join(CA_CERTIFICATE);
-    let authorities = tls::read_certificates(&ca_path)?;
+    let cert_path = dir.join(MEMBER_CERTIFICATE);
+    let identity = TlsIdentity::open(dir)?
+        .filter(|identity| identity.has_certificate() || identity.has_lost_certificates())
+        .ok_or_else(|| PeerTlsError::NotCertified { path: cert_path.clone() })?;
 
-    // The CA certificate is sent along, so that a joining board can compare it with the fingerprint
-    // in its URL.
-    own.chain.extend_from_slice(&authorities);
+    let PeerCredentials { chain, key, trust_anchor } =
+        identity.into_peer_credentials().ok_or(PeerTlsError::LostCertificates)?;
+    let own = OwnCertificate { chain, key, cert_path, key_path: dir.join(MEMBER_KEY) };
 
-    let (callers, servers) =
-        verifier::for_board(authorities).map_err(|error| no_ca(&ca_path, error))?;
+    let (callers, servers) = verifier::for_board(vec![trust_anchor])
+        .map_err(|error| no_ca(&dir.join(CA_CERTIFICATE), error))?;
     Ok(TlsConfigs {
         server: own.server_config(callers, FIXED_CLOCK)?,
         client: own.client_config(servers, FIXED_CLOCK)?,

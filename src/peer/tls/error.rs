@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use solder_base::tls::{SelfSignError, TlsFileError};
 
+use super::IdentityError;
+
 /// Why TLS cannot be set up for peer connections.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerTlsError {
@@ -17,6 +19,12 @@ pub enum PeerTlsError {
     File(#[from] TlsFileError),
     #[error(transparent)]
     SelfSign(#[from] SelfSignError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error("this board's certificates are damaged or missing")]
+    LostCertificates,
+    #[error("{path} does not exist, because this board has not joined a cluster")]
+    NotCertified { path: PathBuf },
     #[error("no CA certificate in {path}: {error}")]
     NoCa { path: PathBuf, error: Box<rustls::Error> },
     #[error("{cert} and {key} cannot be used together: {error}")]

@@ -118,7 +118,7 @@ impl Handshaker {
     pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<PeerStream>> {
         let credentials = self.credentials.clone();
         self.thread.executor.spawn(async move {
-            let acceptor = TlsAcceptor::from(current_configs(&credentials).server);
+            let acceptor = TlsAcceptor::from(current_configs(&credentials)?.server);
             let mut stream = acceptor.accept(socket).await?;
 
             let (_socket, connection) = stream.get_mut();
@@ -138,7 +138,7 @@ impl Handshaker {
         let credentials = self.credentials.clone();
 
         self.thread.connect_with(socket, move || {
-            let config = current_configs(&credentials).client;
+            let config = current_configs(&credentials)?.client;
             Ok((config, server_name(&host)?))
         })
     }
@@ -184,8 +184,8 @@ fn established(session: TlsStream<Async<TcpStream>>) -> io::Result<PeerStream> {
 }
 
 /// Returns the configurations, after reloading the files if they have changed.
-fn current_configs(credentials: &Mutex<WatchedConfigs>) -> TlsConfigs {
-    lock(credentials).current()
+fn current_configs(credentials: &Mutex<WatchedConfigs>) -> io::Result<TlsConfigs> {
+    lock(credentials).current().ok_or_else(|| io::Error::other(PeerTlsError::LostCertificates))
 }
 
 fn lock(credentials: &Mutex<WatchedConfigs>) -> MutexGuard<'_, WatchedConfigs> {
@@ -198,7 +198,7 @@ async fn reload_loop(credentials: Arc<Mutex<WatchedConfigs>>) {
         Timer::after(RELOAD_INTERVAL).await;
 
         // Only the reload is needed here, not its result.
-        current_configs(&credentials);
+        lock(&credentials).current();
         lock(&credentials).warn_about_expiry();
     }
 }

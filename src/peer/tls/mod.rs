@@ -12,5 +12,8 @@ pub use self::credentials::{Tls, TlsFiles};
 pub use self::error::PeerTlsError;
 pub(super) use self::handshake::Handshaker;
 pub(super) use self::identity::PresentedKeys;
-pub use self::identity::{CaBackup, HttpsIdentity, IdentityError, StagedKey, TlsIdentity};
+pub use self::identity::{
+    CaBackup, HttpsIdentity, IdentityError, KeyFile, ReplacementCertificates, StagedKey,
+    TlsIdentity, read_uncached,
+};
 pub(super) use self::stream::PeerStream;

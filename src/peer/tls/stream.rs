@@ -16,6 +16,7 @@ use futures_lite::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt a
 use futures_rustls::TlsStream;
 use rustix::net::sockopt;
 use rustls::CommonState;
+use rustls::pki_types::CertificateDer;
 use solder_base::types::NodeId;
 
 use super::verifier::JOIN_BY_SIGNATURE;
@@ -64,6 +65,12 @@ impl PeerStream {
             Some([leaf, ..]) => identity::is_for_member(leaf, member),
             _ => false,
         }
+    }
+
+    /// The last certificate that the other side presented, which should be its CA's. It is not
+    /// verified.
+    pub(crate) fn presented_ca(&self) -> Option<CertificateDer<'static>> {
+        self.tls_state()?.peer_certificates()?.last().cloned()
     }
 
     pub(crate) fn is_tls(&self) -> bool {

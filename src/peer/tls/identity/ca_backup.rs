@@ -20,6 +20,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::{fs, io};
 
 use rcgen::KeyPair;
@@ -32,7 +33,9 @@ use solder_base::types::{Bytes, ClusterId};
 
 use super::error::{BackupError, IdentityError};
 use super::files::{FILE_BYTES_MAX, parse_key};
-use super::{CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, check_ca_key, fingerprint};
+use super::{
+    CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, certificates, check_ca_key, fingerprint,
+};
 
 const HEADER: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
 
@@ -45,7 +48,7 @@ pub struct CaBackup {
     /// The random numbers that tell this cluster from others with the same ID. Empty if unknown.
     cluster_identity: BTreeSet<u64>,
     ca: CertificateDer<'static>,
-    key: KeyPair,
+    key: Arc<KeyPair>,
     /// The separate CA for HTTPS, if one was created after a voter's SD card was stolen.
     https: Option<HttpsAuthority>,
 }
@@ -60,7 +63,8 @@ impl CaBackup {
         let no_ca_key = || IdentityError::NoCaKeyToBackUp { dir: dir.to_owned() };
         let identity = TlsIdentity::open(dir)?.ok_or_else(no_ca_key)?;
         if !identity.has_ca_key() {
-            return Err(no_ca_key());
+            let damaged = identity.damaged.first().map(|file| identity.dir.damaged(file.name()));
+            return Err(damaged.unwrap_or_else(no_ca_key));
         }
 
         let member_key_hash = identity.key_hash();
@@ -92,10 +96,10 @@ impl CaBackup {
 
         let ca = CertificateDer::from_pem_slice(bytes).map_err(BackupError::Certificate)?;
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes)).map_err(BackupError::Key)?;
-        check_ca_key(&ca, &key)?;
+        check_ca(&ca, &key)?;
 
         let https = CaBackup::parse_https_ca(bytes)?;
-        Ok(CaBackup { cluster, cluster_identity, ca, key, https })
+        Ok(CaBackup { cluster, cluster_identity, ca, key: Arc::new(key), https })
     }
 
     /// Parses the second certificate and key, if the file has them.
@@ -105,8 +109,8 @@ impl CaBackup {
 
         let ca = ca.map_err(BackupError::HttpsCertificate)?;
         let key = parse_key(key).map_err(BackupError::HttpsKey)?;
-        check_ca_key(&ca, &key)?;
-        Ok(Some(HttpsAuthority { ca, key: Some(key) }))
+        check_ca(&ca, &key)?;
+        Ok(Some(HttpsAuthority { ca, key: Some(Arc::new(key)) }))
     }
 
     /// Writes the file atomically and durably, readable for this user alone.
@@ -182,6 +186,11 @@ impl TlsIdentity {
         let key = self.ca_key.as_ref()?;
         Some(hmac::verify(&proof_key(key), &proof_message(cluster), proof).is_ok())
     }
+}
+
+fn check_ca(ca: &CertificateDer<'static>, key: &KeyPair) -> Result<(), BackupError> {
+    check_ca_key(ca, key)?;
+    if certificates::is_self_signed(ca) { Ok(()) } else { Err(BackupError::Signature) }
 }
 
 fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -13,6 +13,7 @@ use rcgen::{
     date_time_ymd,
 };
 use ring::rand::{SecureRandom, SystemRandom};
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -36,6 +37,9 @@ const P256_POINT_BYTES: usize = 65;
 /// The DER prefix of an Ed25519 key (RFC 8410), which precedes the key itself.
 const ED25519_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 const ED25519_KEY_BYTES: usize = 32;
+
+/// The DER of the algorithm with which every CA signs: ECDSA with SHA-256 (RFC 5758).
+const SIGNATURE_ALGORITHM: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
 
 /// Serial numbers are random, and long enough to be unique without coordination between voters.
 const SERIAL_BYTES: usize = 16;
@@ -175,6 +179,32 @@ pub(super) fn verify(
 
     verifier::check_member(ca, certificate)
         .map_err(|error| CertificateError::Untrusted(error.into()))
+}
+
+/// Checks a CA certificate's own signature, which proves that no bit has changed. TLS never does.
+pub(super) fn is_self_signed(ca: &CertificateDer<'static>) -> bool {
+    let Ok(parsed) = ParsedCertificate::try_from(ca) else { return false };
+    let key_info = parsed.subject_public_key_info();
+    let Some(key) = key_info.strip_prefix(P256_PREFIX) else { return false };
+    let Some((signed, signature)) = split_signature(ca) else { return false };
+
+    UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key).verify(signed, signature).is_ok()
+}
+
+/// Returns the signed part and the signature of a well-formed CA certificate.
+///
+/// ```text
+///   | 30 82 length | 30 82 length, fields | SIGNATURE_ALGORITHM | 03 length 00 | signature |
+///                  |<------ signed ------>|
+/// ```
+fn split_signature(ca: &[u8]) -> Option<(&[u8], &[u8])> {
+    let [0x30, 0x82, _, _, body @ ..] = ca else { return None };
+    let header @ [0x30, 0x82, high, low] = *body.first_chunk()? else { return None };
+    let signed_bytes = header.len() + usize::from(u16::from_be_bytes([high, low]));
+
+    let (signed, rest) = body.split_at_checked(signed_bytes)?;
+    let [0x03, _, 0, signature @ ..] = rest.strip_prefix(SIGNATURE_ALGORITHM)? else { return None };
+    Some((signed, signature))
 }
 
 /// The hash of the key that a certificate is for.

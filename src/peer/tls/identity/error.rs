@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use rustls::pki_types::pem;
 
-use super::{CA_CERTIFICATE, CA_KEY, MEMBER_CERTIFICATE};
+use super::{CA_CERTIFICATE, CA_KEY};
 
 /// Why an operation on a board's keys and certificates failed.
 #[derive(Debug, thiserror::Error)]
@@ -21,11 +21,14 @@ pub enum IdentityError {
     Rename { from: PathBuf, to: PathBuf, error: io::Error },
     #[error("cannot remove {path}: {error}")]
     Remove { path: PathBuf, error: io::Error },
+    #[error("{path} is damaged. Use another voter, or restart Solder to repair the file")]
+    Damaged { path: PathBuf },
     #[error(
-        "cannot use {dir}: {error}. Restore the directory from a backup, or remove the whole data \
-         directory so that this board joins again"
+        "{path} is damaged or missing, and no other board has this key. Run `solder invite` on \
+         another board, then `sudo solder join --fresh` here. If no other board is a voter, start \
+         Solder once with --force-new-cluster instead, which keeps the data"
     )]
-    Damaged { dir: PathBuf, error: Box<KeyDirError> },
+    LostKey { path: PathBuf },
     #[error("{path} is not a CA backup: {error}")]
     InvalidBackup { path: PathBuf, error: Box<BackupError> },
 
@@ -70,29 +73,12 @@ pub enum IdentityError {
     RenewedCertificate(CertificateError),
     #[error("the HTTPS certificate that this board received is for another key or from another CA")]
     ReceivedHttpsCertificate,
-    #[error("cannot read the new CA: {0}")]
-    ReceivedHttpsCa(Box<rustls::Error>),
+    #[error("the certificate of the new HTTPS CA is damaged")]
+    ReceivedHttpsCa,
+    #[error("the member's CA certificate is damaged, or this board cannot verify it")]
+    UnprovenCa,
     #[error("cannot read the CA key from another voter: {0}")]
     ReceivedCaKey(rcgen::Error),
-    #[error(transparent)]
-    CaKey(#[from] CaKeyError),
-}
-
-/// What is wrong with the files in a key directory.
-#[derive(Debug, thiserror::Error)]
-pub enum KeyDirError {
-    #[error("{present} exists, but {missing} is missing")]
-    Incomplete { present: &'static str, missing: &'static str },
-    #[error("{name} is too large for a key or certificate ({bytes} bytes)")]
-    TooLarge { name: &'static str, bytes: u64 },
-    #[error("cannot read a certificate from {name}: the file contains no certificate")]
-    NoCertificate { name: &'static str },
-    #[error("cannot read a certificate from {name}: {error}")]
-    InvalidCertificate { name: &'static str, error: pem::Error },
-    #[error("cannot read a key from {name}: {error}")]
-    InvalidKey { name: &'static str, error: KeyError },
-    #[error("{MEMBER_CERTIFICATE} {0}")]
-    MemberCertificate(CertificateError),
     #[error(transparent)]
     CaKey(#[from] CaKeyError),
 }
@@ -106,6 +92,8 @@ pub enum BackupError {
     ClusterIdentity(ParseIntError),
     #[error("invalid certificate: {0}")]
     Certificate(pem::Error),
+    #[error("a certificate is damaged")]
+    Signature,
     #[error("invalid key: {0}")]
     Key(KeyError),
     #[error("invalid HTTPS CA certificate: {0}")]

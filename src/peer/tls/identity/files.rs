@@ -1,19 +1,21 @@
 //! Reads and writes the PEM files in a board's key directory. Writes are atomic, so a power cut
 //! leaves either the old file or the new one.
 
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rcgen::KeyPair;
+use rustix::fs::{Advice, fadvise};
+use rustix::io::Errno;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use solder_base::system::{if_exists, rename_durably, sync_directory, write_atomic};
 use solder_base::tls::pem;
 
-use super::certificates;
-use super::error::{IdentityError, KeyDirError, KeyError};
+use super::error::{IdentityError, KeyError};
+use super::{MEMBER_KEY, certificates};
 
 /// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -25,6 +27,7 @@ const DIR_MODE: u32 = 0o700;
 pub(super) type Chain = Vec<CertificateDer<'static>>;
 
 /// The directory that holds a board's keys and certificates.
+#[derive(Clone)]
 pub(super) struct KeyDir {
     root: PathBuf,
 }
@@ -42,9 +45,12 @@ impl KeyDir {
         self.path(name).exists()
     }
 
-    /// Adds the directory's path and recovery advice to an error.
-    pub(super) fn damaged(&self, error: KeyDirError) -> IdentityError {
-        IdentityError::Damaged { dir: self.root.clone(), error: Box::new(error) }
+    pub(super) fn damaged(&self, name: &str) -> IdentityError {
+        IdentityError::Damaged { path: self.path(name) }
+    }
+
+    pub(super) fn lost_key(&self) -> IdentityError {
+        IdentityError::LostKey { path: self.path(MEMBER_KEY) }
     }
 
     /// Creates the directory, readable only by this user.
@@ -53,68 +59,43 @@ impl KeyDir {
             .map_err(|error| IdentityError::Create { path: self.root.clone(), error })
     }
 
-    /// Returns the first certificate in a file, or `None` if the file does not exist.
+    /// Returns the first certificate in a file, or `None` if the file is missing or malformed.
     pub(super) fn read_certificate(
         &self,
-        name: &'static str,
+        name: &str,
     ) -> Result<Option<CertificateDer<'static>>, IdentityError> {
-        let Some(chain) = self.read_certificates(name)? else { return Ok(None) };
-        Ok(chain.into_iter().next())
+        Ok(self.read_certificates(name)?.into_iter().next())
     }
 
-    /// Returns the certificates in a file, or `None` if the file does not exist. A file without
-    /// certificates is an error.
-    pub(super) fn read_certificates(
-        &self,
-        name: &'static str,
-    ) -> Result<Option<Chain>, IdentityError> {
-        let Some(pem) = self.read(name)? else { return Ok(None) };
-
-        match CertificateDer::pem_slice_iter(&pem).collect::<Result<Chain, _>>() {
-            Ok(chain) if chain.is_empty() => Err(self.damaged(KeyDirError::NoCertificate { name })),
-            Ok(chain) => Ok(Some(chain)),
-            Err(error) => Err(self.damaged(KeyDirError::InvalidCertificate { name, error })),
-        }
+    pub(super) fn read_certificates(&self, name: &str) -> Result<Chain, IdentityError> {
+        Ok(decode_chain(&self.read(name)?.unwrap_or_default()).collect())
     }
 
-    pub(super) fn read_key(&self, name: &'static str) -> Result<Option<KeyPair>, IdentityError> {
-        let Some(pem) = self.read(name)? else { return Ok(None) };
-
-        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem))
-            .map_err(|error| self.damaged(KeyDirError::InvalidKey { name, error }))?;
-        Ok(Some(key))
+    /// Returns `None` if the file is missing or malformed.
+    pub(super) fn read_key(&self, name: &str) -> Result<Option<KeyPair>, IdentityError> {
+        Ok(self.read(name)?.and_then(|pem| decode_key(&pem)))
     }
 
-    /// Returns `None` if the file does not exist.
-    fn read(&self, name: &'static str) -> Result<Option<Vec<u8>>, IdentityError> {
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, IdentityError> {
         let path = self.path(name);
-        let unreadable = |error| IdentityError::Read { path: path.clone(), error };
-
-        let Some(metadata) = if_exists(fs::metadata(&path)).map_err(unreadable)? else {
-            return Ok(None);
-        };
-        if metadata.len() > FILE_BYTES_MAX {
-            return Err(self.damaged(KeyDirError::TooLarge { name, bytes: metadata.len() }));
-        }
-
-        fs::read(&path).map(Some).map_err(unreadable)
+        read_opened(File::open(&path)).map_err(|error| IdentityError::Read { path, error })
     }
 
-    pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), IdentityError> {
-        self.write_certificates(name, &[der])
+    pub(super) fn read_uncached(&self, name: &str) -> Result<Option<Vec<u8>>, IdentityError> {
+        let path = self.path(name);
+        read_uncached(&path).map_err(|error| IdentityError::Read { path, error })
     }
 
-    pub(super) fn write_certificates(
+    pub(super) fn write_certificate(
         &self,
         name: &str,
-        ders: &[&[u8]],
+        certificate: &CertificateDer<'static>,
     ) -> Result<(), IdentityError> {
-        let pem: String = ders.iter().map(|der| pem("CERTIFICATE", der)).collect();
-        self.write(name, &pem)
+        self.write(name, &encode_chain([certificate]))
     }
 
     pub(super) fn write_key(&self, name: &str, key: &KeyPair) -> Result<(), IdentityError> {
-        self.write(name, &pem("PRIVATE KEY", key.serialized_der()))
+        self.write(name, &encode_key(key))
     }
 
     /// Generates a key and stores it in the file `name`.
@@ -124,7 +105,7 @@ impl KeyDir {
         Ok(key)
     }
 
-    fn write(&self, name: &str, pem: &str) -> Result<(), IdentityError> {
+    pub(super) fn write(&self, name: &str, pem: &str) -> Result<(), IdentityError> {
         let path = self.path(name);
         write_atomic(&path, pem).map_err(|error| IdentityError::Write { path, error })
     }
@@ -145,6 +126,26 @@ impl KeyDir {
     }
 }
 
+/// Reads a small file from the disk instead of the page cache. Returns `None` if it does not exist.
+/// A file that the disk cannot read counts as empty, and so as damaged.
+pub fn read_uncached(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    read_opened(File::open(path).inspect(|file| {
+        // If the file system rejects this, the cached copy is all that can be checked.
+        let _ = fadvise(file, 0, None, Advice::DontNeed);
+    }))
+}
+
+fn read_opened(file: io::Result<File>) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    let result = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+
+    // File systems report a failed checksum and a corrupt inode with the last two errors.
+    match result.as_ref().err().and_then(Errno::from_io_error) {
+        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN) => Ok(Some(Vec::new())),
+        _ => if_exists(result.map(|_| bytes)),
+    }
+}
+
 fn create_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIR_MODE).create(path)?;
     // The directory may have existed already, with another mode.
@@ -152,6 +153,25 @@ fn create_private_dir(path: &Path) -> io::Result<()> {
 
     let parent = path.parent().unwrap_or(Path::new("/"));
     sync_directory(parent)
+}
+
+pub(super) fn encode_chain<'a>(
+    chain: impl IntoIterator<Item = &'a CertificateDer<'static>>,
+) -> String {
+    chain.into_iter().map(|der| pem("CERTIFICATE", der)).collect()
+}
+
+/// Returns the certificates before the first malformed section.
+pub(super) fn decode_chain(pem: &[u8]) -> impl Iterator<Item = CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem).map_while(Result::ok)
+}
+
+pub(super) fn encode_key(key: &KeyPair) -> String {
+    pem("PRIVATE KEY", key.serialized_der())
+}
+
+pub(super) fn decode_key(pem: &[u8]) -> Option<KeyPair> {
+    parse_key(PrivatePkcs8KeyDer::from_pem_slice(pem)).ok()
 }
 
 /// Converts the result of decoding a PEM section to a key pair.

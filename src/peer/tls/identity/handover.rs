@@ -26,7 +26,7 @@ use rustls::pki_types::CertificateDer;
 use solder_base::types::hex;
 
 use super::certificates::{params, subject_key_hash};
-use super::{IdentityError, KeyHash};
+use super::{IdentityError, KeyHash, key_hash};
 use crate::tls::verifier;
 
 /// The most handovers in a chain. A peer that has missed more renewals cannot verify the member
@@ -85,6 +85,21 @@ pub(super) fn sign_handover(
     Ok(params.self_signed(old)?.into())
 }
 
+/// Returns the handovers that lead back from `public_key`, up to the first invalid one.
+pub(super) fn valid_prefix(
+    public_key: &[u8],
+    handovers: impl Iterator<Item = CertificateDer<'static>>,
+) -> Vec<CertificateDer<'static>> {
+    let mut oldest = key_hash(public_key);
+    let mut valid = Vec::new();
+    for handover in handovers.take(HANDOVERS_MAX) {
+        let Some(predecessor) = verify_handover(&handover, &oldest) else { break };
+        oldest = predecessor;
+        valid.push(handover);
+    }
+    valid
+}
+
 /// The key that has signed this handover, if it names `next` as its successor.
 fn verify_handover(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
     // A handover is self-signed, so it serves as its own CA.
@@ -103,7 +118,6 @@ fn successor_name(next: &KeyHash) -> String {
 mod tests {
     use super::*;
     use crate::tls::identity::certificates::{generate_key, public_key};
-    use crate::tls::identity::key_hash;
 
     struct TestKey {
         pair: KeyPair,

@@ -26,7 +26,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, Serve
 use solder_base::tls::{BOARD_NAME, Validity, authority_key_id};
 use solder_base::types::Bytes;
 
-use super::{CA_CERTIFICATE, HttpsAuthority, IdentityError, KeyDir, TlsIdentity, certificates};
+use super::{CA_CERTIFICATE, IdentityError, KeyDir, TlsIdentity, certificates, https_ca};
 use crate::protocol::HttpsCertRequest;
 use crate::tls::verifier;
 
@@ -104,10 +104,11 @@ impl HttpsIdentity {
     /// Reads the files, and creates a key if there is none. `dir` must contain a CA certificate.
     pub fn open(dir: &Path) -> Result<HttpsIdentity, IdentityError> {
         let dir = KeyDir::new(dir);
-        let ca = match HttpsAuthority::read(&dir)? {
-            Some(https) => https.ca,
-            None => dir.read_certificate(CA_CERTIFICATE)?.ok_or(IdentityError::NoCa)?,
-        };
+        let ca_files = [https_ca::CERTIFICATE_FILE, CA_CERTIFICATE];
+        let ca_file =
+            ca_files.into_iter().find(|name| dir.exists(name)).ok_or(IdentityError::NoCa)?;
+        let ca = dir.read_certificate(ca_file)?.filter(certificates::is_self_signed);
+        let ca = ca.ok_or_else(|| dir.damaged(ca_file))?;
 
         // The key and certificate can be recreated, so a damaged file is treated as missing.
         let key = match dir.read_key(KEY_FILE) {

@@ -9,34 +9,33 @@
 //! removed boards. Joining boards need no new CA either, because members prove to them that they
 //! know an invitation created after the theft.
 
+use std::sync::Arc;
+
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::Bytes;
 
 use super::{
-    CaSigner, IdentityError, KeyDir, TlsIdentity, certificates, check_ca_key, fingerprint,
-    store_ca_key,
+    CaSigner, IdentityError, KeyDir, KeyFile, TlsIdentity, certificates, fingerprint, store_ca_key,
 };
 
-const CERTIFICATE_FILE: &str = "https-ca.crt";
-const KEY_FILE: &str = "https-ca.key";
+pub(super) const CERTIFICATE_FILE: &str = "https-ca.crt";
+pub(super) const KEY_FILE: &str = "https-ca.key";
 
 /// The CA that signs HTTPS certificates instead of the members' CA.
+#[derive(Clone)]
 pub(super) struct HttpsAuthority {
     pub(super) ca: CertificateDer<'static>,
     /// The CA's private key, which only voters have.
-    pub(super) key: Option<KeyPair>,
+    pub(super) key: Option<Arc<KeyPair>>,
 }
 
 impl HttpsAuthority {
-    /// Returns `None` if there is no separate CA, so that the members' CA signs HTTPS certificates
-    /// too.
-    pub(super) fn read(dir: &KeyDir) -> Result<Option<HttpsAuthority>, IdentityError> {
-        let Some(ca) = dir.read_certificate(CERTIFICATE_FILE)? else { return Ok(None) };
-
-        // The key file may be left over from an earlier CA.
-        let key = dir.read_key(KEY_FILE)?.filter(|key| check_ca_key(&ca, key).is_ok());
-        Ok(Some(HttpsAuthority { ca, key }))
+    /// Returns `None` if the certificate is damaged.
+    pub(super) fn new(ca: CertificateDer<'static>, key: Option<Arc<KeyPair>>) -> Option<Self> {
+        // The key may be left over from an earlier CA.
+        let key = key.filter(|key| certificates::matches_key(&ca, key));
+        certificates::is_self_signed(&ca).then_some(HttpsAuthority { ca, key })
     }
 
     pub(super) fn remove(dir: &KeyDir) -> Result<(), IdentityError> {
@@ -62,6 +61,7 @@ impl TlsIdentity {
     pub fn https_ca_fingerprint(&self) -> Option<Bytes> {
         match &self.https {
             Some(https) => Some(fingerprint(&https.ca)),
+            None if self.damaged.contains(&KeyFile::HttpsCaCertificate) => None,
             None => self.ca_fingerprint(),
         }
     }
@@ -70,13 +70,15 @@ impl TlsIdentity {
     pub(super) fn https_signer(&self) -> Option<CaSigner<'_>> {
         match &self.https {
             Some(https) => Some(CaSigner { ca: &https.ca, key: https.key.as_ref()? }),
+            // The members' CA must not take over, because its key was stolen.
+            None if self.damaged.contains(&KeyFile::HttpsCaCertificate) => None,
             None => Some(CaSigner { ca: self.ca.as_ref()?, key: self.ca_key.as_ref()? }),
         }
     }
 
     /// Creates a new CA for HTTPS. Returns its certificate, which the other members must install.
     pub fn renew_https_ca(&mut self) -> Result<Bytes, IdentityError> {
-        let key = certificates::generate_key()?;
+        let key = Arc::new(certificates::generate_key()?);
         let https = HttpsAuthority { ca: certificates::self_signed_ca(&key)?, key: Some(key) };
         https.save(&self.dir)?;
 
@@ -88,15 +90,13 @@ impl TlsIdentity {
     /// Installs an HTTPS CA certificate that another member created. The key is fetched separately
     /// from a voter.
     pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), IdentityError> {
-        let https = HttpsAuthority { ca: CertificateDer::from(ca.to_vec()), key: None };
-        // The hash is not needed: computing it checks that the certificate can be parsed.
-        certificates::subject_key_hash(&https.ca)
-            .map_err(|error| IdentityError::ReceivedHttpsCa(error.into()))?;
+        let https = HttpsAuthority::new(CertificateDer::from(ca.to_vec()), None)
+            .ok_or(IdentityError::ReceivedHttpsCa)?;
+        https.save(&self.dir)?;
+        self.https = Some(https);
 
         // Reading the files back picks up the key, if this board already has it.
-        https.save(&self.dir)?;
-        self.https = HttpsAuthority::read(&self.dir)?;
-        Ok(())
+        self.check_files()
     }
 
     /// Returns the HTTPS CA key to send to another voter (PKCS #8, DER).
@@ -111,6 +111,7 @@ impl TlsIdentity {
     pub fn install_https_ca_key(&mut self, key: &[u8]) -> Result<(), IdentityError> {
         let Some(https) = &mut self.https else { return Ok(()) };
         https.key = Some(store_ca_key(&self.dir, KEY_FILE, &https.ca, key)?);
+        self.damaged.remove(&KeyFile::HttpsCaKey);
         Ok(())
     }
 }

@@ -29,10 +29,13 @@
 //!   return under an unused ID. A removed voter still can, because the CA key lets it impersonate
 //!   any member that is missing from a table.
 //!
+//! A damaged file is left out when the directory is opened: see `damage`.
+//!
 //! This module does not use clocks, and does not decide which member may hold which file.
 
 mod ca_backup;
 mod certificates;
+mod damage;
 mod error;
 mod files;
 mod handover;
@@ -40,20 +43,24 @@ mod https;
 mod https_ca;
 mod renewal;
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 
 use rcgen::KeyPair;
 use ring::hmac;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 pub(crate) use solder_base::tls::sha256 as key_hash;
 use solder_base::types::{Bytes, NodeId};
 
 pub use self::ca_backup::CaBackup;
 use self::certificates::CaSigner;
 pub(crate) use self::certificates::is_for_member;
+pub use self::damage::{KeyFile, ReplacementCertificates};
+use self::error::CaKeyError;
 pub use self::error::IdentityError;
-use self::error::{CaKeyError, KeyDirError};
-use self::files::KeyDir;
+pub use self::files::read_uncached;
+use self::files::{Chain, KeyDir};
 pub(crate) use self::handover::PresentedKeys;
 pub use self::https::HttpsIdentity;
 use self::https_ca::HttpsAuthority;
@@ -64,16 +71,28 @@ pub(super) type KeyHash = [u8; 32];
 
 /// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates
 /// and keys that it has.
+#[derive(Clone)]
 pub struct TlsIdentity {
     dir: KeyDir,
-    key: KeyPair,
+    key: Arc<KeyPair>,
     ca: Option<CertificateDer<'static>>,
+    /// The contents of `ca.crt`, if its key has signed `certificate`. Verifying peers takes only
+    /// the CA's name and key, so it works even if the rest of that file is damaged.
+    trust_anchor: Option<CertificateDer<'static>>,
     certificate: Option<CertificateDer<'static>>,
     /// Certificates by which each earlier key names its successor, the newest first.
     handovers: Vec<CertificateDer<'static>>,
-    ca_key: Option<KeyPair>,
+    ca_key: Option<Arc<KeyPair>>,
     /// The separate CA for HTTPS. If there is none, `ca` also signs HTTPS certificates.
     https: Option<HttpsAuthority>,
+    damaged: BTreeSet<KeyFile>,
+}
+
+/// What a board needs to connect to its peers.
+pub(super) struct PeerCredentials {
+    pub(super) chain: Chain,
+    pub(super) key: PrivateKeyDer<'static>,
+    pub(super) trust_anchor: CertificateDer<'static>,
 }
 
 pub(super) const MEMBER_KEY: &str = "member.key";
@@ -83,45 +102,29 @@ const CA_KEY: &str = "ca.key";
 const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
 impl TlsIdentity {
-    /// Loads the keys in `dir`. Returns `None` if it has no key yet.
+    /// Loads the intact files in `dir`, and lists the others in `damaged`. Returns `None` if it has
+    /// no key yet. Fails if the key is lost.
     pub fn open(dir: &Path) -> Result<Option<TlsIdentity>, IdentityError> {
-        // Another thread may be renewing the key, between two steps. So a failed read is tried
-        // again.
-        TlsIdentity::read(dir).or_else(|_| TlsIdentity::read(dir))
+        match TlsIdentity::read(dir)? {
+            // Another thread may be renewing the key, between two steps.
+            Some(identity) if identity.has_lost_certificates() => TlsIdentity::read(dir),
+            identity => Ok(identity),
+        }
     }
 
     fn read(dir: &Path) -> Result<Option<TlsIdentity>, IdentityError> {
         let dir = KeyDir::new(dir);
-        let Some(key) = dir.read_key(MEMBER_KEY)? else {
-            // The key is created first, so the other files cannot exist without it.
-            for present in [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY] {
-                if dir.exists(present) {
-                    let error = KeyDirError::Incomplete { present, missing: MEMBER_KEY };
-                    return Err(dir.damaged(error));
-                }
-            }
+        let mut stored = damage::read_contents(&dir)?;
+        if stored.is_empty() {
             return Ok(None);
-        };
+        }
 
         // After an interrupted renewal, the chain for this key may still be in `next.crt`.
-        let chain = match renewal::committed_chain(&dir)? {
-            Some(chain) => chain,
-            None => dir.read_certificates(MEMBER_CERTIFICATE)?.unwrap_or_default(),
-        };
+        if let Some(chain) = renewal::committed_chain(&dir)? {
+            stored.insert(KeyFile::MemberCertificate, files::encode_chain(&chain).into_bytes());
+        }
 
-        let mut chain = chain.into_iter();
-        let identity = TlsIdentity {
-            key,
-            ca: dir.read_certificate(CA_CERTIFICATE)?,
-            certificate: chain.next(),
-            handovers: chain.collect(),
-            ca_key: dir.read_key(CA_KEY)?,
-            https: HttpsAuthority::read(&dir)?,
-            dir,
-        };
-
-        identity.validate().map_err(|error| identity.dir.damaged(error))?;
-        Ok(Some(identity))
+        Ok(Some(TlsIdentity::decode(&dir, &stored)?.compared_with(&stored)))
     }
 
     /// Loads the keys in `dir`, or generates a key if there is none.
@@ -135,37 +138,33 @@ impl TlsIdentity {
         dir.create()?;
         dir.write_key(MEMBER_KEY, &key)?;
 
-        Ok(TlsIdentity {
+        Ok(TlsIdentity::with_key(dir, Arc::new(key)))
+    }
+
+    fn with_key(dir: KeyDir, key: Arc<KeyPair>) -> TlsIdentity {
+        TlsIdentity {
             dir,
             key,
             ca: None,
+            trust_anchor: None,
             certificate: None,
             handovers: Vec::new(),
             ca_key: None,
             https: None,
-        })
+            damaged: BTreeSet::new(),
+        }
     }
 
-    /// Checks that the CA key and this board's certificate, if present, belong to the CA.
-    fn validate(&self) -> Result<(), KeyDirError> {
-        let Some(ca) = &self.ca else {
-            if self.certificate.is_some() {
-                return Err(KeyDirError::Incomplete {
-                    present: MEMBER_CERTIFICATE,
-                    missing: CA_CERTIFICATE,
-                });
-            }
-            return Ok(());
-        };
+    /// Returns `None` if this board has no valid certificate.
+    pub(super) fn into_peer_credentials(self) -> Option<PeerCredentials> {
+        let mut chain = vec![self.certificate?];
+        chain.extend(self.handovers);
+        // A joining board compares the CA certificate with the fingerprint in its URL, and a member
+        // can replace its damaged copy.
+        chain.extend(self.ca);
 
-        if let Some(ca_key) = &self.ca_key {
-            check_ca_key(ca, ca_key)?;
-        }
-        if let Some(certificate) = &self.certificate {
-            certificates::verify(ca, certificate, &self.public_key())
-                .map_err(KeyDirError::MemberCertificate)?;
-        }
-        Ok(())
+        let key = PrivatePkcs8KeyDer::from(self.key.serialized_der().to_vec()).into();
+        Some(PeerCredentials { chain, key, trust_anchor: self.trust_anchor? })
     }
 
     /// SubjectPublicKeyInfo, DER.
@@ -178,7 +177,8 @@ impl TlsIdentity {
         fingerprint(&self.public_key())
     }
 
-    /// True once the board was admitted to a cluster, or has founded one.
+    /// True once the board was admitted to a cluster, or has founded one. False while damage keeps
+    /// it from verifying its certificate.
     pub fn has_certificate(&self) -> bool {
         self.certificate.is_some()
     }
@@ -217,12 +217,13 @@ impl TlsIdentity {
     /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an
     /// interrupted attempt.
     pub fn found_cluster(&mut self) -> Result<(), IdentityError> {
+        self.check_ca_is_not_lost()?;
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(IdentityError::ForeignCa { path: self.dir.path(CA_CERTIFICATE) });
         }
 
         if self.ca_key.is_none() {
-            self.ca_key = Some(self.dir.generate_key(CA_KEY)?);
+            self.ca_key = Some(Arc::new(self.dir.generate_key(CA_KEY)?));
         }
 
         if self.ca.is_none()
@@ -237,6 +238,19 @@ impl TlsIdentity {
             let certificate = CertificateDer::from(self.sign(&self.public_key(), None)?);
             self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
             self.certificate = Some(certificate);
+            self.handovers.clear();
+        }
+        self.check_files()
+    }
+
+    /// Fails if this board lacks the CA's certificate or key because its file is damaged.
+    fn check_ca_is_not_lost(&self) -> Result<(), IdentityError> {
+        let parts =
+            [(KeyFile::CaCertificate, self.ca.is_some()), (KeyFile::CaKey, self.ca_key.is_some())];
+        for (file, is_loaded) in parts {
+            if !is_loaded && self.damaged.contains(&file) {
+                return Err(self.dir.damaged(file.name()));
+            }
         }
         Ok(())
     }
@@ -297,7 +311,7 @@ impl TlsIdentity {
         self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
         self.certificate = Some(certificate);
         self.handovers = Vec::new();
-        Ok(())
+        self.check_files()
     }
 
     /// Deletes all files that came from a CA. The order keeps the remaining files consistent after
@@ -308,11 +322,7 @@ impl TlsIdentity {
         }
         HttpsAuthority::remove(&self.dir)?;
 
-        self.certificate = None;
-        self.ca_key = None;
-        self.ca = None;
-        self.https = None;
-        self.handovers.clear();
+        *self = TlsIdentity::with_key(self.dir.clone(), self.key.clone());
         Ok(())
     }
 
@@ -327,7 +337,14 @@ impl TlsIdentity {
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
     pub fn install_ca_key(&mut self, key: &[u8]) -> Result<(), IdentityError> {
         let ca = self.ca.as_ref().ok_or(IdentityError::NoCaForKey)?;
+        let is_stored = self.ca_key.as_ref().is_some_and(|own| own.serialized_der() == key);
+        if is_stored && !self.damaged.contains(&KeyFile::CaKey) {
+            // A voter that waits for the HTTPS CA key receives this key at each attempt.
+            return Ok(());
+        }
+
         self.ca_key = Some(store_ca_key(&self.dir, CA_KEY, ca, key)?);
+        self.damaged.remove(&KeyFile::CaKey);
         Ok(())
     }
 }
@@ -338,11 +355,11 @@ fn store_ca_key(
     name: &str,
     ca: &CertificateDer<'_>,
     der: &[u8],
-) -> Result<KeyPair, IdentityError> {
+) -> Result<Arc<KeyPair>, IdentityError> {
     let key = certificates::read_key(der).map_err(IdentityError::ReceivedCaKey)?;
     check_ca_key(ca, &key)?;
     dir.write_key(name, &key)?;
-    Ok(key)
+    Ok(Arc::new(key))
 }
 
 /// Checks that `ca_key` is the private key of the certificate `ca`.

@@ -20,12 +20,13 @@
 //! Each step ends with a `crash_point`, at which tests abort the process.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::{Bytes, crash_point};
 
-use super::files::Chain;
+use super::files::{Chain, encode_chain};
 use super::handover::{HANDOVERS_MAX, sign_handover};
 use super::{
     IdentityError, KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash,
@@ -75,11 +76,8 @@ impl TlsIdentity {
         handovers.extend(self.handovers.iter().cloned());
         handovers.truncate(HANDOVERS_MAX);
 
-        let mut chain: Vec<&[u8]> = vec![certificate.as_ref()];
-        for handover in &handovers {
-            chain.push(handover.as_ref());
-        }
-        self.dir.write_certificates(STAGED_CHAIN_FILE, &chain)?;
+        let chain = [&certificate].into_iter().chain(&handovers);
+        self.dir.write(STAGED_CHAIN_FILE, &encode_chain(chain))?;
         crash_point("renewal: certified");
 
         // This rename is the commit point.
@@ -89,7 +87,7 @@ impl TlsIdentity {
         self.dir.rename(STAGED_CHAIN_FILE, MEMBER_CERTIFICATE)?;
         crash_point("renewal: kept");
 
-        self.key = new_key.0;
+        self.key = Arc::new(new_key.0);
         self.certificate = Some(certificate);
         self.handovers = handovers;
         Ok(())
@@ -114,12 +112,10 @@ impl TlsIdentity {
 /// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal
 /// stopped after step 3.
 pub(super) fn committed_chain(dir: &KeyDir) -> Result<Option<Chain>, IdentityError> {
-    let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
-    let Ok(Some(chain)) = dir.read_certificates(STAGED_CHAIN_FILE) else { return Ok(None) };
+    let chain = dir.read_certificates(STAGED_CHAIN_FILE).unwrap_or_default();
+    let Some(certificate) = chain.first() else { return Ok(None) };
+    let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
 
-    match chain.first() {
-        Some(certificate) if certificates::matches_key(certificate, &key) => Ok(Some(chain)),
-        _ => Ok(None),
-    }
+    Ok(certificates::matches_key(certificate, &key).then_some(chain))
 }
