@@ -21,25 +21,30 @@
 //! `member.toml.old`, so that after a crash the next start can delete what is left.
 //!
 //! `tls/` may exist before the board is a member, because the board needs its key to join. A
-//! directory that has other files but no `member.toml` is not Solder's, and is not touched.
+//! directory that has other files but neither `member.toml` nor a store is not Solder's, and is not
+//! touched.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use solder_base::system::{if_exists, sync_directory, write_atomic};
+use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{ClusterId, StartHistory};
+use solder_peer::read_uncached;
 use solder_raft_store::snapshot::clean_up_unfinished;
 use solder_raft_store::store::FileLock;
 
-use super::identity::Identity;
+use super::checksum_line::Integrity;
+use super::file::RememberedFile;
+use super::identity::{Identity, IdentityDamage};
 use super::open_error::{OpenError, UnusableStore};
 use super::record;
 use super::swap;
 
 pub(super) const LOCK: &str = "LOCK";
-pub(super) const MEMBER: &str = "member.toml";
+pub(crate) const MEMBER: &str = "member.toml";
 /// The temporary file that `write_atomic` renames to `member.toml`.
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
@@ -58,6 +63,7 @@ pub(super) const LOST_AND_FOUND: &str = "lost+found";
 /// A data directory that is locked until this is dropped.
 pub struct DataDir {
     path: PathBuf,
+    identity_file: Arc<RememberedFile>,
     _lock: FileLock,
 }
 
@@ -77,12 +83,14 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     // interrupted.
     if let Some(file) = foreign_file(path)?
         && !has_data(path)
+        && !has_store(path)
         && !path.join(MEMBER_OLD).exists()
     {
         return Err(OpenError::ForeignDirectory { path: path.to_owned(), file });
     }
 
-    let dir = DataDir { path: path.to_path_buf(), _lock: lock(path)? };
+    let identity_file = Arc::new(RememberedFile::new(path.join(MEMBER)));
+    let dir = DataDir { path: path.to_path_buf(), identity_file, _lock: lock(path)? };
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
         dir.clear()?;
     }
@@ -134,24 +142,23 @@ impl DataDir {
         self.path.join(WAL)
     }
 
+    pub(crate) fn identity_file(&self) -> Arc<RememberedFile> {
+        self.identity_file.clone()
+    }
+
     /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result
     /// of `create`.
     pub(crate) fn ensure_identity(
         &self,
         create: impl FnOnce() -> Identity,
     ) -> Result<Identity, OpenError> {
-        let path = self.path.join(MEMBER);
-        let text = if_exists(fs::read_to_string(&path))
-            .map_err(|error| OpenError::io(&path, "cannot be read", error))?;
-
-        let Some(text) = text else {
+        let Some((identity, _)) = inspect_identity(&self.path)? else {
             if let Some(file) = foreign_file(&self.path)? {
                 return Err(OpenError::ForeignDirectory { path: self.path.clone(), file });
             }
             return self.save_identity(create());
         };
 
-        let identity = Identity::decode(&path, &text)?;
         if identity.incarnation == 0 {
             // Version 0.1.0 did not store an incarnation.
             return self.save_identity(Identity { incarnation: random_id(), ..identity });
@@ -196,7 +203,7 @@ impl DataDir {
 
     fn write(&self, identity: &Identity) -> io::Result<()> {
         let text = identity.encode().map_err(io::Error::other)?;
-        write_atomic(&self.path.join(MEMBER), &text)
+        self.identity_file.write(text)
     }
 }
 
@@ -217,9 +224,27 @@ pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
 
 pub(super) fn read_identity(data_dir: &Path) -> Result<Identity, OpenError> {
     let path = data_dir.join(MEMBER);
-    let text =
-        fs::read_to_string(&path).map_err(|error| OpenError::io(&path, "cannot be read", error))?;
-    Identity::decode(&path, &text)
+    let bytes = fs::read(&path).map_err(|error| OpenError::io(&path, "cannot be read", error))?;
+    Identity::decode(&path, &bytes).map(|(identity, _)| identity)
+}
+
+/// Reads `member.toml` from the disk. Returns `None` if the directory has no member.
+pub(crate) fn inspect_identity(
+    data_dir: &Path,
+) -> Result<Option<(Identity, Integrity)>, OpenError> {
+    let path = data_dir.join(MEMBER);
+    match read_uncached(&path).map_err(|error| OpenError::io(&path, "cannot be read", error))? {
+        Some(bytes) => Identity::decode(&path, &bytes).map(Some),
+        None if has_store(data_dir) => {
+            Err(OpenError::DamagedIdentity { path, damage: IdentityDamage::Missing })
+        }
+        None => Ok(None),
+    }
+}
+
+/// Whether the directory has a database and a WAL, which are created after `member.toml`.
+fn has_store(data_dir: &Path) -> bool {
+    data_dir.join(DB).join("data.mdb").exists() && data_dir.join(WAL).exists()
 }
 
 /// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be

@@ -1,10 +1,13 @@
-//! The member's identity, and its encoding in `member.toml`.
+//! The member's identity, and its encoding in `member.toml`: a `checksum_line`, then TOML.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
 
+use super::checksum_line::{self, Integrity};
 use super::open_error::OpenError;
 
 /// The format that this version writes, and the newest that it reads.
@@ -73,6 +76,8 @@ struct IdentityFile {
     /// directories from early builds of 0.1.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
+    #[serde(flatten, skip_serializing)]
+    unknown_fields: BTreeMap<String, IgnoredAny>,
 }
 
 /// The part that is read first: it is the same in all formats.
@@ -90,6 +95,12 @@ pub enum IdentityDamage {
     InvalidId { field: &'static str, text: String },
     #[error("the field `starts` is invalid")]
     InvalidStarts,
+    #[error("it has an unknown field or format, and no checksum")]
+    Unrecognized,
+    #[error("its checksum does not match")]
+    Checksum,
+    #[error("it is missing")]
+    Missing,
 }
 
 impl Identity {
@@ -113,24 +124,34 @@ impl Identity {
             is_forced: self.is_forced.then_some(true),
             founded_s: has_founding_time.then_some(self.founded_s),
             starts: starts.collect(),
+            unknown_fields: BTreeMap::new(),
         };
 
         let text = toml::to_string(&file)?;
-        Ok(format!("{FILE_HEADER}{text}"))
+        Ok(checksum_line::prepend(&format!("{FILE_HEADER}{text}")))
     }
 
-    /// Parses the text of `member.toml`. `path` is only for errors.
-    pub(super) fn decode(path: &Path, text: &str) -> Result<Identity, OpenError> {
+    /// Parses `member.toml`. Never returns `Integrity::Damaged`. `path` is only for errors.
+    pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<(Identity, Integrity), OpenError> {
         let damaged = |damage| OpenError::DamagedIdentity { path: path.to_owned(), damage };
         let malformed = |error| damaged(IdentityDamage::Malformed(Box::new(error)));
 
-        let FormatHeader { format } = toml::from_str(text).map_err(malformed)?;
-        if format != FORMAT {
+        let (text, integrity) = checksum_line::verify(bytes);
+        let FormatHeader { format } = toml::from_slice(&text).map_err(malformed)?;
+        if format != FORMAT && integrity != Integrity::Unknown {
             return Err(OpenError::UnsupportedFormat { path: path.to_owned(), format });
         }
+        if integrity == Integrity::Damaged {
+            return Err(damaged(IdentityDamage::Checksum));
+        }
 
-        let file: IdentityFile = toml::from_str(text).map_err(malformed)?;
-        Identity::from_file(file).map_err(damaged)
+        // Only older versions write no checksum, and this version knows all that they write.
+        let file: IdentityFile = toml::from_slice(&text).map_err(malformed)?;
+        let is_recognized = format == FORMAT && file.unknown_fields.is_empty();
+        if integrity == Integrity::Unknown && !is_recognized {
+            return Err(damaged(IdentityDamage::Unrecognized));
+        }
+        Ok((Identity::from_file(file).map_err(damaged)?, integrity))
     }
 
     fn from_file(file: IdentityFile) -> Result<Identity, IdentityDamage> {
@@ -197,9 +218,13 @@ starts = ["1-ab"]
 
     #[test]
     fn the_file_format_is_stable() {
-        let identity = Identity::decode(Path::new("member.toml"), FILE).expect("a valid file");
+        let (identity, _) =
+            Identity::decode(Path::new("member.toml"), FILE.as_bytes()).expect("a valid file");
 
         assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
-        assert_eq!(identity.encode(), Ok(format!("{FILE_HEADER}{FILE}")));
+        assert_eq!(
+            identity.encode(),
+            Ok(format!("# checksum: 2bb9aec9ffe727f9-0000011a\n{FILE_HEADER}{FILE}"))
+        );
     }
 }

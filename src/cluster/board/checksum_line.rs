@@ -1,0 +1,77 @@
+//! A first line that protects a small TOML file. It detects any damage, and corrects one flipped
+//! bit.
+//!
+//! ```text
+//!   # checksum: 5be0cd19137e2179-000004d2
+//!               |                `- the XOR of the positions, from 1, of the body's set bits
+//!               `- the first bytes of the body's SHA-256
+//! ```
+//!
+//! As in a Hamming code, a flipped bit changes the XOR by its own position. The line is a comment,
+//! so older versions ignore it, and drop it when they rewrite the file. It comes first, so that a
+//! truncated file still has it.
+
+use solder_base::tls::sha256;
+use solder_base::types::hex;
+
+const PREFIX: &str = "# checksum: ";
+const HASH_BYTES: usize = 8;
+const LINE_BYTES: usize = "# checksum: 5be0cd19137e2179-000004d2\n".len();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Integrity {
+    Intact,
+    /// The file has one flipped bit, but its original contents are known.
+    Corrected,
+    /// The file has no checksum.
+    Unknown,
+    Damaged,
+}
+
+pub(super) fn prepend(body: &str) -> String {
+    line_for(body.as_bytes()) + body
+}
+
+/// Returns the TOML in `file`, corrected if possible.
+pub(super) fn verify(file: &[u8]) -> (Vec<u8>, Integrity) {
+    if let Some((line, body)) = file.split_at_checked(LINE_BYTES) {
+        let expected = line_for(body);
+        if line == expected.as_bytes() {
+            return (body.to_vec(), Integrity::Intact);
+        }
+        if differs_by_one_bit(line, expected.as_bytes()) {
+            return (body.to_vec(), Integrity::Corrected);
+        }
+        if let Some(body) = correct(line, body) {
+            return (body, Integrity::Corrected);
+        }
+    }
+
+    let has_checksum = file.starts_with(PREFIX.as_bytes());
+    (file.to_vec(), if has_checksum { Integrity::Damaged } else { Integrity::Unknown })
+}
+
+/// Flips the bit of `body` that `line` points to. Returns `None` unless the hash then matches.
+fn correct(line: &[u8], body: &[u8]) -> Option<Vec<u8>> {
+    let (_, digits) = str::from_utf8(line).ok()?.trim_end().split_once('-')?;
+    let position = usize::from_str_radix(digits, 16).ok()? ^ xor_of_positions(body);
+    let bit = position.checked_sub(1)?;
+
+    let mut body = body.to_vec();
+    *body.get_mut(bit / 8)? ^= 1 << (bit % 8);
+    (line_for(&body).as_bytes() == line).then_some(body)
+}
+
+fn line_for(body: &[u8]) -> String {
+    format!("{PREFIX}{}-{:08x}\n", hex(&sha256(body)[..HASH_BYTES]), xor_of_positions(body))
+}
+
+fn xor_of_positions(body: &[u8]) -> usize {
+    let set_bits = (0..body.len() * 8).filter(|bit| body[bit / 8] & (1 << (bit % 8)) != 0);
+    set_bits.fold(0, |xor, bit| xor ^ (bit + 1))
+}
+
+pub(crate) fn differs_by_one_bit(left: &[u8], right: &[u8]) -> bool {
+    let bits: u32 = left.iter().zip(right).map(|(left, right)| (left ^ right).count_ones()).sum();
+    left.len() == right.len() && bits == 1
+}
