@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use solder_client::rpc::Condition;
 use solder_cluster::board::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
 use solder_cluster::join::{self, Discovery, FounderState, JoinOptions, JoinUrl, KeyOrigin};
+use solder_cluster::startup::check_identity;
 use solder_config::Settings;
 use solder_peer::{PeerUrl, Tls, TlsIdentity};
 
@@ -50,9 +51,10 @@ pub(super) fn prepare(
         );
     }
 
+    let mut options = options::member_options(settings);
+    check_identity(&mut options)?;
     etcd_guard::check(settings)?;
 
-    let options = options::member_options(settings);
     // `network` is `None` if the settings name certificate files for peers, or --peer-auto-tls.
     let Some(network) = &settings.peers.network else {
         return prepare_static(settings, options, waiting);
@@ -109,7 +111,10 @@ impl DynamicStartup<'_> {
 
         // A board with both data and a join URL must decide whether it keeps the data.
         let mut ignored_url = None;
-        if has_data && let Some(url) = url {
+        if has_data
+            && let Some(url) = url
+            && self.can_recognize_own_cluster()
+        {
             match foreign_data::decide(self.settings, url, &dir_lock)? {
                 DataDecision::Serve => {}
                 DataDecision::Join => has_data = false,
@@ -132,8 +137,11 @@ impl DynamicStartup<'_> {
         let (board_keys, founding) = self.obtain_keys(url, has_data)?;
 
         // A board that still has no certificate starts as a static member, which locks the data
-        // directory again.
-        if !board_keys.as_ref().is_some_and(TlsIdentity::has_certificate) {
+        // directory again. A member whose certificates are damaged repairs them while it runs.
+        let is_certified = |keys: &TlsIdentity| {
+            keys.has_certificate() || (has_data && keys.has_lost_certificates())
+        };
+        if !board_keys.as_ref().is_some_and(is_certified) {
             drop(dir_lock);
             let plan = prepare_static(self.settings, self.options, self.waiting)?;
             return Ok(StartupPlan { ignored_url, ..plan });
@@ -149,6 +157,13 @@ impl DynamicStartup<'_> {
             founding,
             ignored_url,
         })
+    }
+
+    /// A board recognizes its cluster's URL by the CA certificate. If that is lost, the board must
+    /// keep its data. `obtain_keys` reports any error.
+    fn can_recognize_own_cluster(&self) -> bool {
+        TlsIdentity::open(&self.tls_dir)
+            .is_ok_and(|keys| !keys.is_some_and(|keys| keys.has_lost_certificates()))
     }
 
     /// Takes the name that the board had before its data was replaced.
@@ -178,7 +193,11 @@ impl DynamicStartup<'_> {
         if let Some(founding) = &founding
             && let Some(keys) = &mut board_keys
         {
-            self.found_cluster(founding, keys)?;
+            // A crash may have interrupted the founding before this step. Data is created after it.
+            if !has_data {
+                keys.found_cluster()?;
+            }
+            self.bootstrap_as_founder(founding);
         }
 
         Ok((board_keys, founding))
@@ -250,19 +269,11 @@ impl DynamicStartup<'_> {
         Ok(keys)
     }
 
-    /// Creates the CA, and makes the member bootstrap the cluster.
-    fn found_cluster(
-        &mut self,
-        founding: &FounderState,
-        keys: &mut TlsIdentity,
-    ) -> Result<(), ServeError> {
-        // A crash may have interrupted the founding before this step.
-        keys.found_cluster()?;
-
+    /// Makes the member bootstrap the cluster.
+    fn bootstrap_as_founder(&mut self, founding: &FounderState) {
         let address = primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         self.options.start = Bootstrap::Discovery(founding.formation.clone());
         self.options.peer_urls = self.network.urls(address);
-        Ok(())
     }
 }
 

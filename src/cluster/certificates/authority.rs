@@ -47,16 +47,14 @@ impl Certificates {
         Ok(())
     }
 
-    /// Certifies a new member's key. Signing is slow on a small board and reads keys from disk, so
-    /// it runs on another thread.
+    /// Certifies a new member's key on another thread, because signing is slow on a small board.
     pub(crate) async fn issue_certificate(
         &self,
         public_key: Bytes,
         member: NodeId,
     ) -> Result<IssuedCertificate, CertificateError> {
-        let dir = self.engine.tls_dir();
+        let tls = self.board_tls().map_err(|_| CertificateError::CannotIssue)?;
         let issue = move || {
-            let tls = TlsIdentity::open(&dir)?.ok_or(CertificateError::CannotIssue)?;
             let ca = tls.ca().ok_or(CertificateError::CannotIssue)?;
             let certificate =
                 tls.issue_certificate(&public_key, member).map_err(CertificateError::Signing)?;
@@ -68,6 +66,9 @@ impl Certificates {
     /// Checks that this board or a reachable voter can sign certificates. A voter that lacks the CA
     /// key fetches it from another voter.
     pub(crate) async fn check_signer(&self) -> Result<(), CertificateError> {
+        if self.has_lost_certificates() {
+            return Err(CertificateError::LostCertificates);
+        }
         if self.has_ca_key() {
             return Ok(());
         }

@@ -6,8 +6,8 @@
 //! 2. The learner fetches the key from the leader, stores it, and responds.
 //! 3. The leader promotes the learner.
 //!
-//! A voter may still lack the key, if it was promoted manually or its disk was full. It asks the
-//! other voters until it has the key.
+//! A voter may still lack the key, if it was promoted manually, its disk was full or the file is
+//! damaged. It asks the other voters until it has the key.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use futures_lite::future;
 use solder_base::logging::RateLimit;
 use solder_base::signal::within;
 use solder_base::types::NodeId;
-use solder_peer::TlsIdentity;
+use solder_peer::{KeyFile, TlsIdentity};
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
 use super::{CertificateError, Certificates};
@@ -81,7 +81,9 @@ impl Certificates {
     }
 
     fn can_receive_ca_key(&self) -> bool {
-        self.has_certificate() && !self.has_ca_key()
+        let can_verify = self.has_certificate() && !self.has_lost_certificates();
+        let files = [KeyFile::CaKey, KeyFile::HttpsCaKey, KeyFile::HttpsCaCertificate];
+        can_verify && !self.has_ca_key() && files.into_iter().all(|file| self.may_replace(file))
     }
 
     /// Returns whether this member is a voter that has not received the key yet.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
-use solder_peer::TlsIdentity;
+use solder_peer::{KeyFile, TlsIdentity};
 
 use super::https_ca_rows::{CA_ROW, HttpsCa, HttpsCaRow};
 use super::{CertificateError, Certificates};
@@ -94,7 +94,7 @@ impl Certificates {
         let is_published = !state.certificate.is_empty();
         if is_published {
             let is_installed = tls.https_ca().as_ref() == Some(&state.certificate);
-            if is_installed {
+            if is_installed || !self.may_replace(KeyFile::HttpsCaCertificate) {
                 return None;
             }
             return Some(CaRotationStep::Install(state.certificate.clone()));

@@ -20,7 +20,7 @@ use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
 use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
-use solder_peer::{HttpsCertRequest, HttpsIdentity, PeerUrl, TlsIdentity};
+use solder_peer::{HttpsCertRequest, HttpsIdentity, PeerUrl};
 
 use super::{CertificateError, Certificates, https_names};
 use crate::board::addresses::{addresses, default_route_addresses};
@@ -38,8 +38,6 @@ struct StoredKeys {
     https: HttpsIdentity,
     /// Whether the certificate is current for this board's names and the time.
     is_current: bool,
-    /// The board's own keys, if they include the CA key.
-    signer: Option<TlsIdentity>,
 }
 
 impl StoredKeys {
@@ -47,8 +45,7 @@ impl StoredKeys {
     fn load(dir: &Path, names: &[String], now_s: u64) -> Result<StoredKeys, CertificateError> {
         let https = HttpsIdentity::open(dir)?;
         let is_current = https.is_current_for(names, now_s);
-        let signer = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
-        Ok(StoredKeys { https, is_current, signer })
+        Ok(StoredKeys { https, is_current })
     }
 }
 
@@ -106,14 +103,21 @@ impl Certificates {
         now_s: u64,
         requested_at: &mut Option<Instant>,
     ) -> Result<Refreshed, CertificateError> {
-        if !self.has_certificate() {
+        if !self.has_ca() {
             return Err(CertificateError::ClusterWithoutCa);
         }
 
-        let dir = self.engine.tls_dir();
-        let wanted_names = names.to_vec();
-        let StoredKeys { https, is_current, signer } =
-            unblock(move || StoredKeys::load(&dir, &wanted_names, now_s)).await?;
+        let load = || {
+            let dir = self.engine.tls_dir();
+            let names = names.to_vec();
+            unblock(move || StoredKeys::load(&dir, &names, now_s))
+        };
+        let mut stored = load().await;
+        if stored.is_err() && self.damage.borrow().first_pending().is_none() {
+            self.check_files().await?;
+            stored = load().await;
+        }
+        let StoredKeys { https, is_current } = stored?;
 
         let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
         let wants_upgrade = may_upgrade && !https.has_authority_key_id();
@@ -126,7 +130,7 @@ impl Certificates {
 
         *requested_at = Some(Instant::now());
         let request = https.request(names.to_vec(), now_s);
-        match self.sign_certificate(signer, request).await {
+        match self.sign_certificate(request).await {
             Ok(certificate) => Ok(Refreshed::Replaced(save_certificate(https, certificate).await?)),
             Err(error) if is_usable => {
                 log::debug!("cannot replace the HTTPS certificate yet: {error}");
@@ -136,14 +140,10 @@ impl Certificates {
         }
     }
 
-    /// Signs locally with `signer`, which is set if this board holds the CA key. Otherwise asks a
-    /// voter.
-    async fn sign_certificate(
-        &self,
-        signer: Option<TlsIdentity>,
-        request: HttpsCertRequest,
-    ) -> Result<Bytes, CertificateError> {
-        if let Some(signer) = signer {
+    /// Signs locally if this board holds the CA key. Otherwise asks a voter.
+    async fn sign_certificate(&self, request: HttpsCertRequest) -> Result<Bytes, CertificateError> {
+        let signer = self.board_tls()?;
+        if signer.has_ca_key() {
             return Ok(unblock(move || signer.issue_https_certificate(&request)).await?);
         }
 

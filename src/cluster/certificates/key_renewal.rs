@@ -79,6 +79,8 @@ struct CertifiedKey {
 impl Certificates {
     /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
     pub async fn renew_key(&self) -> Result<Bytes, RenewalError> {
+        // A renewal starts from the files.
+        self.check_files().await?;
         let key_guard = self.lock_keys().await;
         self.check_renewal()?;
 
@@ -186,12 +188,15 @@ impl Certificates {
     }
 
     /// The hash of a member's key according to the member table.
-    fn listed_key(&self, member: NodeId) -> Option<Bytes> {
+    pub(super) fn listed_key(&self, member: NodeId) -> Option<Bytes> {
         self.engine.member_table().row(member).map(|row| row.key.clone())
     }
 
     /// Checks that this member has a key, and that the cluster can register a new key.
     fn check_renewal(&self) -> Result<(), RenewalError> {
+        if self.has_lost_certificates() {
+            return Err(CertificateError::LostCertificates.into());
+        }
         if !self.has_certificate() {
             return Err(RenewalError::NoKey);
         }
@@ -283,7 +288,7 @@ impl Certificates {
     }
 
     /// Starts using a renewed key that another thread has written to disk.
-    fn install_renewed_key(&self) {
+    pub(super) fn install_renewed_key(&self) {
         let renewed = self.renewed_tls.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(tls) = renewed {
             self.set_board_tls(tls);

@@ -1,5 +1,5 @@
 //! Manages a member's keys and certificates: distribution of the CA key, key renewal, and the HTTPS
-//! certificate and CA.
+//! certificate and CA. Also repairs their files.
 //!
 //! The cluster's certificate authority (*CA*) signs two certificates for each board: one with which
 //! members authenticate each other, and one for serving clients over HTTPS. After a voter's SD card
@@ -7,11 +7,13 @@
 
 mod authority;
 mod ca_key;
+mod damage;
 mod https_ca;
 mod https_ca_rows;
 mod https_certificate;
 mod https_names;
 mod key_renewal;
+mod repair;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,11 +24,14 @@ use futures_lite::FutureExt as _;
 use smol::lock::MutexGuardArc;
 use solder_base::blocking::unblock;
 use solder_base::types::{Bytes, hex};
-use solder_peer::{ExchangeError, IdentityError, PeerTlsError, TlsIdentity};
+use solder_peer::{ExchangeError, IdentityError, KeyFile, PeerTlsError, TlsIdentity};
 
+use self::damage::DamageRecord;
+pub use self::damage::{FileDamage, SmallFile};
 use self::https_ca_rows::HttpsCa;
 pub use self::key_renewal::RenewalError;
 use crate::auth::TokenSecret;
+use crate::board::file::FileError;
 use crate::engine::{Engine, EngineEvent, NoPeers, Waiters};
 use crate::health::Health;
 
@@ -35,8 +40,8 @@ use crate::health::Health;
 pub enum CertificateError {
     #[error("this board has no TLS keys")]
     NoKeys,
-    #[error("this board's keys are missing")]
-    MissingKeyFiles,
+    #[error("this board's certificates are damaged, and not repaired yet")]
+    LostCertificates,
     #[error("this board has no CA certificate")]
     NoCaCertificate,
     #[error(
@@ -55,6 +60,8 @@ pub enum CertificateError {
     Timeout,
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error(transparent)]
     Exchange(#[from] ExchangeError),
     #[error(transparent)]
@@ -87,6 +94,9 @@ pub struct Certificates {
     renewal_waiters: Waiters,
     /// Woken when `https_key` may have changed.
     https_key_waiters: Waiters,
+    damage: RefCell<DamageRecord>,
+    /// Woken when `damage` has changed.
+    damage_waiters: Waiters,
 }
 
 impl Certificates {
@@ -95,12 +105,16 @@ impl Certificates {
         health: Rc<Health>,
         board_tls: Option<TlsIdentity>,
     ) -> Certificates {
-        engine.set_can_send_key(board_tls.as_ref().is_some_and(TlsIdentity::has_ca_key));
+        let mut damage = DamageRecord::default();
+        if engine.options().recovery.was_identity_repaired {
+            damage.update(SmallFile::Identity, true);
+            damage.update(SmallFile::Identity, false);
+        }
 
-        Certificates {
+        let certificates = Certificates {
             engine,
             health,
-            board_tls: RefCell::new(board_tls),
+            board_tls: RefCell::default(),
             https_key: RefCell::default(),
             key_lock: Arc::default(),
             renewed_tls: Arc::default(),
@@ -108,7 +122,13 @@ impl Certificates {
             https_ca: RefCell::default(),
             renewal_waiters: Waiters::default(),
             https_key_waiters: Waiters::default(),
+            damage: RefCell::new(damage),
+            damage_waiters: Waiters::default(),
+        };
+        if let Some(tls) = board_tls {
+            certificates.set_board_tls(tls);
         }
+        certificates
     }
 
     /// Runs the background tasks. Never returns.
@@ -117,6 +137,7 @@ impl Certificates {
             .or(self.distribute_to_learners())
             .or(self.renew_on_request())
             .or(self.rotate_https_ca())
+            .or(self.repair_files())
             .await;
     }
 
@@ -142,9 +163,14 @@ impl Certificates {
         self.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate)
     }
 
-    /// Whether this board has the certificate of its cluster's CA. It may still lack the CA key.
+    fn has_lost_certificates(&self) -> bool {
+        self.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_lost_certificates)
+    }
+
+    /// Whether this board's cluster has a CA. The board may still lack the CA key, and its copy of
+    /// the CA certificate may be damaged.
     pub(crate) fn has_ca(&self) -> bool {
-        self.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some())
+        self.ca_fingerprint().is_ok() || self.has_lost_certificates()
     }
 
     /// Returns whether this board has the CA key, which it needs to admit other boards.
@@ -187,26 +213,33 @@ impl Certificates {
         self.key_lock.lock_arc().await
     }
 
-    /// Changes this board's keys on the disk.
+    /// A copy of this board's keys, for another thread. Unlike the files, it cannot be damaged.
+    fn board_tls(&self) -> Result<TlsIdentity, CertificateError> {
+        self.board_tls.borrow().clone().ok_or(CertificateError::NoKeys)
+    }
+
+    /// Changes this board's keys, in memory and on the disk.
     async fn with_board_tls<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut TlsIdentity) -> Result<T, IdentityError> + Send + 'static,
     ) -> Result<T, CertificateError> {
-        let _key_guard = self.lock_keys().await;
+        let key_guard = self.lock_keys().await;
+        self.install_renewed_key();
 
-        let dir = self.engine.tls_dir();
-        let changed = unblock(move || {
-            let mut tls = TlsIdentity::open(&dir)?.ok_or(CertificateError::MissingKeyFiles)?;
-            let output = change(&mut tls)?;
-            Ok::<_, CertificateError>((tls, output))
-        });
+        // The guard moves to the thread, so the keys stay locked if this future is dropped.
+        let mut tls = self.board_tls()?;
+        let changed = unblock(move || change(&mut tls).map(|output| (tls, output, key_guard)));
 
-        let (tls, output) = changed.await?;
+        let (tls, output, _key_guard) = changed.await?;
         self.set_board_tls(tls);
         Ok(output)
     }
 
     fn set_board_tls(&self, tls: TlsIdentity) {
+        for file in KeyFile::ALL {
+            self.record_damage(SmallFile::Tls(file), tls.damaged().contains(&file));
+        }
+
         // The leader delays a learner's automatic promotion for the CA key only if it can send it.
         self.engine.set_can_send_key(tls.has_ca_key());
         self.board_tls.replace(Some(tls));

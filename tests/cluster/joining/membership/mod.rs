@@ -3,6 +3,7 @@
 
 mod ca_backup;
 mod ca_key;
+mod damaged_files;
 mod key_renewal;
 mod lost_data;
 mod never_contacted;
