@@ -94,6 +94,9 @@ impl ServeError {
         match self {
             Self::Bootstrap(_) | Self::Rejected => Some(UNKNOWN_MEMBER_RETRY_DELAY),
             Self::Join(_) | Self::ReplacementHasName { .. } => Some(OPERATOR_RETRY_DELAY),
+            Self::Identity(IdentityError::LostKey { .. })
+            | Self::Open(OpenError::DamagedIdentity { .. })
+            | Self::Open(OpenError::IdentityRepairOff { .. }) => Some(OPERATOR_RETRY_DELAY),
             Self::Fatal(error) if error.is_permanent => Some(OPERATOR_RETRY_DELAY),
             _ => None,
         }

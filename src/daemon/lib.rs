@@ -176,6 +176,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     // Open the data and start the member. It makes progress only while `engine` is polled.
     let tls_dir = dir_lock.tls_dir();
     let opened = dir_lock.open(options)?.with_board_tls(board_keys);
+    opened.check_board_tls()?;
     let executor = Rc::new(LocalExecutor::new());
     let peer_options = options::peer_options(tls, &opened);
     let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;

@@ -2,6 +2,7 @@
 //! addresses.
 
 pub(crate) mod addresses;
+pub(crate) mod checksum_line;
 pub(crate) mod data_dir;
 mod device_keys;
 pub mod file;

@@ -33,10 +33,13 @@ pub enum OpenError {
     )]
     InUse { path: PathBuf, pid: Option<u32> },
     #[error(
-        "{path} is damaged ({damage}). Restore the file from a backup, or restore this member \
-         from a snapshot or from its peers"
+        "{path} is damaged ({damage}), and Solder cannot rebuild it. Run `solder invite` on \
+         another board, then `sudo solder join --fresh` here. With a static member list, remove \
+         this member and add it again. On a single board, restore a backup"
     )]
     DamagedIdentity { path: PathBuf, damage: IdentityDamage },
+    #[error("{path} is damaged or missing. To repair it, start Solder with `auto-repair = true`")]
+    IdentityRepairOff { path: PathBuf },
     #[error(
         "{path} has format {format}, but this version of Solder supports format {FORMAT}. Install \
          the version that wrote the file, or a newer version"

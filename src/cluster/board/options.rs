@@ -58,8 +58,8 @@ pub struct NamingOptions {
     pub has_devices: bool,
 }
 
-/// How to continue after quorum is permanently lost.
-#[derive(Clone, Debug, Default)]
+/// How to continue after damage, or after quorum is permanently lost.
+#[derive(Clone, Debug)]
 pub struct RecoveryOptions {
     /// Turns this member's data into a new single-member cluster.
     pub force_new_cluster: bool,
@@ -68,6 +68,22 @@ pub struct RecoveryOptions {
     pub is_force_persistent: bool,
     /// Finds the pending device commands, which the new cluster must not execute.
     pub device_keys: Option<&'static dyn DeviceKeys>,
+    /// Damaged files are replaced without an operator.
+    pub auto_repair: bool,
+    /// Set by `startup::check_identity`, so that the running member reports that repair.
+    pub was_identity_repaired: bool,
+}
+
+impl Default for RecoveryOptions {
+    fn default() -> RecoveryOptions {
+        RecoveryOptions {
+            force_new_cluster: false,
+            is_force_persistent: false,
+            device_keys: None,
+            auto_repair: true,
+            was_identity_repaired: false,
+        }
+    }
 }
 
 /// How members are added and removed.

@@ -6,6 +6,7 @@
 use std::cell::Ref;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use solder_base::types::{
@@ -16,6 +17,7 @@ use solder_raft_store::raft::Node;
 
 use super::member_table::MemberTable;
 use super::{Engine, MemberMetrics};
+use crate::board::file::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::threads::liveness::Liveness;
@@ -72,6 +74,10 @@ impl Engine {
 
     pub(crate) fn tls_dir(&self) -> PathBuf {
         self.dir.tls_dir()
+    }
+
+    pub(crate) fn identity_file(&self) -> Arc<RememberedFile> {
+        self.dir.identity_file()
     }
 
     pub(crate) fn db_dir(&self) -> PathBuf {

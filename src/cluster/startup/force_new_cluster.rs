@@ -243,12 +243,13 @@ fn begin_conversion(
 fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
     let member_table = MemberTable::new(&store.members()?);
     let has_key = member_table.row(me).is_some_and(|row| !row.key.is_empty());
-    if !has_key {
-        return Ok(false);
-    }
-    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir())? else {
+    let Some(mut tls) = TlsIdentity::open_to_refound(&dir.tls_dir())? else {
         return Ok(false);
     };
+    // The key may be registered only in the WAL so far.
+    if !has_key && tls.damaged().is_empty() {
+        return Ok(false);
+    }
 
     if !tls.has_ca_key() {
         log::warn!(

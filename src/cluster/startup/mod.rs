@@ -7,6 +7,7 @@ mod cluster_identity;
 mod defragment;
 mod force_new_cluster;
 mod founding;
+mod identity_repair;
 mod inherited;
 mod lineage;
 pub(crate) mod open;
@@ -17,6 +18,7 @@ pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_
 pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
 pub use self::force_new_cluster::{RECOVERY_BUMP, recover};
+pub use self::identity_repair::check_identity;
 pub use self::inherited::{InheritedTokens, Predecessor};
 pub use self::lineage::BackupRelation;
 pub use self::open::open_on;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use solder_base::logging;
 use solder_base::types::{ClusterId, MemberRow, NodeId, ProcessStart};
-use solder_peer::TlsIdentity;
+use solder_peer::{IdentityError, TlsIdentity};
 use solder_raft_store::lease;
 use solder_raft_store::replica::{Replica, boot};
 use solder_raft_store::store::{Backend, Lmdb, Store};
@@ -25,6 +25,7 @@ use super::board_name;
 use super::bootstrap::normalize_urls;
 use super::force_new_cluster::maybe_convert;
 use super::founding::{configured_names, init_store, initial_identity};
+use super::identity_repair::check_identity;
 use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore, check_level};
@@ -36,7 +37,8 @@ use crate::engine::replica_options::replica_options;
 use crate::threads::wal_thread::wal_runner;
 
 /// Locks the data directory and loads the member's state. Blocks.
-pub fn open(options: Options) -> Result<OpenedMember, OpenError> {
+pub fn open(mut options: Options) -> Result<OpenedMember, OpenError> {
+    check_identity(&mut options)?;
     lock_data_dir(&options.data_dir)?.open(options)
 }
 
@@ -231,6 +233,19 @@ impl OpenedMember {
     #[must_use]
     pub fn with_board_tls(self, board_tls: Option<TlsIdentity>) -> OpenedMember {
         OpenedMember { board_tls, ..self }
+    }
+
+    /// Fails if the other members know this board by a key, but it has no certified key at all.
+    pub fn check_board_tls(&self) -> Result<(), IdentityError> {
+        let me = self.identity.member;
+        let has_listed_key = self.member_table.row(me).is_some_and(|row| !row.key.is_empty());
+        let has_others = self.store.membership().members().any(|id| id != me);
+        let manages_keys = self.options.membership.peer_network.is_some();
+
+        if has_listed_key && has_others && manages_keys && self.board_tls.is_none() {
+            return Err(IdentityError::LostKey { path: self.dir.tls_dir() });
+        }
+        Ok(())
     }
 
     pub fn ids(&self) -> MemberIds {

@@ -38,8 +38,10 @@ fn start_and_write(dir: &TempDir) {
     with_member(options(dir), async |member| put(&member, "a", "1").await.unwrap());
 }
 
+/// Returns the file without its checksum line, so that a test can edit it.
 fn read_member_toml(dir: &TempDir) -> String {
-    fs::read_to_string(dir.path().join("member.toml")).unwrap()
+    let text = fs::read_to_string(dir.path().join("member.toml")).unwrap();
+    text.split_once('\n').unwrap().1.to_owned()
 }
 
 fn write_member_toml(dir: &TempDir, text: &str) {
@@ -169,13 +171,14 @@ fn resumes_a_first_start_that_crashed_before_creating_the_wal() {
 #[test]
 fn rejects_a_member_toml_with_a_newer_format() {
     let dir = initialized_data_dir();
-    write_member_toml(&dir, &read_member_toml(&dir).replace("format = 1", "format = 2"));
+    let text = fs::read_to_string(dir.path().join("member.toml")).unwrap();
+    write_member_toml(&dir, &text.replace("format = 1", "format = 2"));
 
     golden::assert_message("error", &open_error(&dir).to_string());
 }
 
 #[test]
-fn rejects_a_damaged_member_toml() {
+fn rejects_a_damaged_member_toml_of_a_member_that_has_never_run() {
     let zero_cluster_id = "format = 1\ncluster_id = \"0\"\nmember_id = \"1\"\nname = \"\"\n";
     for text in ["", "format = ", "format = 1\n", zero_cluster_id] {
         let dir = initialized_data_dir();

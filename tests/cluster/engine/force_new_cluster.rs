@@ -161,6 +161,8 @@ fn resumes_after_a_crash_at_each_step() {
     copy_dir(old.path(), new.path());
     let new_id = startup::open(forced_options(&new)).unwrap().ids().cluster;
     let mut member_toml = fs::read_to_string(old.path().join("member.toml")).unwrap();
+    // The first line is the checksum.
+    member_toml.drain(..=member_toml.find('\n').unwrap());
     member_toml += &format!("becomes = \"{new_id}\"\n");
 
     for (step, database_from, wal_from) in [

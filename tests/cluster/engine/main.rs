@@ -1,6 +1,7 @@
 //! Tests of members through their `Member` handle, without an API server. Most have no peers.
 
 mod boards;
+mod damaged_files;
 mod data_dir;
 mod disk_faults;
 mod fixture;

@@ -15,6 +15,7 @@ use std::slice;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::future::{or, zip};
+use solder_base::blocking::unblock;
 use solder_base::logging::RateLimit;
 use solder_base::signal::{join_all, within};
 use solder_peer::{MemberListClient, PeerUrl, Tls};
@@ -72,7 +73,8 @@ impl Joining {
     /// finds.
     async fn search(&self, network: &PeerNetwork) {
         let tls = Tls::Board(self.engine.tls_dir());
-        let client = match MemberListClient::new(Some(tls), SystemTime::now) {
+        let client = match unblock(move || MemberListClient::new(Some(tls), SystemTime::now)).await
+        {
             Ok(client) => client,
             Err(error) => {
                 log::warn!("cannot search for members: {error}");
