@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::cause::Cause;
 use super::device::{Device, Urgency};
 use super::output::Output;
 use super::saved::{SavedOutputs, SavedState};
@@ -112,7 +113,11 @@ impl Persistence {
             ..output.to_saved(now)
         };
         if !has_synced {
-            saved.keep_unloaded_rules(&device.saved, output.decisions == 0);
+            // A reload is no command, so it does not overrule what the rules wanted.
+            let is_reloaded = output.is_retired() || output.manual.base.cause == Cause::Reload;
+            let is_only_reloaded =
+                is_reloaded && !output.manual.is_commanded && saved.level() == device.saved.level();
+            saved.keep_unloaded_rules(&device.saved, output.decisions == 0 || is_only_reloaded);
         }
         if !is_decision && saved.is_same_as(&device.saved) {
             return;
