@@ -288,14 +288,36 @@ impl View {
     pub async fn run(self) {
         loop {
             while !self.has_subscribers() {
+                self.0.registry.take();
                 self.0.wake.notified().await;
             }
 
             if let Err(error) = or(self.serve(), self.follow_absences()).await {
                 log::debug!("cannot watch the cluster's devices: {error}");
-                Timer::after(RETRY_INTERVAL).await;
+                within(RETRY_INTERVAL, self.serve_without_store()).await;
             }
         }
+    }
+
+    /// Keeps this board's own devices current in the cache, and marks all others as out of date.
+    async fn serve_without_store(&self) {
+        let agent_changes = self.subscribe_to_agent().await;
+        loop {
+            let reports = self.local_reports().await;
+            if let Some(registry) = self.0.registry.borrow_mut().as_mut() {
+                let is_current = false;
+                self.refresh(registry, reports, is_current);
+                let changed = registry.take_changed();
+                if !changed.is_empty() {
+                    self.notify(&changed);
+                }
+            }
+            agent_changed(agent_changes.as_ref()).await;
+        }
+    }
+
+    async fn subscribe_to_agent(&self) -> Option<Receiver<()>> {
+        Some(self.agent()?.subscribe().await)
     }
 
     /// Keeps asking the leader which boards are offline. It never returns.
@@ -319,10 +341,7 @@ impl View {
         let cluster = self.cluster();
         cluster.wait_replayed().await;
 
-        let agent_changes = match self.agent() {
-            Some(agent) => Some(agent.subscribe().await),
-            None => None,
-        };
+        let agent_changes = self.subscribe_to_agent().await;
         let mut reader = KeyReader::new(cluster);
         let rows = reader.read_all(|_| true).await?;
         let mut watch = reader.watch()?;
@@ -364,12 +383,14 @@ impl View {
     async fn load_cache(&self, rows: Vec<RevRecord>) -> ClusterFacts {
         let is_current = self.cluster().is_current();
         let cached = self.0.registry.take();
+        // Some of the cached devices may no longer exist.
+        let mut changed = cached.as_ref().map(all_changed).unwrap_or_default();
         let mut registry = self.build_registry(rows, cached, is_current).await;
         let facts = ClusterFacts { is_current, ..ClusterFacts::read(self.cluster()) };
 
         // Everything counts as changed, so discard the registry's own record of changes.
         registry.take_changed();
-        let changed = all_changed(&registry);
+        changed.merge(all_changed(&registry));
         *self.0.registry.borrow_mut() = Some(registry);
         self.notify(&changed);
 

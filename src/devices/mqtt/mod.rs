@@ -41,6 +41,7 @@ use solder_base::types::Backoff;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
 pub use self::classes::{classes, units_of};
+use self::error::SessionError;
 use self::publisher::MqttPublisher;
 use crate::View;
 
@@ -133,8 +134,12 @@ pub async fn publish(
         // immediately.
         let Err(error) = result else { continue };
         let details = format!("cannot publish devices to {}: {error}", broker.url());
-        let fix =
-            "check that the broker is running and that this board's `mqtt` setting is correct";
+        let fix = match error {
+            SessionError::Cluster(_) => {
+                "Solder keeps retrying. Check this board's other conditions"
+            }
+            _ => "check that the broker is running and that this board's `mqtt` setting is correct",
+        };
         let condition = MQTT_NOT_RUNNING.with(details, fix);
         let may_log = log_limit.try_acquire_for(error.to_string(), Instant::now()).is_some();
         if may_log {

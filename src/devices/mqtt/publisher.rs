@@ -22,6 +22,7 @@ use async_io::Timer;
 use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::signal::{returning, within};
+use solder_base::types::Error;
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 use solder_cluster::member::Cluster;
 use solder_device_logic::ChangeSet;
@@ -56,6 +57,8 @@ pub(super) struct MqttPublisher {
     hardware_id: String,
     /// The index in `Broker::logins` of the credentials that the broker has accepted.
     login_index: usize,
+    /// The claim that was last read from the store.
+    claim: Option<PrefixClaim>,
     subscription: Subscription,
     commands: CommandTasks,
     reconciler: Reconciler,
@@ -91,6 +94,7 @@ impl MqttPublisher {
             broker,
             hardware_id,
             login_index: 0,
+            claim: None,
             subscription: view.subscribe(),
             commands: CommandTasks::new(view.clone(), executor),
             reconciler: Reconciler::new(Topics::new("")),
@@ -206,8 +210,15 @@ impl MqttPublisher {
         Ok(session)
     }
 
-    async fn load_claim(&self) -> Result<PrefixClaim, SessionError> {
-        Ok(PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await?)
+    /// Returns the last claim while the store is damaged or being copied.
+    async fn load_claim(&mut self) -> Result<PrefixClaim, SessionError> {
+        match PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await {
+            Ok(claim) => Ok(self.claim.insert(claim).clone()),
+            Err(error @ (Error::Corrupt | Error::NotReady)) => {
+                Ok(self.claim.clone().ok_or(error)?)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Connects to the broker. If it rejects the credentials, tries their other form (as written or
@@ -288,7 +299,10 @@ impl MqttPublisher {
     ) -> Result<(), SessionError> {
         // The read covers the changes so far. Changes that arrive during the read must stay queued.
         self.subscription.take_changes();
-        let registry = self.view.read_stale().await?;
+        let registry = match self.view.read_stale().await {
+            Ok(registry) => registry,
+            Err(error) => self.subscription.registry().as_deref().cloned().ok_or(error)?,
+        };
 
         let messages = self.reconciler.reconcile(&registry, is_complete);
         session.publish(&messages).await
