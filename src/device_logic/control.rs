@@ -104,7 +104,17 @@ pub enum Blocked {
     Interlock,
     #[display("its limit cannot be read")]
     UnreadableLimit,
+    /// Since 0.4.0. This ends without a person, once the board is stable.
+    #[display("its board may be in a restart loop")]
+    RestartLoop,
     #[display("its board gives a reason that this version of Solder does not know")]
     #[serde(other)]
     Other,
+}
+
+impl Blocked {
+    /// Completes the phrase "it stays".
+    pub(crate) fn level(self) -> &'static str {
+        if self == Blocked::RestartLoop { "at its safe level" } else { "off" }
+    }
 }

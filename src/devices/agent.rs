@@ -22,7 +22,8 @@ use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest, scaled_timeout};
 use solder_cluster::member::Cluster;
 use solder_device_logic::controller::{
-    Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, SavedOutputs,
+    Config, Controller, Dimming, Effect, Guards, LeftOnOutputs, ReportCheck, RestartCounts,
+    Restarts, SavedOutputs,
 };
 use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_programs::{Program, ProgramRunner};
@@ -40,7 +41,9 @@ use super::lines::OpenLines;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
 use super::report_checks;
+use super::restart_counts;
 use super::restore::{self, Restored};
+use super::rule_copy::RuleCopy;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
@@ -119,6 +122,9 @@ pub(super) struct KeyFeed {
     pub(super) migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
     watch: Option<KeyWatch>,
+    /// The rules that were last read from their file, or written to it.
+    pub(super) copy: RuleCopy,
+    pub(super) is_copying: bool,
 }
 
 /// The parts of this process that wait for the agent.
@@ -163,17 +169,34 @@ impl DeviceAgent {
             let files = files.clone();
             let guard_file = guard_file.clone();
             let board = cluster.name();
+            let has_outputs = settings.devices.values().any(DeviceConfig::is_output);
             move || {
                 // From now on, a crash can leave outputs on.
                 files.mark_running();
+                if has_outputs {
+                    // The first write repeats this, and reports its error.
+                    let _ = restart_counts::prepare(files.data_dir());
+                }
                 (restore::read(&files, &guard_file, &board, &plan), plan.rows, sensor_names())
             }
         };
-        let (Restored { outputs, guards }, rows, sensors) = unblock(read_files).await;
+        let (Restored { mut outputs, guards, restarts, rules }, mut rows, sensors) =
+            unblock(read_files).await;
+        if !migration.has_read_store() {
+            rows = rules.rows(cluster.incarnation(), guard_file.lines());
+            restore::assume_earlier_runs(&mut outputs.newest, &settings, cluster.incarnation());
+        }
 
         let lines = OpenLines::new(&settings.chips);
-        let config =
-            controller_config(&cluster, &settings, &lines, sensors, guards, outputs.left_on);
+        let config = controller_config(
+            &cluster,
+            &settings,
+            &lines,
+            sensors,
+            guards,
+            outputs.left_on,
+            restarts,
+        );
 
         DeviceAgent {
             started: Instant::now(),
@@ -189,7 +212,7 @@ impl DeviceAgent {
             history,
             retiring: Retiring::default(),
             has_quorum: false,
-            keys: KeyFeed { migration, syncing: None, watch: None },
+            keys: KeyFeed { migration, syncing: None, watch: None, copy: rules, is_copying: false },
             jobs: Vec::new(),
             waiters: Waiters::default(),
             pins: PigpioState::default(),
@@ -257,6 +280,7 @@ impl DeviceAgent {
             Effect::Write { request, devices, reserve } => self.publish(request, devices, reserve),
             Effect::Save { all, durable, left_on } => self.save(all, durable, left_on),
             Effect::SaveGuards(guards) => self.save_guards(guards),
+            Effect::SaveRestarts(counts) => self.save_restarts(counts),
             Effect::Reply { id, outcome, state, is_replicated, control } => {
                 if let Some(client) = self.waiters.commands.remove(&id) {
                     let reply =
@@ -329,6 +353,14 @@ impl DeviceAgent {
         let write = unblock(move || file.write(guards));
         self.spawn(write, |agent, now, result| {
             agent.controller.guards_saved(now, result.map_err(EffectError::new));
+        });
+    }
+
+    fn save_restarts(&mut self, counts: RestartCounts) {
+        let data_dir = self.files.data_dir().to_owned();
+        let write = unblock(move || restart_counts::write(&data_dir, &counts));
+        self.spawn(write, |agent, _, result| {
+            agent.controller.restarts_saved(result.map_err(EffectError::new));
         });
     }
 
@@ -462,11 +494,15 @@ impl DeviceAgent {
     fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
         self.keys.watch = Some(snapshot.watch);
         self.controller.synced(now, &snapshot.rows);
+        self.copy_rules();
     }
 
     fn keys_changed(&mut self, now: Duration, rows: Option<Vec<KeyRow>>) {
         match rows {
-            Some(rows) => self.controller.keys_changed(now, &rows),
+            Some(rows) => {
+                self.controller.keys_changed(now, &rows);
+                self.copy_rules();
+            }
             None => {
                 self.keys.watch = None;
                 self.controller.watch_lost();
@@ -573,6 +609,7 @@ impl DeviceAgent {
     }
 
     pub(super) fn subscribe(&mut self, subscriber: Sender<()>) {
+        self.waiters.subscribers.retain(|earlier| !earlier.is_closed());
         self.waiters.subscribers.push(subscriber);
     }
 
@@ -626,6 +663,7 @@ fn controller_config(
     sensors: Vec<String>,
     guards: Option<Guards>,
     left_on: BTreeSet<String>,
+    restarts: Restarts,
 ) -> Config {
     let needs_lines = settings.devices.values().any(DeviceConfig::has_line);
     let list = BoardList {
@@ -651,6 +689,7 @@ fn controller_config(
         grace: report_checks::grace_periods(cluster),
         guards,
         left_on,
+        restarts,
         bugs: Bugs::default(),
     }
 }

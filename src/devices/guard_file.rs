@@ -69,6 +69,10 @@ impl GuardFile {
         GuardFile { data_dir: data_dir.to_owned(), lines }
     }
 
+    pub(super) fn lines(&self) -> &BTreeMap<String, String> {
+        &self.lines
+    }
+
     /// Reads the guards under the names that they were saved with.
     pub fn read(data_dir: &Path) -> Result<Guards, GuardFileError> {
         let file = GuardFile { data_dir: data_dir.to_owned(), lines: BTreeMap::new() };

@@ -30,6 +30,9 @@ use super::settings::DeviceConfig;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The revision of a store that could not be read. Every key counts as written before it.
+const UNREAD: Revision = Revision(i64::MAX);
+
 /// Moves the keys in the cluster, once per start or reload.
 #[derive(Clone)]
 pub(super) struct KeyMigration {
@@ -63,9 +66,8 @@ pub(super) async fn begin(
     let (rows, startup_revision) = match read_keys(cluster, devices).await {
         Ok(keys) => keys,
         Err(error) => {
-            log::info!("cannot read the device keys yet: {error}. Outputs start without them");
-            // With this revision, every key counts as written before the start.
-            (Vec::new(), Revision(i64::MAX))
+            log::info!("cannot read the device keys yet: {error}. Outputs use this board's files");
+            (Vec::new(), UNREAD)
         }
     };
 
@@ -91,6 +93,11 @@ pub(super) async fn begin(
 }
 
 impl KeyMigration {
+    /// Returns whether `begin` could read the store.
+    pub(super) fn has_read_store(&self) -> bool {
+        self.startup_revision != UNREAD
+    }
+
     /// Returns the names in the config.
     pub(super) fn device_names(&self) -> BTreeSet<String> {
         self.devices.keys().cloned().collect()

@@ -1,16 +1,24 @@
 //! Reads what this board's files say about its outputs when the server starts. The files may still
 //! have the old names of renamed devices.
 
-use solder_device_logic::controller::Guards;
+use std::path::Path;
+
+use solder_base::types::scaled_timeout;
+use solder_device_logic::controller::{FIRST_HOLD, Guards, Restarts, SavedOutputs, SavedState};
 
 use super::guard_file::GuardFile;
 use super::rename::RenamePlan;
+use super::restart_counts;
+use super::rule_copy::RuleCopy;
+use super::settings::DeviceSettings;
 use super::state_files::{RestoredOutputs, StateFiles};
 
 pub(super) struct Restored {
     pub(super) outputs: RestoredOutputs,
     /// `None`: their file cannot be read.
     pub(super) guards: Option<Guards>,
+    pub(super) restarts: Restarts,
+    pub(super) rules: RuleCopy,
 }
 
 /// Returns the state of the outputs of `board` under their current names. Blocks.
@@ -21,13 +29,16 @@ pub(super) fn read(
     plan: &RenamePlan,
 ) -> Restored {
     let mut outputs = files.read(&plan.names);
+    let restarts = read_restarts(files.data_dir(), outputs.has_rebooted);
+    let rules = RuleCopy::read(files.data_dir()).unwrap_or_default();
+
     let guards = match guard_file.restore(board, plan) {
         Ok(guards) => guards,
         Err(error) => {
             log::warn!(
                 "{error}. Outputs with a limit stay off until this board reaches its cluster"
             );
-            return Restored { outputs, guards: None };
+            return Restored { outputs, guards: None, restarts, rules };
         }
     };
 
@@ -40,5 +51,27 @@ pub(super) fn read(
             saved.off = guard.off;
         }
     }
-    Restored { outputs, guards: Some(guards) }
+    Restored { outputs, guards: Some(guards), restarts, rules }
+}
+
+fn read_restarts(data_dir: &Path, has_rebooted: bool) -> Restarts {
+    // If this fails, so does the next write, which the controller handles.
+    let counts = restart_counts::read(data_dir).unwrap_or_default();
+    Restarts { counts, has_rebooted, first_hold: scaled_timeout(FIRST_HOLD) }
+}
+
+/// An output without a saved state counts as new, and skips its `rest`. But if the store cannot be
+/// read, the output may have been running until a moment ago.
+pub(super) fn assume_earlier_runs(
+    outputs: &mut SavedOutputs,
+    settings: &DeviceSettings,
+    incarnation: u64,
+) {
+    let state =
+        SavedState { version: 1, incarnation: format!("{incarnation:x}"), ..SavedState::default() };
+    for (name, device) in &settings.devices {
+        if device.rules.rest.is_some() {
+            outputs.entry(name.clone()).or_insert_with(|| state.clone());
+        }
+    }
 }

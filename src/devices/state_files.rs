@@ -89,6 +89,8 @@ pub(super) struct RestoredOutputs {
     pub(super) durable: SavedOutputs,
     /// The outputs whose programs have not confirmed "off".
     pub(super) left_on: BTreeSet<String>,
+    /// No server has recorded an output since the machine booted.
+    pub(super) has_rebooted: bool,
 }
 
 /// Reads and writes both files. All methods block.
@@ -128,6 +130,7 @@ impl StateFiles {
             SavedOutputs::new()
         });
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
+        let has_rebooted = live.outputs.is_empty();
 
         let mut newest = SavedOutputs::new();
         for (name, saved) in durable.clone().into_iter().chain(live.outputs) {
@@ -136,7 +139,12 @@ impl StateFiles {
                 newest.insert(name, saved);
             }
         }
-        RestoredOutputs { newest, durable, left_on: Marker::all_left_on(&self.data_dir) }
+        RestoredOutputs {
+            newest,
+            durable,
+            left_on: Marker::all_left_on(&self.data_dir),
+            has_rebooted,
+        }
     }
 
     fn read_durable(&self) -> Result<SavedOutputs, StateFileError> {

@@ -21,6 +21,7 @@ mod overload;
 mod pigpio;
 mod recipes;
 mod reload;
+mod restart_loops;
 mod status;
 mod timers;
 mod views;

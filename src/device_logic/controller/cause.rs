@@ -32,6 +32,7 @@ pub(super) enum Cause {
     NoCatchUp,
     Interlock(String),
     Failsafe,
+    RestartLoop,
     Shutdown,
     Reload,
 }
@@ -53,6 +54,7 @@ impl Cause {
             Cause::LongestOn => "rule longest-on".to_owned(),
             Cause::Interlock(other) => format!("interlock with {other}"),
             Cause::Failsafe => "rule failsafe".to_owned(),
+            Cause::RestartLoop => "the restart protection".to_owned(),
             Cause::Shutdown => "shutdown".to_owned(),
             Cause::Reload => "a reload of the config".to_owned(),
         }
@@ -68,6 +70,7 @@ impl Cause {
             Cause::Rest => "it is resting".to_owned(),
             Cause::NoCatchUp => "its safety settings do not let it resume automatically".to_owned(),
             Cause::Failsafe => Delay::Failsafe.to_string(),
+            Cause::RestartLoop => Delay::RestartLoop.to_string(),
             other => other.name(),
         }
     }
@@ -100,6 +103,8 @@ pub(super) enum Delay {
     StartupFailsafe,
     #[display("failsafe: the board lost its quorum, and has not had it back for `failsafe-after`")]
     Failsafe,
+    #[display("its board may be in a restart loop")]
+    RestartLoop,
     #[display("its program is running")]
     Program,
     #[display("its wires switch it too often")]

@@ -24,6 +24,8 @@ pub(super) struct Sources<'a> {
     /// `longest-on` has expired, or the output is resting.
     pub(super) cutoff: Option<&'a Cause>,
     pub(super) tripped_limit: Option<&'a Cause>,
+    /// The board keeps restarting. A fresh command ends this hold before it becomes an attempt.
+    pub(super) restart_hold: Option<Level>,
     /// A command that the hardware has not confirmed yet. If it succeeds, it ends the override and
     /// the failsafe.
     pub(super) attempt: Option<(Level, &'a Cause)>,
@@ -52,6 +54,7 @@ pub(super) fn decide<'a>(sources: &Sources<'a>) -> Decision<'a> {
     let table = [
         (Priority::Safety, sources.cutoff.map(off)),
         (Priority::Limit, sources.tripped_limit.map(off)),
+        (Priority::Safety, sources.restart_hold.map(|level| (level, &Cause::RestartLoop))),
         (Priority::Override, sources.attempt),
         (Priority::Override, sources.lasting_off.map(off)),
         (Priority::Safety, sources.retired.map(|level| (level, &Cause::Reload))),

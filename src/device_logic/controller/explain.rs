@@ -67,13 +67,17 @@ impl Output {
         (self.driver.on_since? + allowed < self.override_deadline()?).then_some(longest)
     }
 
-    /// Why the output will stay off until a person acts.
+    /// Why the output will stay off until a person acts, or until its board is stable.
     fn blocked(&self, sources: &Sources) -> Option<Blocked> {
         if self.is_momentary() || self.safety.is_stopping || self.bugs.has(Bug::BlockedSilently) {
             return None;
         }
         if self.limit.is_unreadable() && self.automations.wants_on() {
             return Some(Blocked::UnreadableLimit);
+        }
+
+        if sources.restart_hold.is_some() {
+            return Some(Blocked::RestartLoop);
         }
 
         let cause = sources.block?;
@@ -96,6 +100,12 @@ impl Output {
             } else if let Some(rest) = self.rules.rest {
                 row.until = format!("it has been off for {}", write_duration(rest));
             }
+            return Some(row);
+        }
+
+        if let Some((level, uptime)) = sources.restart_hold.zip(self.restarts.held_until()) {
+            let mut row = opinion(Priority::Safety, level, Cause::RestartLoop.description());
+            row.until = format!("Solder has run for {}", write_duration(uptime));
             return Some(row);
         }
 

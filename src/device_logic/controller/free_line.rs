@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::cause::Cause;
 use super::device::{DeviceSpec, Dimming, Role};
+use super::observation::Timing;
 use super::{Controller, Effect};
 use crate::{
     Action, Bias, DeviceName, Failure, InvalidCommand, KeyPart, Level, LineMode, OutputRules,
@@ -31,7 +32,7 @@ impl Controller {
         if result == Err(InvalidCommand::IsGuarded) && is_on {
             let keys = self.keys.device(name);
             let cause = Cause::Command(keys.client(), Some(keys.revision(KeyPart::Set)));
-            self.start_command(now, name, Action::Level(Level::OFF), cause, None)?;
+            self.start_command(now, name, Action::Level(Level::OFF), cause, None, Timing::Live)?;
         }
         Ok(result?)
     }

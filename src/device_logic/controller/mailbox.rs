@@ -109,7 +109,7 @@ impl Controller {
                 Err(Outcome::Late)
             } else {
                 let waiter = Some(Waiter::Remote(revision));
-                self.start_command(now, name, action, cause.clone(), waiter)
+                self.start_command(now, name, action, cause.clone(), waiter, Timing::Live)
                     .map_err(Outcome::Failed)
             };
 
@@ -149,7 +149,7 @@ impl Controller {
             Err(error) => return Some(Outcome::Failed(error.into())),
         };
 
-        match self.start_or_claim(now, name, action, duplicates) {
+        match self.start_or_claim(now, name, action, timing, duplicates) {
             Ok(()) => None,
             Err(failure) => Some(Outcome::Failed(failure)),
         }
@@ -199,6 +199,7 @@ impl Controller {
         now: Duration,
         name: &str,
         action: Action,
+        timing: Timing,
         duplicates: &[Revision],
     ) -> Result<(), Failure> {
         self.check_allowed(now, name, action)?;
@@ -218,7 +219,7 @@ impl Controller {
         if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
             for &revision in duplicates.iter().chain([&revision]) {
                 let waiter = Some(Waiter::Remote(revision));
-                self.start_command(now, name, action, cause.clone(), waiter)?;
+                self.start_command(now, name, action, cause.clone(), waiter, timing)?;
             }
         } else if let Some(device) = self.devices.get_mut(name) {
             let duplicates = duplicates.to_vec();

@@ -43,6 +43,7 @@
 //! | `retirement`, `retired_output` | when a reload may drop an old definition |
 //! | `reconfigure`, `renaming` | what a new definition takes over |
 //! | `start_level`, `left_on` | the level at a start, and which hardware may still be on |
+//! | `restart_loop` | when repeated restarts hold an output at its safe level |
 //! | `inherited`, `carried_limits` | what survives a restore |
 //! | `newer_rules` | which rules forbid a downgrade |
 //! | `sensor` | when sensors are read, and when their values expire |
@@ -89,6 +90,7 @@ mod renaming;
 mod replies;
 mod report_check;
 mod report_txn;
+mod restart_loop;
 mod resume;
 mod retired_output;
 mod retirement;
@@ -140,6 +142,8 @@ pub use self::readings::WallClock;
 pub use self::reconfigure::Reconfiguration;
 use self::replies::PendingReply;
 pub use self::report_check::{CheckResult, ConfirmedReports, ReportCheck};
+use self::restart_loop::RestartRecord;
+pub use self::restart_loop::{FIRST_HOLD, RestartCounts, Restarts};
 use self::retirement::RetiredDevices;
 pub use self::retirement::Retirement;
 pub use self::saved::{SavedOutputs, SavedRules, SavedState};
@@ -173,6 +177,7 @@ pub struct Config {
     pub guards: Option<Guards>,
     /// The outputs whose programs had not confirmed "off" when the previous process ended.
     pub left_on: BTreeSet<String>,
+    pub restarts: Restarts,
     pub bugs: Bugs,
 }
 
@@ -204,6 +209,8 @@ pub enum Effect {
     Save { all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
     /// Replace the guard file, so that it survives a power cut: `guards_saved`.
     SaveGuards(Guards),
+    /// Replace the counts of restarts, so that they survive a power cut: `restarts_saved`.
+    SaveRestarts(RestartCounts),
     /// Answer the local command with this ID.
     Reply {
         id: u64,
@@ -225,6 +232,7 @@ pub struct Controller {
     publisher: ReportPublisher,
     persistence: Persistence,
     guards: GuardFile,
+    restart_record: RestartRecord,
     retired: RetiredDevices,
     /// Local commands that have succeeded, but would not survive a power cut yet.
     pending_replies: Vec<PendingReply>,
@@ -254,6 +262,7 @@ impl Controller {
             publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(&config, durable),
             guards: GuardFile::new(&config),
+            restart_record: RestartRecord::new(&config.restarts),
             retired: RetiredDevices::default(),
             pending_replies: Vec::new(),
             is_stopping: false,
@@ -317,6 +326,9 @@ impl Controller {
         // A device that is added later continues the versions that the cluster has for its name.
         device.saved.version = device.saved.version.max(self.keys.device(name).saved_version());
         self.devices.insert(name.to_owned(), device);
+        if !self.link.has_synced {
+            self.restore_restart_count(name);
+        }
 
         self.is_changed = true;
         self.publisher.list_changed();

@@ -5,7 +5,7 @@
 //! level while the board has no quorum. Both are temporary, so there are three views:
 //!
 //! - `wanted` is the result of the whole table. The driver sets this level.
-//! - `requested` ignores the failsafe.
+//! - `requested` ignores the failsafe, and the hold in a [restart loop](super::restart_loop).
 //! - `intent` ignores the attempt too. This level is saved.
 //!
 //! `bugs` enables deliberate faults for tests.
@@ -22,6 +22,7 @@ use super::limit::LimitState;
 use super::link::ClusterLink;
 use super::manual::Manual;
 use super::readings::AutomationInputs;
+use super::restart_loop::RestartState;
 use super::rule_set::RuleSet;
 use super::safety::{FailsafeState, Safety};
 use super::timer::Deadlines;
@@ -40,6 +41,7 @@ pub(super) struct Output {
     /// The settings in the config file.
     pub(super) rules: OutputRules,
     pub(super) safety: Safety,
+    pub(super) restarts: RestartState,
     pub(super) limit: LimitState,
     pub(super) manual: Manual,
     pub(super) automations: RuleSet,
@@ -70,6 +72,7 @@ impl Output {
 
         Output {
             safety: Safety { failsafe, commanded_at: now, ..Safety::default() },
+            restarts: RestartState::default(),
             limit: LimitState::default(),
             manual: Manual::new(rules.initial),
             automations: RuleSet::default(),
@@ -122,6 +125,11 @@ impl Output {
     }
 
     pub(super) fn sources(&self) -> Sources<'_> {
+        let others = self.sources_without_hold();
+        Sources { restart_hold: self.restart_hold(&others), ..others }
+    }
+
+    fn sources_without_hold(&self) -> Sources<'_> {
         let cutoff = if self.safety.is_overdue {
             Some(&Cause::LongestOn)
         } else {
@@ -132,6 +140,7 @@ impl Output {
         Sources {
             cutoff,
             tripped_limit: self.is_limit_tripped().then_some(limit_cause),
+            restart_hold: None,
             attempt: self.attempted(),
             lasting_off: self.manual.lasting_off().map(|off| &off.cause),
             retired: self.safety.retired.map(|retired| retired.level),
@@ -148,17 +157,21 @@ impl Output {
     }
 
     pub(super) fn requested(&self) -> Decision<'_> {
-        decide(&Sources { failsafe: None, ..self.sources() })
+        decide(&Sources { failsafe: None, ..self.sources_without_hold() })
     }
 
     pub(super) fn intent(&self) -> Decision<'_> {
-        decide(&Sources { failsafe: None, attempt: None, ..self.sources() })
+        decide(&Sources { failsafe: None, attempt: None, ..self.sources_without_hold() })
     }
 
     /// The cause of the wanted level. The failsafe is named only if it makes a difference.
     pub(super) fn cause(&self) -> &Cause {
         let requested = self.requested();
-        if requested.level == self.wanted() { requested.cause } else { &Cause::Failsafe }
+        if requested.level == self.wanted() {
+            requested.cause
+        } else {
+            decide(&self.sources()).cause
+        }
     }
 
     /// Brings all sources up to date.

@@ -4,9 +4,16 @@
 use std::time::Duration;
 
 use super::Controller;
-use crate::DeviceRegistry;
+use crate::{DeviceRegistry, KeyPart, KeyRow};
 
 impl Controller {
+    /// The keys that hold the automations of this board's outputs, and how they combine.
+    pub fn rule_rows(&self) -> impl Iterator<Item = &KeyRow> {
+        let rows = self.devices.keys().flat_map(|name| &self.keys.device(name).rows);
+        rows.filter(|(part, _)| part.is_automation() || **part == KeyPart::Combine)
+            .map(|(_, row)| row)
+    }
+
     /// Returns a registry of only this board. It has the rules and limits that the controller has
     /// read, but no labels.
     pub fn own_registry(&self, now: Duration) -> DeviceRegistry {

@@ -243,7 +243,9 @@ fn pending(output: &Output, is_throttled: bool) -> Option<Pending> {
         return None;
     }
 
-    let delay = if output.is_starting() {
+    let delay = if output.sources().restart_hold.is_some() {
+        Some(Delay::RestartLoop)
+    } else if output.is_starting() {
         Some(Delay::StartupFailsafe)
     } else if output.is_in_failsafe() {
         Some(Delay::Failsafe)

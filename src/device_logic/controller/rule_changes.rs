@@ -118,6 +118,7 @@ impl Output {
         let sources = Sources {
             cutoff: None,
             tripped_limit: None,
+            restart_hold: None,
             attempt: None,
             failsafe: None,
             rules,

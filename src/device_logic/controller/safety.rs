@@ -66,6 +66,7 @@ impl Output {
 
     /// A person has pressed an input, which ends the failsafe as a command does.
     pub(super) fn record_press(&mut self, now: Duration) {
+        self.restarts.is_pressed = true;
         self.safety.commanded_at = now;
         self.safety.failsafe = FailsafeState::Inactive;
     }

@@ -68,7 +68,7 @@ impl Controller {
     ) -> Result<(), Failure> {
         let action = self.prepare_local(now, name, action, now)?;
         let cause = Cause::Command(by.to_owned(), None);
-        self.start_command(now, name, action, cause, Some(Waiter::Local(id)))
+        self.start_command(now, name, action, cause, Some(Waiter::Local(id)), Timing::Live)
     }
 
     /// Like `command`, for a pigpio client. The reply does not wait until the level is saved.
@@ -85,7 +85,7 @@ impl Controller {
 
         let action = self.prepare_local(now, name, Action::Level(level), quiet_until)?;
         let cause = Cause::Command(by.to_owned(), None);
-        self.start_command(now, name, action, cause, Some(Waiter::Pin(id)))
+        self.start_command(now, name, action, cause, Some(Waiter::Pin(id)), Timing::Live)
     }
 
     /// Interprets a local command, and holds back the device's reports until `until`.
@@ -129,7 +129,7 @@ impl Controller {
         }
     }
 
-    /// Starts a command that `interpret` has accepted.
+    /// Starts a command that `interpret` has accepted. A late command may have run before a restart.
     pub(super) fn start_command(
         &mut self,
         now: Duration,
@@ -137,6 +137,7 @@ impl Controller {
         action: Action,
         cause: Cause,
         waiter: Option<Waiter>,
+        timing: Timing,
     ) -> Result<(), Failure> {
         if self.is_stopping {
             return Err(Failure::ShuttingDown);
@@ -149,6 +150,9 @@ impl Controller {
         }
 
         if let Some(output) = self.output_mut(name) {
+            if timing == Timing::Live || !action.level().is_on() {
+                output.admit_fresh_command(action);
+            }
             output.start_command(now, action, cause, waiter);
         }
         Ok(())
@@ -178,6 +182,7 @@ impl Controller {
             self.apply_rules(timer);
         }
 
+        self.poll_restarts(timer);
         let cleared = self.resolve_interlocks(timer);
         self.start_drivers(timer, &cleared);
     }
@@ -220,7 +225,10 @@ impl Controller {
             let is_unopened =
                 device.status.level.is_none() && !self.config.devices.contains_key(name);
             let awaits_claim = is_unopened && device.mailbox.claim.is_some();
-            if awaits_claim || output.awaits_clock(&self.inputs.clock) {
+            if awaits_claim
+                || output.awaits_restart_count()
+                || output.awaits_clock(&self.inputs.clock)
+            {
                 continue;
             }
 
@@ -293,6 +301,7 @@ impl Controller {
             && self.outputs().all(Output::is_ready_to_exit)
             && !self.persistence.is_busy()
             && !self.guards.is_busy()
+            && !self.restart_record.is_busy
     }
 }
 

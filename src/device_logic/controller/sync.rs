@@ -165,6 +165,9 @@ impl Controller {
                 if is_last_change {
                     self.load_automations(now, name);
                 }
+                if let Some(output) = self.output_mut(name) {
+                    output.restarts.excuse();
+                }
             }
             KeyPart::Info => self.report_arrived(name),
             _ => {}

@@ -104,7 +104,8 @@ impl Output {
         }
 
         let is_suspended = self.safety.is_stopping || self.is_retired() || self.is_in_failsafe();
-        if is_suspended || self.limit.is_unreadable() {
+        let is_held = self.sources().restart_hold.is_some();
+        if is_suspended || is_held || self.limit.is_unreadable() {
             return Trust::Unknown;
         }
 

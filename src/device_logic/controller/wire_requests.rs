@@ -87,6 +87,7 @@ impl Output {
         self.safety.requested_at = Some(now);
         if is_by_person {
             self.record_press(now);
+            self.admit_fresh_command(Action::Level(level));
         }
     }
 }

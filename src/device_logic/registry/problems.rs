@@ -20,7 +20,7 @@ pub enum ControlProblem {
     #[display("its limit keeps it off, because the condition '{_0}' is unknown")]
     LimitUnknown(String),
     Broken(BrokenAutomation),
-    #[display("it stays off, because {_0}")]
+    #[display("it stays {}, because {_0}", _0.level())]
     Blocked(Blocked),
     #[display("it has a threshold and another rule, and the latest change wins")]
     Uncombined,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use solder_base::types::{Bugs, LeaseId};
 use solder_device_logic::controller::{
     CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, GracePeriods, Guards,
-    ReportCheck, Role, SavedOutputs, WallClock,
+    ReportCheck, Restarts, Role, SavedOutputs, WallClock,
 };
 use solder_device_logic::{
     Action, BoardList, Calendar, Control, Failure, KeyRow, Level, Outcome, Report,
@@ -158,6 +158,8 @@ impl BoardPair {
             grace: self.grace,
             guards: Some(member.guard_file.clone()),
             left_on: [].into(),
+            // `single_board::restart_loops` tests the counts of restarts.
+            restarts: Restarts::default(),
             bugs: Bugs::default(),
         };
         // The volatile file is newer, so its entries replace those of the durable file.
@@ -459,6 +461,7 @@ impl BoardPair {
                 }
                 controller.saved(uptime, Ok(()));
             }
+            Effect::SaveRestarts(_) => controller.restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => {
                 member.guard_file = guards;
                 member.durable_writes += 1;

@@ -43,6 +43,7 @@ impl World {
                 self.write_keys(board_id, request, devices, reserve);
             }
             Effect::Save { all, durable, .. } => self.save_outputs(board_id, uptime, all, durable),
+            Effect::SaveRestarts(_) => self.controller(board_id).restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => self.save_guards(board_id, guards),
             Effect::Reply { id, outcome, is_replicated, .. } => {
                 self.finish_local_command(id as usize, outcome, is_replicated);

@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use solder_device_logic::controller::{Config, Controller, Effect, GracePeriods, WallClock};
+use solder_device_logic::controller::{
+    Config, Controller, Effect, GracePeriods, Restarts, WallClock,
+};
 use solder_device_logic::{BoardList, Calendar, KeyRow, Level};
 
 use super::{BoardId, World};
@@ -126,6 +128,8 @@ impl World {
             grace: GracePeriods { check_interval, ..GRACE },
             guards: Some(board.guard_file.clone()),
             left_on: [].into(),
+            // `single_board::restart_loops` tests the counts of restarts.
+            restarts: Restarts::default(),
             bugs: self.bugs,
         };
         // The volatile file is newer, so its entries replace those of the durable file.

@@ -10,7 +10,9 @@
 //! external command.
 
 mod commands;
+mod repairs;
 mod reports;
+mod restart_loops;
 mod safety;
 mod startup;
 mod wires;
@@ -21,7 +23,8 @@ use std::time::Duration;
 
 use solder_base::types::{Bugs, TxnOp};
 use solder_device_logic::controller::{
-    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, Guards, Role, SavedOutputs,
+    CheckResult, Config, Controller, DeviceSpec, Dimming, Effect, FIRST_HOLD, Guards,
+    RestartCounts, Restarts, Role, SavedOutputs,
 };
 use solder_device_logic::{
     Action, Bias, BoardList, EffectError, Level, ListedLine, Outcome, OutputRules, Report,
@@ -49,6 +52,13 @@ struct SingleBoard {
     outcomes: Vec<Outcome>,
     /// Makes every driver call fail.
     is_driver_broken: bool,
+    /// Each start follows a boot of the machine.
+    reboots: bool,
+    restart_counts: RestartCounts,
+    /// Makes each write of `restart_counts` fail.
+    is_disk_broken: bool,
+    /// Leaves it to the test to finish each write of `restart_counts`.
+    is_disk_stalled: bool,
 }
 
 impl SingleBoard {
@@ -101,6 +111,11 @@ impl SingleBoard {
             // The guard file, which holds what keeps outputs off, is empty. `None` means damaged.
             guards: Some(Guards::new()),
             left_on: [].into(),
+            restarts: Restarts {
+                counts: self.restart_counts.clone(),
+                has_rebooted: self.reboots,
+                first_hold: FIRST_HOLD,
+            },
             bugs: Bugs::default(),
         };
         // The file serves both as the newest local state and as the state on the disk.
@@ -234,6 +249,15 @@ impl SingleBoard {
             // Saves succeed, but the files are not kept. A restart has only the store.
             Effect::Save { .. } => controller.saved(now, Ok(())),
             Effect::SaveGuards(_) => controller.guards_saved(now, Ok(())),
+            Effect::SaveRestarts(_) if self.is_disk_broken => {
+                controller.restarts_saved(Err(EffectError::new("the disk is read-only")));
+            }
+            Effect::SaveRestarts(counts) => {
+                self.restart_counts = counts;
+                if !self.is_disk_stalled {
+                    controller.restarts_saved(Ok(()));
+                }
+            }
             Effect::Reply { outcome, .. } => self.outcomes.push(outcome),
             // The tests write the other board's reports by hand.
             Effect::CheckReports(check) => {
