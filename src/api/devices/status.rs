@@ -130,6 +130,12 @@ fn blocked_fix(output: &str, blocked: Blocked) -> String {
         Blocked::CatchUp => "`restore = \"rules\"` (or `rest`, with `longest-on`)",
         Blocked::Interlock => "`restore = \"rules\"`",
         Blocked::LongestOn => "`rest` with `longest-on`",
+        Blocked::RestartLoop => {
+            return format!(
+                "check the board's power supply and its log: `journalctl -u solder`. The output \
+                 resumes once the board is stable, or after `solder gpio set {output} auto`"
+            );
+        }
         Blocked::UnreadableLimit | Blocked::Other => return resume,
     };
     format!("{resume}. To let it resume automatically, set {setting} in the board's config file")

@@ -27,6 +27,9 @@ const INSTANCES_MAX: usize = 4000;
 /// The delay before loading the cache again after an error.
 const RELOAD_DELAY: Duration = Duration::from_secs(30);
 
+/// The shortest pause between attempts to read a store that is damaged or being copied.
+const UNREADABLE_DELAY: Duration = Duration::from_secs(1);
+
 /// How long a lookup waits for the cache to catch up. DNS clients wait longer than this.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -197,6 +200,13 @@ impl Cache {
         loop {
             self.wanted.notified().await;
             let result = Box::pin(self.load_and_watch()).await;
+            if let Err(CacheError::Store(Error::Corrupt | Error::NotReady)) = result {
+                // Until the store is back, lookups use the last state, as on a board that is cut off.
+                Timer::after(UNREADABLE_DELAY).await;
+                self.cluster.wait_current(true).await;
+                self.unload();
+                continue;
+            }
             self.unload();
 
             if let Err(error) = result {

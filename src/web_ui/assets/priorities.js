@@ -96,6 +96,7 @@ function describeEnd(opinion) {
 export function describeHold({ control }) {
   if (!control) return "";
   if (control.decided_by === "limit") return "A limit keeps it off";
+  if (control.blocked === "restart-loop") return "Its board may be in a restart loop";
   if (control.blocked) return "Its safety settings keep it off";
   if (control.decided_by === "rules") return "";
 

@@ -94,6 +94,8 @@ def check_status(house: House, board: Board) -> None:
     require(all(item["role"] != "learner" for item in status["boards"]), f"{board.name} reports a learner")
     for condition in status["conditions"]:
         is_harmless = condition["severity"] == "info" or condition["code"] in HARMLESS_CODES
+        # The steps restart a board often enough to hold its outputs.
+        is_harmless |= condition["code"] == "output-blocked" and "restart loop" in str(condition)
         require(is_harmless, f"{board.name} reports a problem in a healthy cluster: {condition}")
 
     devices = [item for item in status["devices"] or [] if item.get("device")]

@@ -242,7 +242,7 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
 
     match command {
         GpioCommand::List { board, all } => {
-            list::print(&requests::overview(session).await?, board.as_deref(), all, session)
+            list::print(&own_board::read_all_or_own(session).await?, board.as_deref(), all, session)
         }
         GpioCommand::Get { device } => get::run(&device, session).await,
         GpioCommand::History { device } => history::run(&device, session).await,

@@ -31,6 +31,18 @@ pub(super) async fn read_for(
     Ok(KnownDevices { overview: requests::overview(session).await?, has_all_boards: true })
 }
 
+/// Returns all boards, or only the server's own board with a note if it cannot list the others.
+pub(super) async fn read_all_or_own(session: &Session) -> CliResult<Overview> {
+    let mut own = read_own(session).await?;
+    match requests::overview(session).await {
+        Err(_) if !own.devices.is_empty() => {
+            own.notes.push("the store is unavailable, so other boards are not shown".to_owned());
+            Ok(own)
+        }
+        result => result,
+    }
+}
+
 /// Returns the server's own board. The result is empty if the server is older than version 0.4.
 pub(super) async fn read_own(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
