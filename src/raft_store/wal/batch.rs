@@ -14,7 +14,7 @@
 //!     32      4  CRC of the payload
 //!     36      4  CRC of bytes 0..36
 //!     40     ..  payload: the records
-//!            ..  zeros, covered by no CRC
+//!            ..  padding: an optional `trailer`, then zeros that no CRC covers
 //! ```
 //!
 //! Both CRCs start from the *seed*, a random number in the header of the batch's segment. The first
@@ -24,7 +24,9 @@
 //! The header has its own CRC, so that a batch with a lost payload still proves that the previous
 //! batch was synced.
 
-use super::format::{crc, u32_at, u64_at};
+use std::ops::RangeInclusive;
+
+use super::format::{crc, rewind_crc, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderBt";
 pub(super) const BATCH_HEADER_BYTES: usize = 40;
@@ -90,28 +92,62 @@ impl BatchHeader {
         })
     }
 
+    /// Like `decode`, but one byte may be wrong. Finds only the batches of segment `sequence` from
+    /// `number_min` on.
+    pub(super) fn decode_damaged(
+        bytes: &[u8],
+        seed: u32,
+        sequence: u64,
+        number_min: u64,
+    ) -> Option<BatchHeader> {
+        let bytes: [u8; BATCH_HEADER_BYTES] = *bytes.first_chunk()?;
+        if !resembles_batch(&bytes, sequence, number_min..=u64::MAX) {
+            return None;
+        }
+
+        let decode_with = |offset: usize, mask: u8| {
+            let mut candidate = bytes;
+            candidate[offset] ^= mask;
+            BatchHeader::decode(&candidate, seed)
+        };
+        let header = (0..BATCH_HEADER_BYTES)
+            .find_map(|offset| (0..=u8::MAX).find_map(|mask| decode_with(offset, mask)))?;
+        (header.sequence == sequence && header.number >= number_min).then_some(header)
+    }
+
+    /// Decodes a header whose seed is lost, and derives the seed from its CRC. Some seed fits any
+    /// bytes, so the caller must confirm it with `matches_payload`.
+    pub(super) fn decode_without_seed(bytes: &[u8]) -> Option<(BatchHeader, u32)> {
+        let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
+        let mut seed = crc(0, &[&bytes[..HEADER_CRC_OFFSET]]) ^ u32_at(bytes, HEADER_CRC_OFFSET);
+        for _ in 0..HEADER_CRC_OFFSET {
+            seed = rewind_crc(seed);
+        }
+        Some((BatchHeader::decode(bytes, seed)?, seed))
+    }
+
     pub(super) fn matches_payload(&self, payload: &[u8], seed: u32) -> bool {
         crc(seed, &[payload]) == self.payload_crc
     }
 }
 
-/// Returns whether `block` is the damaged start of the expected batch. It is enough for two of the
+/// Returns whether `block` is the damaged start of an expected batch. It is enough for two of the
 /// three unseeded fields to match, since the third may be the damaged one. Stale data from an
 /// earlier use of the file has a different sequence and a different number.
-pub(super) fn is_torn_batch(block: &[u8], sequence: u64, number: u64) -> bool {
+pub(super) fn resembles_batch(block: &[u8], sequence: u64, numbers: RangeInclusive<u64>) -> bool {
     let field_matches = [
         block.starts_with(MAGIC),
         u64_at(block, SEQUENCE_OFFSET) == sequence,
-        u64_at(block, NUMBER_OFFSET) == number,
+        numbers.contains(&u64_at(block, NUMBER_OFFSET)),
     ];
     let matching_fields = field_matches.into_iter().filter(|&matches| matches).count();
     matching_fields >= 2
 }
 
-/// Returns the segment sequence in a block that looks like the start of a batch. It does not check
-/// the CRC, because it is meant for segments whose seed is lost.
-pub(super) fn claimed_sequence(block: &[u8]) -> Option<u64> {
-    if !block.starts_with(MAGIC) {
+/// Returns the segment sequence in a block that looks like the start of batch `number_min` or a
+/// later batch. It does not check the CRC, because it is meant for segments whose seed is lost.
+pub(super) fn claimed_sequence(block: &[u8], number_min: u64) -> Option<u64> {
+    if !block.starts_with(MAGIC) || u64_at(block, NUMBER_OFFSET) < number_min {
         return None;
     }
     Some(u64_at(block, SEQUENCE_OFFSET))
@@ -136,7 +172,7 @@ mod tests {
             bad[bit / 8] ^= 1 << (bit % 8);
 
             assert_eq!(BatchHeader::decode(&bad, 0xfeed), None, "bit {bit}");
-            assert!(is_torn_batch(&bad, 3, 17), "bit {bit}");
+            assert!(resembles_batch(&bad, 3, 17..=17), "bit {bit}");
         }
     }
 }

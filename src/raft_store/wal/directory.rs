@@ -4,6 +4,7 @@
 //! ```text
 //!   wal/00.seg  wal/01.seg  ...     segments, always at their full size
 //!   wal/02.new                      a segment being created; deleted if found
+//!   wal/03.damaged                  a file of a damaged WAL that has been replaced
 //! ```
 //!
 //! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only
@@ -13,17 +14,22 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use solder_base::system::{
-    create_private, disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner,
+    disable_copy_on_write, if_exists, is_copy_on_write, rename_durably, restrict_to_owner,
     sync_directory,
 };
 
 use super::disk::{Disk, Slot};
+use super::error::is_full;
+
+const SET_ASIDE_EXTENSION: &str = "damaged";
 
 /// Zeros are written in pieces of this size.
 const ZEROS_BYTES: usize = 64 << 10;
@@ -107,16 +113,17 @@ impl PendingSegment {
     /// Creates the file in small chunks. It calls `proceed` between chunks, which may sleep, or
     /// return false to abort.
     pub fn create(&self, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        self.create_in_chunks(SYNC_CHUNK_BYTES, proceed)
+        self.create_in_chunks(&[], SYNC_CHUNK_BYTES, proceed)
     }
 
     fn create_in_chunks(
         &self,
+        content: &[u8],
         chunk_bytes: u64,
         proceed: &mut dyn FnMut() -> bool,
     ) -> io::Result<()> {
         let result = self
-            .write_zeros(chunk_bytes, proceed)
+            .fill(content, chunk_bytes, proceed)
             .and_then(|()| rename_durably(&self.temp_path, &self.path));
 
         if result.is_err() {
@@ -126,12 +133,33 @@ impl PendingSegment {
         result
     }
 
-    /// Fills the temporary file with zeros, and syncs it after each chunk and at the end.
-    fn write_zeros(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        let mut file = create_private(&self.temp_path)?;
+    /// Salvage runs as root in the directory of the service's user. So this follows no link, and
+    /// gives root's file to that user.
+    fn create_temp_file(&self) -> io::Result<File> {
+        if_exists(fs::remove_file(&self.temp_path))?;
+        let file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.temp_path)?;
+
+        let directory = fs::metadata(self.temp_path.with_file_name("."))?;
+        if file.metadata()?.uid() == 0 && directory.uid() != 0 {
+            // A server that runs as root in a container may lack the right, and does not need it.
+            let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
+        }
+        Ok(file)
+    }
+
+    /// Fills the temporary file with `content` and zeros. Syncs it after each chunk and at the end.
+    fn fill(
+        &self,
+        content: &[u8],
+        chunk_bytes: u64,
+        proceed: &mut dyn FnMut() -> bool,
+    ) -> io::Result<()> {
+        let mut file = self.create_temp_file()?;
         let zeros = [0; ZEROS_BYTES];
 
-        let mut written = 0;
+        file.write_all(content)?;
+        let mut written = content.len() as u64;
         while written < self.bytes {
             let bytes = (self.bytes - written).min(ZEROS_BYTES as u64);
             file.write_all(&zeros[..bytes as usize])?;
@@ -177,8 +205,8 @@ impl Disk for WalDirectory {
         Ok(slots)
     }
 
-    fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.pending_segment(slot, bytes).create_in_chunks(bytes, &mut || true)
+    fn allocate(&mut self, slot: Slot, bytes: u64, content: &[u8]) -> io::Result<()> {
+        self.pending_segment(slot, bytes).create_in_chunks(content, bytes, &mut || true)
     }
 
     fn allocate_later(&mut self, slot: Slot, bytes: u64) -> Option<PendingSegment> {
@@ -199,11 +227,8 @@ impl Disk for WalDirectory {
         self.open_file(slot)?.sync_data()
     }
 
-    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
-        let file = self.open_file(slot)?;
-        file.sync_data()?;
-
-        match fadvise(file, 0, None, Advice::DontNeed) {
+    fn drop_cache(&mut self, slot: Slot) -> io::Result<()> {
+        match fadvise(self.open_file(slot)?, 0, None, Advice::DontNeed) {
             // Some kernels are built without `fadvise`.
             Ok(()) | Err(Errno::NOSYS | Errno::OPNOTSUPP) => Ok(()),
             Err(error) => Err(error.into()),
@@ -218,6 +243,32 @@ impl Disk for WalDirectory {
         self.files.remove(&slot);
         fs::remove_file(self.path(slot))?;
         sync_directory(&self.path)
+    }
+
+    fn set_aside(&mut self, slot: Slot) -> io::Result<()> {
+        self.files.remove(&slot);
+        let path = self.path(slot);
+        match rename_durably(&path, &path.with_extension(SET_ASIDE_EXTENSION)) {
+            // Even a new name can need space.
+            Err(error) if is_full(&error) => self.remove(slot),
+            result => result,
+        }
+    }
+
+    fn remove_set_aside(&mut self) -> io::Result<bool> {
+        let mut has_removed = false;
+        for file in fs::read_dir(&self.path)? {
+            let path = file?.path();
+            if path.extension().is_some_and(|extension| extension == SET_ASIDE_EXTENSION) {
+                fs::remove_file(&path)?;
+                has_removed = true;
+            }
+        }
+
+        if has_removed {
+            sync_directory(&self.path)?;
+        }
+        Ok(has_removed)
     }
 
     fn file(&self, slot: Slot) -> String {

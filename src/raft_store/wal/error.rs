@@ -4,7 +4,7 @@ use std::io;
 
 use solder_base::types::{ClusterId, Index, NodeId};
 
-use super::disk::{Disk, Slot};
+use super::disk::{Disk, Slot, SlotReader};
 use super::format::VERSION;
 
 /// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging
@@ -24,27 +24,12 @@ pub enum WalError {
     #[error("{operation} {file} failed: {reason}. {}", operation.advice())]
     Io { operation: DiskOperation, file: String, reason: String },
 
-    /// Data that was already synced is corrupt.
+    /// Data that was already synced is corrupt or missing.
     #[error(
-        "the WAL is damaged: {file} at offset {offset}: {what}. In a cluster, remove this member \
-         and join again. On a single board, run `solder wal salvage DIR`"
+        "{0}. At startup, Solder can repair this from its database or from other voters. If a \
+         single board does not start, run `solder wal salvage DIR`"
     )]
-    Damaged { file: String, offset: u64, what: String },
-
-    /// The WAL starts after the store's last entry, so the entries in between are lost.
-    #[error(
-        "the WAL in {directory} begins after entry {begins_after}, but the store ends at \
-         {applied}. The entries in between are lost. In a cluster, remove this member and join \
-         again. On a single board, restore a snapshot"
-    )]
-    Gap { directory: String, begins_after: Index, applied: Index },
-
-    /// There is no WAL, but the store has applied entries. Votes may be lost.
-    #[error(
-        "there is no WAL in {directory}, but the store has applied entry {applied}. Put the WAL \
-         back, or remove this member and join again"
-    )]
-    Missing { directory: String, applied: Index },
+    Damaged(WalDamage),
 
     /// The WAL was written by a newer version of Solder.
     #[error(
@@ -60,6 +45,34 @@ pub enum WalError {
     Foreign { file: String, cluster: ClusterId, member: NodeId },
 }
 
+/// What is wrong with a damaged WAL. The messages give no advice, which depends on the caller.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum WalDamage {
+    #[display("the WAL is damaged: {file} at offset {offset}: {what}")]
+    Corrupt { file: String, offset: u64, what: String },
+
+    /// Either the oldest segments are lost, or the store has gone back to an earlier state.
+    #[display(
+        "the WAL in {directory} begins after entry {begins_after}, but the store ends at {applied}"
+    )]
+    Gap { directory: String, begins_after: Index, applied: Index },
+
+    #[display("there is no WAL in {directory}, although this member has run before")]
+    Missing { directory: String },
+}
+
+impl WalDamage {
+    pub(super) fn at(disk: &impl SlotReader, slot: Slot, offset: u64, what: String) -> WalDamage {
+        WalDamage::Corrupt { file: disk.file_name(slot), offset, what }
+    }
+}
+
+impl From<WalDamage> for WalError {
+    fn from(damage: WalDamage) -> WalError {
+        WalError::Damaged(damage)
+    }
+}
+
 /// The disk operation that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum DiskOperation {
@@ -73,6 +86,8 @@ pub enum DiskOperation {
     Sync,
     #[display("removing")]
     Remove,
+    #[display("renaming")]
+    Rename,
     #[display("allocating a segment in")]
     Allocate,
 }

@@ -49,3 +49,15 @@ pub(crate) fn crc(seed: u32, parts: &[&[u8]]) -> u32 {
     }
     hasher.finalize()
 }
+
+/// Takes the XOR of two CRCs of the same length, and returns what it was one equal byte earlier.
+/// CRCs are linear, so this leads back to a changed byte, or to the XOR of their seeds.
+pub(super) fn rewind_crc(mut difference: u32) -> u32 {
+    const POLYNOMIAL: u32 = 0xedb8_8320;
+
+    for _ in 0..u8::BITS {
+        let carry = difference >> 31;
+        difference = ((difference ^ (carry * POLYNOMIAL)) << 1) | carry;
+    }
+    difference
+}

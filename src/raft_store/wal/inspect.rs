@@ -15,7 +15,7 @@
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
 use super::batch::BatchHeader;
-use super::disk::Disk;
+use super::disk::{Disk, list_slots};
 use super::error::WalError;
 use super::format::BLOCK;
 use super::header::SegmentHeader;
@@ -96,16 +96,15 @@ impl Inspector<'_> {
     /// Lists the segments. A failure is retried, because the writer may be replacing a segment.
     fn load_layout<D: Disk>(&mut self, disk: &mut D) -> Result<SegmentLayout, WalError> {
         for _ in 1..LAYOUT_TRIES_MAX {
-            match SegmentLayout::load(disk) {
-                Err(WalError::Damaged { .. } | WalError::Io { .. }) => (self.pause)(),
+            match load_intact_layout(disk) {
+                Err(WalError::Damaged(_) | WalError::Io { .. }) => (self.pause)(),
                 result => return result,
             }
         }
-        SegmentLayout::load(disk)
+        load_intact_layout(disk)
     }
 
-    /// Reads the given segments. On an error, `summary` covers everything read up to that point.
-    pub(super) fn read_chain<D: Disk>(
+    fn read_chain<D: Disk>(
         &mut self,
         disk: &mut D,
         chain: &[Segment],
@@ -129,7 +128,7 @@ impl Inspector<'_> {
 
             match result {
                 Ok(()) => previous = Some(replay),
-                Err(WalError::Damaged { .. }) if self.is_reused(disk, segment) => {
+                Err(WalError::Damaged(_)) if self.is_reused(disk, segment) => {
                     (self.on_item)(WalItem::Reused { file: disk.file(segment.slot) });
                 }
                 Err(error) => return Err(error),
@@ -272,6 +271,15 @@ impl Inspector<'_> {
     }
 }
 
+fn load_intact_layout<D: Disk>(disk: &mut D) -> Result<SegmentLayout, WalError> {
+    let slots = list_slots(disk)?;
+    let layout = SegmentLayout::load(disk, &slots, None)?;
+    match layout.damage {
+        Some(damage) => Err(damage.into()),
+        None => Ok(layout),
+    }
+}
+
 /// Reads `batch` again, and returns whether it has changed on disk.
 fn is_overwritten<D: Disk>(
     disk: &mut D,
@@ -310,7 +318,7 @@ impl WalSummary {
 
     /// Applies an entry's membership change, even if the entry was later replaced. This
     /// approximation is good enough to distinguish one voter from several.
-    pub(super) fn apply_membership(&mut self, payload: &Payload) {
+    fn apply_membership(&mut self, payload: &Payload) {
         if let Payload::Membership { change, .. } = payload
             && let Some(members) = self.members.with_change(*change)
         {

@@ -11,15 +11,20 @@
 //!
 //! A slot without a readable header only counts as spare if none of its batches could belong to the
 //! chain or follow it. A header is synced before its segment's first batch, so a torn header can
-//! only be followed by zeros or stale data.
+//! only be followed by zeros or stale data. A segment that has lost both copies of its header is
+//! still readable if its first batch is intact, because that batch reveals the seed of the CRCs.
 //!
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
 //! holds two copies of its header, then numbered *batches* of records.
 
-use super::batch::claimed_sequence;
-use super::disk::{Disk, Slot, list_slots, read_slot};
-use super::error::WalError;
-use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
+use std::mem;
+
+use solder_base::types::Index;
+
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader, claimed_sequence};
+use super::disk::{Slot, SlotReader, read_slot};
+use super::error::{WalDamage, WalError};
+use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, block_start};
 use super::header::{HeaderCopy, SegmentHeader};
 
 /// The size of one read while searching.
@@ -32,6 +37,14 @@ pub(super) struct Segment {
     pub header: SegmentHeader,
     /// The bad copy of the header (0 or 1), if there is one.
     pub stale_copy: Option<u64>,
+    /// False if both copies are lost. `header` then has only the fields needed to read batches.
+    pub has_header: bool,
+}
+
+impl Segment {
+    pub(super) fn new(slot: Slot, header: SegmentHeader) -> Segment {
+        Segment { slot, header, stale_copy: None, has_header: true }
+    }
 }
 
 /// A slot without a valid segment header.
@@ -39,8 +52,18 @@ pub(super) struct Segment {
 pub(super) struct Spare {
     pub slot: Slot,
     pub bytes: u64,
-    /// The highest segment sequence that any batch header in the slot claims.
-    max_sequence: Option<u64>,
+    /// The highest segment sequence that any batch header in the slot claims, or 0.
+    pub max_sequence: u64,
+}
+
+impl Spare {
+    /// Returns the damage if the slot may have held a segment after segment `newest`.
+    pub(super) fn may_follow(&self, disk: &impl SlotReader, newest: u64) -> Option<WalDamage> {
+        if self.bytes < SEGMENT_BLOCKS_MIN * BLOCK {
+            return invalid_size(disk, self.slot, self.bytes);
+        }
+        (self.max_sequence > newest).then(|| lost_header(disk, self.slot, self.max_sequence))
+    }
 }
 
 /// All slots, sorted into the chain and spare ones.
@@ -49,142 +72,142 @@ pub(super) struct SegmentLayout {
     /// Oldest first.
     pub chain: Vec<Segment>,
     pub spares: Vec<Spare>,
+    /// The first damage that the headers and file sizes show. The chain may then have gaps.
+    pub damage: Option<WalDamage>,
 }
 
 impl SegmentLayout {
-    /// Reads the headers of all slots. Fails if a segment is missing, damaged or foreign.
-    pub(super) fn load<D: Disk>(disk: &mut D) -> Result<SegmentLayout, WalError> {
+    /// Reads the headers of these slots, which come with their sizes. Damage is not an error.
+    /// `applied` is the entry to which the chain must reach back, if that is known.
+    pub(super) fn load(
+        disk: &mut impl SlotReader,
+        slots: &[(Slot, u64)],
+        applied: Option<Index>,
+    ) -> Result<SegmentLayout, WalError> {
         let mut layout = SegmentLayout::default();
-        for (slot, bytes) in list_slots(disk)? {
+        for &(slot, bytes) in slots {
             layout.add(disk, slot, bytes)?;
         }
+        layout.add_headerless_segments(disk, applied)?;
         layout.chain.sort_by_key(|segment| segment.header.sequence);
 
-        layout.check_chain(disk)?;
-        layout.check_spares(disk)?;
+        layout.check_same_owner(disk)?;
+        let gap =
+            layout.chain.windows(2).find_map(|pair| missing_segment(disk, &pair[0], &pair[1]));
+        layout.damage = layout.damage.or(gap);
         Ok(layout)
     }
 
+    /// The newest header that is readable.
+    pub(super) fn newest_header(&self) -> Option<&SegmentHeader> {
+        let segment = self.chain.iter().rfind(|segment| segment.has_header)?;
+        Some(&segment.header)
+    }
+
     /// Reads the header of a slot, and adds the slot to the chain or to the spares.
-    fn add<D: Disk>(&mut self, disk: &mut D, slot: Slot, bytes: u64) -> Result<(), WalError> {
+    fn add(&mut self, disk: &mut impl SlotReader, slot: Slot, bytes: u64) -> Result<(), WalError> {
         let first = read_header_copy(disk, slot, bytes, 0)?;
         let second = read_header_copy(disk, slot, bytes, 1)?;
         for copy in [&first, &second] {
             if let HeaderCopy::Unsupported(version) = *copy {
-                return Err(WalError::Version { file: disk.file(slot), version });
+                return Err(WalError::Version { file: disk.file_name(slot), version });
             }
         }
 
-        let Some(segment) = segment_from_copies(slot, first, second) else {
-            let spare = scan_spare(disk, slot, bytes)?;
-            self.spares.push(spare);
+        let Some(mut segment) = segment_from_copies(slot, first, second) else {
+            self.damage = self.damage.take().or(invalid_size(disk, slot, bytes));
+            let max_sequence = find_claim(disk, slot, bytes, 0)?;
+            self.spares.push(Spare { slot, bytes, max_sequence });
             return Ok(());
         };
 
         let expected_bytes = u64::from(segment.header.segment_bytes);
+        let later = segment.header.sequence.saturating_add(1);
         if bytes != expected_bytes {
-            return Err(wrong_size(disk, slot, bytes, expected_bytes));
+            self.damage.get_or_insert(wrong_size(disk, slot, bytes, expected_bytes));
+        } else if let Some(newer) = segment_from_first_batch(disk, slot, bytes, later)? {
+            // The disk has returned the header of the slot's previous segment.
+            self.damage.get_or_insert(lost_header(disk, slot, newer.header.sequence));
+            segment = newer;
         }
         self.chain.push(segment);
         Ok(())
     }
 
-    /// Checks that all segments belong to the same member, and that none is missing between them.
-    fn check_chain<D: Disk>(&self, disk: &D) -> Result<(), WalError> {
-        for pair in self.chain.windows(2) {
-            let previous = &pair[0];
-            let next = &pair[1];
-            let file = disk.file(next.slot);
+    /// Finds the spare slots that are really segments of the chain, and have lost their header.
+    fn add_headerless_segments(
+        &mut self,
+        disk: &mut impl SlotReader,
+        applied: Option<Index>,
+    ) -> Result<(), WalError> {
+        // An older segment without a header is normal after a power cut during the reuse of its
+        // slot, unless the store still needs that segment.
+        let headers = self.chain.iter().map(|segment| &segment.header);
+        let needs_older = applied
+            .is_some_and(|applied| headers.clone().all(|header| header.preceding.index > applied));
+        let oldest =
+            headers.map(|header| header.sequence).min().filter(|_| !needs_older).unwrap_or(1);
 
-            let SegmentHeader { cluster, member, .. } = next.header;
-            if cluster != previous.header.cluster || member != previous.header.member {
-                return Err(WalError::Foreign { file, cluster, member });
+        for spare in mem::take(&mut self.spares) {
+            if spare.max_sequence >= oldest {
+                self.damage.get_or_insert(lost_header(disk, spare.slot, spare.max_sequence));
             }
-
-            let expected = previous.header.sequence + 1;
-            if next.header.sequence != expected {
-                let found = next.header.sequence;
-                let what = format!("segment {expected} is missing (found segment {found})");
-                return Err(WalError::Damaged { file, offset: 0, what });
+            match segment_from_first_batch(disk, spare.slot, spare.bytes, oldest)? {
+                Some(segment) => self.chain.push(segment),
+                None => self.spares.push(spare),
             }
         }
         Ok(())
     }
 
-    /// Checks that no spare slot is really a segment of the chain that has lost its header.
-    fn check_spares<D: Disk>(&self, disk: &D) -> Result<(), WalError> {
-        let Some(spare) = self.headerless_segments().next() else { return Ok(()) };
+    /// Checks that all segments belong to the same member.
+    fn check_same_owner(&self, disk: &impl SlotReader) -> Result<(), WalError> {
+        let mut segments = self.chain.iter().filter(|segment| segment.has_header);
+        let Some(first) = segments.next() else { return Ok(()) };
 
-        let claimed = spare.max_sequence.unwrap_or_default();
-        let what = format!("both copies of the header of segment {claimed} are unreadable");
-        Err(WalError::Damaged { file: disk.file(spare.slot), offset: 0, what })
-    }
-
-    /// Slots without a header that may hold a part of the chain.
-    fn headerless_segments(&self) -> impl Iterator<Item = &Spare> {
-        let oldest = self.chain.first().map_or(0, |segment| segment.header.sequence);
-        self.spares
-            .iter()
-            .filter(move |spare| spare.max_sequence.is_some_and(|claimed| claimed >= oldest))
-    }
-}
-
-/// The readable parts of a damaged WAL, for `salvage`.
-pub(super) struct ReadableSegments {
-    /// The consecutive segments from the oldest one up to the first gap.
-    pub(super) chain: Vec<Segment>,
-    /// The segments after the gap.
-    pub(super) rest: Vec<Segment>,
-    /// Slots that hold a segment without a readable header, or whose file has the wrong size.
-    pub(super) headerless: Vec<Slot>,
-    /// The first damage.
-    pub(super) damage: Option<WalError>,
-}
-
-impl ReadableSegments {
-    /// Like `SegmentLayout::load`, but continues after damage.
-    pub(super) fn load<D: Disk>(disk: &mut D) -> Result<ReadableSegments, WalError> {
-        let mut layout = SegmentLayout::default();
-        let mut headerless = Vec::new();
-        let mut damage = None;
-        for (slot, bytes) in list_slots(disk)? {
-            if let Err(error) = layout.add(disk, slot, bytes) {
-                record_damage(&mut damage, error)?;
-                headerless.push(slot);
+        for segment in segments {
+            let SegmentHeader { cluster, member, .. } = segment.header;
+            if cluster != first.header.cluster || member != first.header.member {
+                let file = disk.file_name(segment.slot);
+                return Err(WalError::Foreign { file, cluster, member });
             }
         }
-        layout.chain.sort_by_key(|segment| segment.header.sequence);
-
-        if let Err(error) = layout.check_spares(disk) {
-            record_damage(&mut damage, error)?;
-        }
-        if let Err(error) = layout.check_chain(disk) {
-            record_damage(&mut damage, error)?;
-        }
-        headerless.extend(layout.headerless_segments().map(|spare| spare.slot));
-
-        let mut chain = layout.chain;
-        let rest = split_off_after_gap(&mut chain);
-        Ok(ReadableSegments { chain, rest, headerless, damage })
+        Ok(())
     }
 }
 
-/// Stores `error` if it is the first damage. Errors other than damage are returned.
-fn record_damage(first_damage: &mut Option<WalError>, error: WalError) -> Result<(), WalError> {
-    if !matches!(error, WalError::Damaged { .. }) {
-        return Err(error);
+/// Identifies a segment from `sequence_min` on by its first batch. No later batch will do, because
+/// any later block could be part of a client's value.
+fn segment_from_first_batch(
+    disk: &mut impl SlotReader,
+    slot: Slot,
+    bytes: u64,
+    sequence_min: u64,
+) -> Result<Option<Segment>, WalError> {
+    let Ok(segment_bytes) = u32::try_from(bytes) else { return Ok(None) };
+    if invalid_size(disk, slot, bytes).is_some() {
+        return Ok(None);
     }
-    first_damage.get_or_insert(error);
-    Ok(())
-}
 
-/// Removes and returns the segments after the first gap in the sequence numbers.
-fn split_off_after_gap(segments: &mut Vec<Segment>) -> Vec<Segment> {
-    let is_gap = |pair: &[Segment]| pair[1].header.sequence != pair[0].header.sequence + 1;
-    match segments.windows(2).position(is_gap) {
-        Some(before_gap) => segments.split_off(before_gap + 1),
-        None => Vec::new(),
+    let start = read_slot(disk, slot, BATCHES_START, BATCH_HEADER_BYTES as u64)?;
+    let Some((batch, crc_seed)) = BatchHeader::decode_without_seed(&start) else { return Ok(None) };
+    let payload_offset = BATCHES_START + BATCH_HEADER_BYTES as u64;
+    let payload_bytes = u64::from(batch.payload_bytes);
+    if batch.sequence < sequence_min || payload_offset + payload_bytes > bytes {
+        return Ok(None);
     }
+    if !batch.matches_payload(&read_slot(disk, slot, payload_offset, payload_bytes)?, crc_seed) {
+        return Ok(None);
+    }
+
+    let header = SegmentHeader {
+        sequence: batch.sequence,
+        first_batch: batch.number,
+        crc_seed,
+        segment_bytes,
+        ..SegmentHeader::default()
+    };
+    Ok(Some(Segment { has_header: false, ..Segment::new(slot, header) }))
 }
 
 /// Picks the newer valid copy as the header. If the other copy differs, it is either damaged, or
@@ -199,12 +222,12 @@ fn segment_from_copies(slot: Slot, first: HeaderCopy, second: HeaderCopy) -> Opt
         (_, Valid(second)) => (second, Some(0)),
         _ => return None,
     };
-    Some(Segment { slot, header, stale_copy })
+    Some(Segment { stale_copy, ..Segment::new(slot, header) })
 }
 
 /// Reads copy 0 or 1 of the header. A copy that lies beyond the end of the file is invalid.
-fn read_header_copy<D: Disk>(
-    disk: &mut D,
+fn read_header_copy(
+    disk: &mut impl SlotReader,
     slot: Slot,
     slot_bytes: u64,
     copy: u64,
@@ -218,31 +241,58 @@ fn read_header_copy<D: Disk>(
     Ok(SegmentHeader::decode(&block))
 }
 
-/// Searches a slot without a valid header for batches, to find the newest segment that it held.
-fn scan_spare<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Spare, WalError> {
-    if !bytes.is_multiple_of(BLOCK) || bytes < SEGMENT_BLOCKS_MIN * BLOCK {
-        let next_block_boundary = (bytes + 1).next_multiple_of(BLOCK);
-        return Err(wrong_size(disk, slot, bytes, next_block_boundary));
-    }
-
+/// Returns the highest segment sequence that a batch from `number_min` on claims, or 0.
+pub(super) fn find_claim(
+    disk: &mut impl SlotReader,
+    slot: Slot,
+    bytes: u64,
+    number_min: u64,
+) -> Result<u64, WalError> {
+    let end = block_start(bytes);
     let mut max_sequence = None;
-    let mut offset = BATCHES_START;
-    while offset < bytes {
-        let chunk = read_slot(disk, slot, offset, READ_BYTES.min(bytes - offset))?;
+    for offset in (BATCHES_START..end).step_by(READ_BYTES as usize) {
+        let chunk = read_slot(disk, slot, offset, READ_BYTES.min(end - offset))?;
         for block in chunk.chunks_exact(BLOCK as usize) {
-            max_sequence = max_sequence.max(claimed_sequence(block));
+            max_sequence = max_sequence.max(claimed_sequence(block, number_min));
         }
-        offset += chunk.len() as u64;
     }
-
-    Ok(Spare { slot, bytes, max_sequence })
+    Ok(max_sequence.unwrap_or(0))
 }
 
-/// Builds the error for a file that has the size `bytes`, although `written` bytes were written.
-pub(super) fn wrong_size<D: Disk>(disk: &D, slot: Slot, bytes: u64, written: u64) -> WalError {
+/// Returns the damage if `next` does not directly follow `previous`.
+pub(super) fn missing_segment(
+    disk: &impl SlotReader,
+    previous: &Segment,
+    next: &Segment,
+) -> Option<WalDamage> {
+    let expected = previous.header.sequence + 1;
+    let found = next.header.sequence;
+    if found == expected {
+        return None;
+    }
+
+    let what = format!("segment {expected} is missing (found segment {found})");
+    Some(WalDamage::at(disk, next.slot, 0, what))
+}
+
+pub(super) fn lost_header(disk: &impl SlotReader, slot: Slot, sequence: u64) -> WalDamage {
+    let what = format!("both copies of the header of segment {sequence} are unreadable");
+    WalDamage::at(disk, slot, 0, what)
+}
+
+/// Returns the damage if no segment can have this size.
+fn invalid_size(disk: &impl SlotReader, slot: Slot, bytes: u64) -> Option<WalDamage> {
+    if bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK {
+        return None;
+    }
+    Some(wrong_size(disk, slot, bytes, (bytes + 1).next_multiple_of(BLOCK)))
+}
+
+/// Describes a file that has the size `bytes`, although `written` bytes were written.
+fn wrong_size(disk: &impl SlotReader, slot: Slot, bytes: u64, written: u64) -> WalDamage {
     let what = format!(
         "the file is {bytes} bytes long, but at least {written} were written. A power cut cannot \
          cause this"
     );
-    WalError::Damaged { file: disk.file(slot), offset: bytes, what }
+    WalDamage::at(disk, slot, bytes, what)
 }

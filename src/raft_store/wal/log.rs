@@ -4,6 +4,7 @@
 //! - `sync` makes the batches durable. It is required before the next write.
 //! - `release` recycles the segments whose entries the store has flushed.
 //! - `ensure_spare` keeps a slot ready for the next segment.
+//! - `check` looks for damage, and `retire_segments` makes the WAL independent of it.
 //!
 //! Invariants:
 //! - A batch is only written once the previous batch is durable. A segment's header is durable
@@ -23,20 +24,20 @@ use std::mem;
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
 use super::PendingSegment;
-use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use super::disk::{Disk, Slot, read_slot, sync_slot};
+use super::batch::BATCH_HEADER_BYTES;
+use super::check::{CheckStatus, WalCheck};
+use super::disk::{Disk, Slot, read_slot, remove_set_aside, sync_slot};
 use super::error::WalError;
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION, block_start};
 use super::header::SegmentHeader;
+use super::layout::Segment;
+use super::packed_batch::{BATCH_BYTES_MAX, PackedBatch};
 use super::record::Record;
 use super::recovery::{self, Recovered, StoreCheckpoint};
+use super::replacement::Replacement;
 use super::ring::{LiveSegment, SegmentRing};
 use super::scan::batch_alignment;
-
-/// The maximum size of a batch, which bounds the encoded copy in memory. A larger group of records
-/// is split into several batches, each synced before the next is written. A single larger record
-/// gets its own batch.
-const BATCH_BYTES_MAX: u64 = 1 << 20;
+use super::survey::Survey;
 
 /// Most records fit into this, so writing one allocates once.
 const TYPICAL_RECORD_BYTES: usize = 256;
@@ -79,6 +80,8 @@ pub struct Wal<D> {
     unsynced: bool,
     /// The fatal error that every later call returns.
     failed: Option<WalError>,
+    /// Set while the files are damaged. The WAL has no segment until they are replaced.
+    replacement: Option<Replacement>,
 }
 
 /// How a write treats the format of the current segment. A format 1 segment must not get commit
@@ -93,24 +96,8 @@ enum WriteFormat {
     OldWithoutMarks,
 }
 
-/// A batch that is ready to be written, and the WAL's state after it.
-struct PackedBatch {
-    payload: Vec<u8>,
-    records: u32,
-    last: EntryId,
-    hard_state: HardState,
-}
-
-impl PackedBatch {
-    fn add_record(&mut self, encoded: &[u8], last: EntryId, hard_state: HardState) {
-        self.payload.extend(encoded);
-        self.records += 1;
-        self.last = last;
-        self.hard_state = hard_state;
-    }
-}
-
 /// The end of a WAL that was just created or recovered, where writing continues.
+#[derive(Default)]
 pub(super) struct WalTail {
     pub header: SegmentHeader,
     pub end: u64,
@@ -130,12 +117,45 @@ impl<D: Disk> Wal<D> {
     /// Opens the WAL on the disk, or creates one if there is none.
     ///
     /// Everything returned is durable: data that an earlier process left unsynced has now been
-    /// synced or is lost. A torn last batch is discarded with a warning. Any other damage is an
-    /// error and leaves the files unchanged.
+    /// synced or is lost. A torn last batch is discarded with a warning. Damage that has lost
+    /// nothing is repaired, and reported in `Recovered::damage`. Any other damage is an error and
+    /// leaves the files unchanged.
     pub fn open(
-        disk: D,
+        mut disk: D,
         options: Options,
         checkpoint: StoreCheckpoint<'_>,
+        rng: fastrand::Rng,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let survey = recovery::survey(&mut disk, &options, Some(checkpoint))?;
+        if let Some(loss) = survey.coverage.loss() {
+            return Err(loss.clone().into());
+        }
+        Wal::from_survey(disk, options, survey, Some(checkpoint), rng)
+    }
+
+    /// Like `open`, for a member that can get data back from its peers.
+    ///
+    /// If entries or a vote may be lost, it sets `Recovered::loss` and changes no file. The first
+    /// `write` must then begin with a hard state that keeps the member from voting. That write
+    /// replaces the damaged files, so that a crash leaves either the damage or that hard state.
+    ///
+    /// Pass no checkpoint if the store is unreadable. The log then starts after the newest entry
+    /// that is known to be committed, and damaged files always remain until the first write.
+    pub fn open_for_repair(
+        mut disk: D,
+        options: Options,
+        checkpoint: Option<StoreCheckpoint<'_>>,
+        rng: fastrand::Rng,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let survey = recovery::survey(&mut disk, &options, checkpoint)?;
+        Wal::from_survey(disk, options, survey, checkpoint, rng)
+    }
+
+    fn from_survey(
+        disk: D,
+        options: Options,
+        survey: Survey,
+        checkpoint: Option<StoreCheckpoint<'_>>,
         rng: fastrand::Rng,
     ) -> Result<(Wal<D>, Recovered), WalError> {
         let bytes = u64::from(options.segment_bytes);
@@ -144,14 +164,30 @@ impl<D: Disk> Wal<D> {
             "segments of {bytes} bytes are not whole blocks, or too small"
         );
 
-        let (mut wal, recovered) = recovery::recover(disk, options, checkpoint, rng)?;
+        let (mut wal, recovered) = recovery::recover(disk, options, survey, rng)?;
+        let Some(checkpoint) = checkpoint.filter(|_| recovered.loss.is_none()) else {
+            return Ok((wal, recovered));
+        };
         wal.release(checkpoint.applied);
 
         // A full disk must not prevent the member from starting.
-        match wal.ensure_spare() {
+        match wal.replace_damaged_files(&[], &recovered.members).and_then(|()| wal.ensure_spare()) {
             Ok(()) | Err(WalError::Full { .. }) => Ok((wal, recovered)),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns a WAL that replaces its damaged files before it writes.
+    pub(super) fn damaged(
+        disk: D,
+        options: Options,
+        rng: fastrand::Rng,
+        survey: &Survey,
+    ) -> Wal<D> {
+        let ring = SegmentRing::new(Vec::new(), Vec::new());
+        let tail = WalTail { hard_state: survey.coverage.hard_state(), ..WalTail::default() };
+        let replacement = Some(Replacement::new(survey));
+        Wal { replacement, ..Wal::resume(disk, options, rng, ring, tail) }
     }
 
     /// Returns a WAL that continues writing at `tail`.
@@ -175,6 +211,7 @@ impl<D: Disk> Wal<D> {
             hard_state,
             unsynced: false,
             failed: None,
+            replacement: None,
         }
     }
 
@@ -188,13 +225,7 @@ impl<D: Disk> Wal<D> {
     ) -> Result<Wal<D>, WalError> {
         // The header is a placeholder for the segment before the first. `start_segment` writes the
         // first real header.
-        let tail = WalTail {
-            header: SegmentHeader::default(),
-            end: 0,
-            next_batch: 1,
-            last: EntryId::default(),
-            hard_state: HardState::default(),
-        };
+        let tail = WalTail { next_batch: 1, ..WalTail::default() };
         let mut wal = Wal::resume(disk, options, rng, ring, tail);
 
         if wal.usable_spares() == 0 {
@@ -255,6 +286,10 @@ impl<D: Disk> Wal<D> {
     /// This is free if there is nothing to do. Call it after `sync`, when no request is waiting.
     pub fn ensure_spare(&mut self) -> Result<(), WalError> {
         self.check_not_failed()?;
+        if self.replacement.is_some() {
+            return Ok(());
+        }
+
         let reserved = self.ring.ensure_spare(&mut self.disk, self.options.segment_bytes);
         self.latch_error(reserved)
     }
@@ -263,6 +298,10 @@ impl<D: Disk> Wal<D> {
     /// another thread, then call `on_spare_created`.
     pub fn prepare_spare(&mut self) -> Result<Option<PendingSegment>, WalError> {
         self.check_not_failed()?;
+        if self.replacement.is_some() {
+            return Ok(None);
+        }
+
         let reserved = self.ring.prepare_spare(&mut self.disk, self.options.segment_bytes);
         self.latch_error(reserved)
     }
@@ -278,7 +317,72 @@ impl<D: Disk> Wal<D> {
         self.ring.counts()
     }
 
+    /// Reads the next slice of the live segments from the disk, bypassing the page cache. A slice
+    /// ends with the batch that reaches `bytes_max`. The WAL may be used between slices.
+    pub fn check(&mut self, check: &mut WalCheck, bytes_max: u64) -> Result<CheckStatus, WalError> {
+        self.check_not_failed()?;
+        let first_unsynced = self.next_batch - u64::from(self.unsynced);
+        check.read_slice(&mut self.disk, &self.ring, first_unsynced, bytes_max, self.options.bugs)
+    }
+
+    /// Continues in a new segment, after `check` has found damage. The damage is covered once the
+    /// store has flushed the returned index. The older files are deleted when they are released,
+    /// and `check` skips them until then.
+    ///
+    /// The previous write must have been synced. After `Full`, the call may be retried.
+    pub fn retire_segments(&mut self, members: &Membership) -> Result<Index, WalError> {
+        assert!(self.replacement.is_none(), "a WAL without segments has none to retire");
+
+        // On a full disk, the rest of the current segment must stay usable.
+        self.ensure_spare()?;
+
+        // Without a batch, the new segment would pass as a spare if it lost its header.
+        self.close_segment();
+        self.write(&[Record::HardState(self.hard_state)], members)?;
+        self.sync()?;
+
+        self.ring.retire_before(self.header.sequence);
+        Ok(self.last.index)
+    }
+
+    /// Deletes the damaged files that this or an earlier process has replaced. It writes nothing if
+    /// there are none.
+    pub fn discard_damaged_files(&mut self) -> Result<(), WalError> {
+        remove_set_aside(&mut self.disk)?;
+        Ok(())
+    }
+
+    /// Carries out the pending replacement, if any, before `records` are written.
+    fn replace_damaged_files(
+        &mut self,
+        records: &[Record],
+        members: &Membership,
+    ) -> Result<(), WalError> {
+        let Some(replacement) = &mut self.replacement else { return Ok(()) };
+        let hard_state = match records.first() {
+            _ if !replacement.has_loss => self.hard_state,
+            Some(Record::HardState(state)) => *state,
+            _ => panic!("the first write after a loss does not begin with a hard state"),
+        };
+
+        let seed = self.rng.u32(..);
+        let (slot, tail) =
+            replacement.execute(&mut self.disk, &self.options, hard_state, members, seed)?;
+        self.replacement = None;
+
+        self.enter_segment(slot, tail.header);
+        self.end = tail.end;
+        self.next_batch = tail.next_batch;
+        self.last = tail.last;
+        self.hard_state = tail.hard_state;
+        Ok(())
+    }
+
     fn write_records(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
+        if !records.is_empty() {
+            self.replace_damaged_files(records, members)?;
+        }
+
         let format = self.write_format();
         let batches = self.pack(records, format);
         if batches.is_empty() {
@@ -318,8 +422,7 @@ impl<D: Disk> Wal<D> {
     /// one segment.
     fn pack(&mut self, records: &[Record], format: WriteFormat) -> Vec<PackedBatch> {
         let mut batches: Vec<PackedBatch> = Vec::new();
-        let mut last = self.last;
-        let mut hard_state = self.hard_state;
+        let mut batch = PackedBatch::new(self.last, self.hard_state);
         let mut encoded = Vec::new();
 
         for record in records {
@@ -328,27 +431,24 @@ impl<D: Disk> Wal<D> {
                 continue;
             }
 
-            encoded.clear();
             encoded.reserve(TYPICAL_RECORD_BYTES);
             record.encode(&mut encoded);
             let record_bytes = encoded.len() as u64;
             self.grow_segments_for(record_bytes);
             let capacity = self.segment_capacity() - BATCH_HEADER_BYTES as u64;
 
-            apply_record(record, &mut last, &mut hard_state);
-
             // A mark may exceed the usual limit, because its few bytes are not worth another sync.
             let bytes_max = if is_mark { capacity } else { BATCH_BYTES_MAX.min(capacity) };
-            if let Some(batch) = batches.last_mut()
-                && batch.payload.len() as u64 + record_bytes <= bytes_max
-            {
-                batch.add_record(&encoded, last, hard_state);
-            } else {
-                let payload = mem::take(&mut encoded);
-                batches.push(PackedBatch { payload, records: 1, last, hard_state });
+            if !batch.payload.is_empty() && batch.payload.len() as u64 + record_bytes > bytes_max {
+                let next = batch.successor();
+                batches.push(mem::replace(&mut batch, next));
             }
+            batch.add(record, &mut encoded);
         }
 
+        if !batch.payload.is_empty() {
+            batches.push(batch);
+        }
         batches
     }
 
@@ -371,7 +471,7 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(), WalError> {
         let mut segments_needed = 0;
         for batch in batches {
-            let bytes = self.disk_bytes(&batch.payload);
+            let bytes = batch.disk_bytes(batch_alignment(self.options.bugs));
             if bytes > remaining {
                 segments_needed += 1;
                 remaining = self.segment_capacity();
@@ -388,12 +488,12 @@ impl<D: Disk> Wal<D> {
     /// Writes one batch without syncing it. Starts the next segment first if the batch does not
     /// fit.
     fn write_batch(&mut self, batch: PackedBatch, members: &Membership) -> Result<(), WalError> {
-        let batch_bytes = self.disk_bytes(&batch.payload);
+        let batch_bytes = batch.disk_bytes(batch_alignment(self.options.bugs));
         if batch_bytes > self.segment_remaining() {
             self.start_segment(members)?;
         }
 
-        let blocks = self.encode_batch(&batch)?;
+        let blocks = self.encode_batch(&batch, members)?;
         if let Err(error) = self.write_blocks(&blocks) {
             if self.usable_spares() > 0 {
                 // If this segment accepts no more data, the next one may.
@@ -411,24 +511,21 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Encodes the next batch as whole blocks.
-    fn encode_batch(&mut self, batch: &PackedBatch) -> Result<BlockWrite, WalError> {
+    fn encode_batch(
+        &mut self,
+        batch: &PackedBatch,
+        members: &Membership,
+    ) -> Result<BlockWrite, WalError> {
         let slot = self.ring.current();
         let start = block_start(self.end);
-        let mut bytes =
-            Vec::with_capacity(BATCH_HEADER_BYTES + batch.payload.len() + BLOCK as usize);
+        let mut bytes = Vec::new();
         if self.options.bugs.has(Bug::BatchesShareBlock) {
             bytes = read_slot(&mut self.disk, slot, start, self.end - start)?;
         }
 
-        let seed = self.header.crc_seed;
-        let sequence = self.header.sequence;
-        let header =
-            BatchHeader::new(sequence, self.next_batch, batch.records, &batch.payload, seed);
-
-        header.encode(seed, &mut bytes);
-        bytes.extend(&batch.payload);
-        let padding_bytes = bytes.len().next_multiple_of(BLOCK as usize) - bytes.len();
-        bytes.extend_from_slice(&[0; BLOCK as usize][..padding_bytes]);
+        let alignment = batch_alignment(self.options.bugs);
+        batch.encode(&self.header, self.next_batch, members, alignment, &mut bytes);
+        bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
         Ok(BlockWrite { slot, start, bytes })
     }
 
@@ -460,11 +557,15 @@ impl<D: Disk> Wal<D> {
             return Err(error);
         }
 
-        let bytes = u64::from(self.options.segment_bytes);
-        self.ring.push_live(LiveSegment { slot, preceding: self.last.index, bytes });
+        self.enter_segment(slot, header);
+        sync_slot(&mut self.disk, slot)
+    }
+
+    fn enter_segment(&mut self, slot: Slot, header: SegmentHeader) {
+        let bytes = u64::from(header.segment_bytes);
+        self.ring.push_live(LiveSegment { segment: Segment::new(slot, header.clone()), bytes });
         self.header = header;
         self.end = BATCHES_START;
-        sync_slot(&mut self.disk, slot)
     }
 
     fn write_blocks(&mut self, blocks: &BlockWrite) -> Result<(), WalError> {
@@ -510,12 +611,6 @@ impl<D: Disk> Wal<D> {
         self.end = self.header.segment_bytes.into();
     }
 
-    /// The size on disk of a batch with this payload, including its header and padding.
-    fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        let unpadded_bytes = (BATCH_HEADER_BYTES + payload.len()) as u64;
-        unpadded_bytes.next_multiple_of(batch_alignment(self.options.bugs))
-    }
-
     /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests
     /// use it to check that its WALs are still readable.
     pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
@@ -527,26 +622,13 @@ impl<D: Disk> Wal<D> {
 
         let batches = self.pack(&[Record::Committed(committed)], WriteFormat::Current);
         let mark = batches.first().expect("one record makes one batch");
-        let result = self.encode_batch(mark).and_then(|blocks| self.write_blocks(&blocks));
+        let blocks = self.encode_batch(mark, &Membership::default());
+        let result = blocks.and_then(|blocks| self.write_blocks(&blocks));
 
         match result {
             // The mark is optional.
             Err(WalError::Full { .. }) => Ok(()),
             result => self.latch_error(result),
         }
-    }
-}
-
-/// Advances the last entry and the hard state to what they are after `record`.
-fn apply_record(record: &Record, last: &mut EntryId, hard_state: &mut HardState) {
-    match record {
-        Record::HardState(state) => *hard_state = *state,
-        Record::LogStart(id) => *last = *id,
-        Record::Entry(entry) => {
-            let follows = entry.index() <= last.index.next() && entry.index() > Index(0);
-            assert!(follows, "entry {} follows {last}", entry.id);
-            *last = entry.id;
-        }
-        Record::Committed(_) => {}
     }
 }

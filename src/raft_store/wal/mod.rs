@@ -14,13 +14,13 @@
 //!   |         | copy    | 2 blocks   | 1 block  |              | stale data   |
 //!
 //!   a batch, what one sync covers:
-//!   | 40 bytes | records             | zeros to the end of the block |
-//!   | header   | len, postcard | ..  |                               |
+//!   | 40 bytes | records             | trailer | zeros to the end of the block |
+//!   | header   | len, postcard | ..  |         |                               |
 //! ```
 //!
 //! For example, a batch with a single 200-byte record takes one block: a 40-byte header, a 4-byte
-//! length, the record, and about 3850 zeros. It is written once and synced once. `header.rs` and
-//! `batch.rs` show the fields.
+//! length, the record, a trailer, and about 3800 zeros. It is written once and synced once.
+//! `header.rs`, `batch.rs` and `trailer.rs` show the fields.
 //!
 //! Rules:
 //! 1. A batch occupies whole blocks and is never rewritten once synced, so a torn block cannot
@@ -34,21 +34,29 @@
 //!    extents or file sizes.
 //! 5. Segment and batch numbers never repeat in acknowledged data, and each use of a file gets a
 //!    new random checksum seed. Stale data from an earlier use can therefore never pass as current.
-//! 6. Only the last batch can be torn. It is discarded with a warning. Any other damage is an error
-//!    that names the file and offset.
+//! 6. Only the last batch can be torn. It is discarded with a warning. Anything else is damage.
 //! 7. After a failed write or sync, every call fails and the process must exit.
 //! 8. A segment is reused once the store has flushed everything before the next segment. The next
 //!    segment's header repeats what is still needed: the preceding entry's id and the hard state.
 //!
-//! A board cannot tell whether its last batch was torn before the sync or damaged afterwards. Nor
-//! can it tell whether its newest segment was deleted. In a cluster, the other members can. A
-//! single board only gets the warning, or starts from an older state.
+//! | Damage | Result | Module |
+//! |---|---|---|
+//! | *Covered*: the store and the rest of the WAL prove that nothing is lost | `Wal::open` reports it once, and replaces the files | `coverage`, `replacement` |
+//! | Entries or a vote may be lost | `Wal::open` fails. `Wal::open_for_repair` and salvage keep the log before the damage | `survey`, `salvage` |
+//! | Found while the WAL is open | A new segment and a flush of the store cover it | `check` |
+//!
+//! At startup, a board can tell a flipped bit in its last batch from a torn write (`broken_batch`).
+//! It cannot tell if whole sectors of its last batches are lost or stale, or if its newest segment
+//! was deleted. In a cluster, the other members can. A single board starts from an older state.
 //!
 //! The WAL keeps little in memory: an encoded copy of one `write`, and at startup the entries that
 //! the store lacks. It uses no threads or clocks and makes no Raft decisions. A single thread calls
 //! it, and every call blocks.
 
 mod batch;
+mod broken_batch;
+mod check;
+mod coverage;
 mod directory;
 mod disk;
 mod error;
@@ -57,19 +65,25 @@ mod header;
 mod inspect;
 mod layout;
 mod log;
+mod members;
+mod packed_batch;
 mod padded_disk;
 mod record;
 mod recovery;
+mod replacement;
 mod replay;
 mod ring;
 mod salvage;
 mod scan;
+mod survey;
 mod text;
+mod trailer;
 
 pub use batch::BatchHeader;
+pub use check::{CheckStatus, WalCheck};
 pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
-pub use error::{DiskOperation, WalError};
+pub use error::{DiskOperation, WalDamage, WalError};
 pub(crate) use format::crc;
 pub use format::{BATCHES_START, BLOCK, VERSION};
 pub use header::SegmentHeader;
@@ -78,4 +92,4 @@ pub use log::{Options, Wal};
 pub use record::Record;
 pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
-pub use salvage::SalvagePlan;
+pub use salvage::{Salvage, SalvagePlan};

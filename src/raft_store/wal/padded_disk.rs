@@ -1,98 +1,83 @@
-//! A view of a `Disk` on which truncated WAL files appear complete, with zeros for the missing
-//! parts.
-//!
-//! The WAL's readers reject a file (a *slot*) that is shorter than its segment header says.
-//! `solder wal salvage`, which cuts a damaged WAL at the damage, reads through this view instead.
-//! It can then keep the records before the missing part.
+//! A view of a `Disk` that returns zeros for the blocks that cannot be read, because the medium is
+//! bad or the file is truncated. Checksums then reveal what is missing.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 
-use super::disk::{Disk, Slot};
-use super::format::{BATCHES_START, BLOCK};
-use super::header::{HeaderCopy, SegmentHeader};
+use rustix::io::Errno;
 
-/// Pads the results of `list` and `read`, and passes writes on unchanged.
+use super::disk::{Disk, Slot, SlotReader};
+use super::error::WalDamage;
+use super::format::{BLOCK, block_start};
+
 pub(super) struct PaddedDisk<'a, D> {
     inner: &'a mut D,
+    /// The offsets of the blocks that could not be read. They are not tried again, because a
+    /// failing read can take seconds.
+    unreadable: BTreeSet<(Slot, u64)>,
 }
 
 impl<'a, D: Disk> PaddedDisk<'a, D> {
     pub(super) fn new(inner: &'a mut D) -> PaddedDisk<'a, D> {
-        PaddedDisk { inner }
+        PaddedDisk { inner, unreadable: BTreeSet::new() }
     }
 
-    /// The slot's size without padding.
-    pub(super) fn real_size(&mut self, slot: Slot) -> io::Result<u64> {
-        for (listed, bytes) in self.inner.list()? {
-            if listed == slot {
-                return Ok(bytes);
-            }
-        }
-        Err(io::ErrorKind::NotFound.into())
+    /// The first block that could not be read so far.
+    pub(super) fn damage(&self) -> Option<WalDamage> {
+        let &(slot, offset) = self.unreadable.first()?;
+        self.damage_in(slot, offset..=offset)
     }
 
-    /// The segment's size according to its header, or `real_bytes` if that is larger or there is no
-    /// valid header.
-    fn padded_size(&mut self, slot: Slot, real_bytes: u64) -> io::Result<u64> {
-        let header_copies = real_bytes.min(BATCHES_START) / BLOCK;
-        for copy in 0..header_copies {
-            let mut block = [0; BLOCK as usize];
-            self.inner.read(slot, copy * BLOCK, &mut block)?;
+    /// Like `damage`, for the blocks at these offsets.
+    pub(super) fn damage_in(&self, slot: Slot, offsets: RangeInclusive<u64>) -> Option<WalDamage> {
+        let blocks = (slot, block_start(*offsets.start()))..=(slot, *offsets.end());
+        let &(_, offset) = self.unreadable.range(blocks).next()?;
+        Some(WalDamage::at(self, slot, offset, "the block cannot be read".into()))
+    }
 
-            if let HeaderCopy::Valid(header) = SegmentHeader::decode(&block) {
-                return Ok(real_bytes.max(header.segment_bytes.into()));
-            }
+    /// Returns false if a block in the range is unreadable.
+    fn try_read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        let blocks = (slot, block_start(offset))..(slot, offset + buffer.len() as u64);
+        if self.unreadable.range(blocks).next().is_some() {
+            return Ok(false);
         }
-        Ok(real_bytes)
+
+        match self.inner.read(slot, offset, buffer) {
+            Ok(()) => Ok(true),
+            Err(error) if is_damage(&error) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 }
 
-impl<D: Disk> Disk for PaddedDisk<'_, D> {
-    fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
-        let mut slots = self.inner.list()?;
-        for (slot, bytes) in &mut slots {
-            *bytes = self.padded_size(*slot, *bytes)?;
+impl<D: Disk> SlotReader for PaddedDisk<'_, D> {
+    fn read_at(&mut self, slot: Slot, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+        if self.try_read(slot, offset, buffer)? {
+            return Ok(());
         }
-        Ok(slots)
-    }
 
-    fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let available_bytes = self.real_size(slot)?.saturating_sub(offset);
-        let present_bytes = available_bytes.min(buffer.len() as u64) as usize;
-        let (present, missing) = buffer.split_at_mut(present_bytes);
-
-        missing.fill(0);
-        if !present.is_empty() {
-            self.inner.read(slot, offset, present)?;
+        while !buffer.is_empty() {
+            let bytes = buffer.len().min((BLOCK - offset % BLOCK) as usize);
+            let (piece, rest) = buffer.split_at_mut(bytes);
+            if !self.try_read(slot, offset, piece)? {
+                piece.fill(0);
+                self.unreadable.insert((slot, block_start(offset)));
+            }
+            buffer = rest;
+            offset += bytes as u64;
         }
         Ok(())
     }
 
-    fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.inner.allocate(slot, bytes)
-    }
-
-    fn write(&mut self, slot: Slot, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.inner.write(slot, offset, bytes)
-    }
-
-    fn sync(&mut self, slot: Slot) -> io::Result<()> {
-        self.inner.sync(slot)
-    }
-
-    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
-        self.inner.sync_and_drop_cache(slot)
-    }
-
-    fn remove(&mut self, slot: Slot) -> io::Result<()> {
-        self.inner.remove(slot)
-    }
-
-    fn file(&self, slot: Slot) -> String {
+    fn file_name(&self, slot: Slot) -> String {
         self.inner.file(slot)
     }
+}
 
-    fn directory(&self) -> String {
-        self.inner.directory()
-    }
+/// File systems report their own failed checksums as `EBADMSG` or `EUCLEAN`. Other errors, such as
+/// a missing permission, say nothing about the data.
+fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof
+        || matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
 }

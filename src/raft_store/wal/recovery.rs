@@ -2,7 +2,7 @@
 //! where to continue.
 //!
 //! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards
-//! an incomplete last batch. All other damage is an error.
+//! an incomplete last batch. After any other damage, all files are replaced (see `replacement`).
 //!
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
 //! holds two copies of its header, then numbered *batches* of records. The *chain* is the
@@ -11,18 +11,18 @@
 
 use std::fmt;
 
-use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
+use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership};
 
-use super::disk::{Disk, Slot, list_slots, read_slot, sync_slot};
-use super::error::{DiskOperation, WalError, is_full};
+use super::disk::{Disk, Slot, SlotReader, list_slots, read_slot, sync_slot};
+use super::error::{DiskOperation, WalDamage, WalError, is_full};
 use super::format::{BLOCK, block_start};
 use super::header::SegmentHeader;
 use super::layout::{Segment, SegmentLayout};
 use super::log::{Options, Wal, WalTail};
-use super::record::records;
 use super::replay::Replay;
 use super::ring::{LiveSegment, SegmentRing, SpareSlot};
-use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
+use super::scan::{SegmentCursor, TornBatch};
+use super::survey::Survey;
 
 /// The store's checkpoint, which tells recovery which entries are still needed.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with
     /// the term that it has in the WAL. It is earlier if the WAL ends before that index, and later
-    /// only while catching up.
+    /// only while catching up. Without a checkpoint, it is the newest entry known to be committed.
     pub start: EntryId,
     /// The entries that the store does not have, without gaps.
     pub entries: Vec<Entry>,
@@ -50,13 +50,34 @@ pub struct Recovered {
     pub warning: Option<TornTail>,
     /// Headers with one bad copy, which has been rewritten.
     pub repaired: Vec<RepairedHeader>,
+    /// Damage that has lost nothing. Never set together with `loss`.
+    pub damage: Option<WalDamage>,
+    /// Damage that may have lost entries or a vote. The log is then the part before the damage, and
+    /// the hard state has the highest term that is readable anywhere.
+    pub loss: Option<WalDamage>,
+    /// The members as of `start`. Without a checkpoint, they come from the WAL. They may then be
+    /// unknown, lack learners, or already include changes in `entries`.
+    pub start_members: Membership,
+    /// The newest members that the checkpoint or any readable part of the WAL shows.
+    pub members: Membership,
 }
 
 impl Recovered {
-    fn new(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHeader>) -> Recovered {
-        let committed = replay.committed();
-        let Replay { hard_state, start, entries, .. } = replay;
-        Recovered { hard_state, start, entries, committed, warning, repaired }
+    fn new(survey: Survey, repaired: Vec<RepairedHeader>) -> Recovered {
+        let coverage = survey.coverage;
+        let loss = coverage.loss().cloned();
+        Recovered {
+            hard_state: coverage.hard_state(),
+            start: coverage.replay.start,
+            committed: coverage.replay.committed(),
+            entries: coverage.replay.entries,
+            warning: survey.torn,
+            repaired,
+            damage: coverage.damage.filter(|_| loss.is_none()),
+            loss,
+            start_members: coverage.start_members.members,
+            members: coverage.newest_members.members,
+        }
     }
 
     /// The last entry of the log.
@@ -86,9 +107,13 @@ pub struct RepairedHeader {
 }
 
 impl TornTail {
-    pub(super) fn new<D: Disk>(disk: &D, cursor: &SegmentCursor<'_>, torn: &TornBatch) -> TornTail {
+    pub(super) fn new(
+        disk: &impl SlotReader,
+        cursor: &SegmentCursor<'_>,
+        torn: &TornBatch,
+    ) -> TornTail {
         TornTail {
-            file: disk.file(cursor.segment.slot),
+            file: disk.file_name(cursor.segment.slot),
             offset: cursor.offset,
             batch: cursor.number,
             payload_bytes: torn.payload_bytes,
@@ -109,28 +134,49 @@ impl fmt::Display for TornTail {
     }
 }
 
-/// Replays and repairs the WAL on `disk`, or creates a WAL if there is none.
+/// Reads what is durable in the WAL of the member that `options` names.
+pub(super) fn survey<D: Disk>(
+    disk: &mut D,
+    options: &Options,
+    checkpoint: Option<StoreCheckpoint<'_>>,
+) -> Result<Survey, WalError> {
+    sync_all_slots(disk)?;
+    let survey = match checkpoint {
+        Some(checkpoint) => Survey::read(disk, checkpoint, options.bugs)?,
+        None => Survey::read_without_store(disk, options.bugs)?,
+    };
+    check_owner(disk, options, &survey.layout)?;
+    Ok(survey)
+}
+
+/// Prepares the surveyed WAL for writing, or creates a WAL if there is none.
 pub(super) fn recover<D: Disk>(
     mut disk: D,
     options: Options,
-    checkpoint: StoreCheckpoint<'_>,
+    survey: Survey,
     rng: fastrand::Rng,
 ) -> Result<(Wal<D>, Recovered), WalError> {
-    sync_all_slots(&mut disk)?;
-    let layout = SegmentLayout::load(&mut disk)?;
-    check_owner(&disk, &options, &layout)?;
+    let Survey { layout, coverage, .. } = &survey;
+    if coverage.damage.is_some() {
+        let wal = Wal::damaged(disk, options, rng, &survey);
+        return Ok((wal, Recovered::new(survey, Vec::new())));
+    }
 
-    let ring = build_ring(&disk, &layout);
+    let ring = build_ring(&disk, layout);
     let Some(newest) = layout.chain.last() else {
-        return create(disk, options, checkpoint, rng, ring);
+        let wal = Wal::create(disk, options, &coverage.newest_members.members, rng, ring)?;
+        return Ok((wal, Recovered::new(survey, Vec::new())));
+    };
+    let mut tail = WalTail {
+        header: newest.header.clone(),
+        end: survey.end.offset,
+        next_batch: survey.end.number,
+        last: coverage.replay.last,
+        hard_state: coverage.hard_state(),
     };
 
-    check_no_gap(&disk, &checkpoint, &layout)?;
-    let ChainContents { replay, mut tail, warning } =
-        read_chain(&mut disk, &layout.chain, checkpoint.applied, options.bugs)?;
-
     let repaired = repair_headers(&mut disk, &layout.chain)?;
-    if warning.is_some() {
+    if survey.torn.is_some() {
         erase_torn_tail(&mut disk, newest.slot, &mut tail)?;
     }
     if !disk.is_overwritten_in_place(newest.slot) {
@@ -140,25 +186,28 @@ pub(super) fn recover<D: Disk>(
     }
 
     let wal = Wal::resume(disk, options, rng, ring, tail);
-    Ok((wal, Recovered::new(replay, warning, repaired)))
+    Ok((wal, Recovered::new(survey, repaired)))
 }
 
 /// Reads a WAL that no process has open, without modifying it. Returns the newest header and what
-/// `Wal::open` would recover, or `None` if there is no WAL. A torn tail is skipped but left in
-/// place.
+/// `Wal::open` would recover, or `None` if there is no WAL. A torn tail and covered damage are
+/// skipped but left in place. It fails if no header is left to show whose WAL this is.
 pub fn peek<D: Disk>(
     disk: &mut D,
     checkpoint: StoreCheckpoint<'_>,
 ) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
-    let layout = SegmentLayout::load(disk)?;
-    if layout.chain.is_empty() {
-        return Ok(None);
-    }
+    let survey = Survey::read(disk, checkpoint, Bugs::default())?;
+    let Some(header) = survey.layout.newest_header().cloned() else {
+        return match survey.coverage.damage {
+            None | Some(WalDamage::Missing { .. }) => Ok(None),
+            Some(damage) => Err(damage.into()),
+        };
+    };
 
-    check_no_gap(disk, &checkpoint, &layout)?;
-    let ChainContents { replay, tail, warning } =
-        read_chain(disk, &layout.chain, checkpoint.applied, Bugs::default())?;
-    Ok(Some((tail.header, Recovered::new(replay, warning, Vec::new()))))
+    if let Some(loss) = survey.coverage.loss() {
+        return Err(loss.clone().into());
+    }
+    Ok(Some((header, Recovered::new(survey, Vec::new()))))
 }
 
 /// Builds the writer's list of live and spare slots. The whole chain starts out as live.
@@ -175,8 +224,7 @@ fn build_ring<D: Disk>(disk: &D, layout: &SegmentLayout) -> SegmentRing {
         .chain
         .iter()
         .map(|segment| LiveSegment {
-            slot: segment.slot,
-            preceding: segment.header.preceding.index,
+            segment: segment.clone(),
             bytes: usable_bytes(segment.slot, segment.header.segment_bytes.into()),
         })
         .collect();
@@ -187,7 +235,8 @@ fn build_ring<D: Disk>(disk: &D, layout: &SegmentLayout) -> SegmentRing {
 /// cache.
 fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
     for (slot, _) in list_slots(disk)? {
-        disk.sync_and_drop_cache(slot)
+        sync_slot(disk, slot)?;
+        disk.drop_cache(slot)
             .map_err(|error| WalError::io(DiskOperation::Sync, disk.file(slot), &error))?;
     }
     Ok(())
@@ -199,104 +248,22 @@ fn check_owner<D: Disk>(
     options: &Options,
     layout: &SegmentLayout,
 ) -> Result<(), WalError> {
-    let Some(newest) = layout.chain.last() else { return Ok(()) };
+    let Some(&SegmentHeader { cluster, member, .. }) = layout.newest_header() else {
+        return Ok(());
+    };
 
-    let SegmentHeader { cluster, member, .. } = newest.header;
     if cluster != options.cluster || member != options.member {
         return Err(WalError::Foreign { file: disk.directory(), cluster, member });
     }
     Ok(())
 }
 
-/// Checks that there is no gap between the store and the WAL: some segment must start at or before
-/// the store's last entry. That need not be the oldest segment. A released segment that is not yet
-/// reused may start later than its successor, if entries were replaced in between.
-fn check_no_gap<D: Disk>(
-    disk: &D,
-    checkpoint: &StoreCheckpoint<'_>,
-    layout: &SegmentLayout,
-) -> Result<(), WalError> {
-    let starts = layout.chain.iter().map(|segment| segment.header.preceding.index);
-    let Some(begins_after) = starts.min() else { return Ok(()) };
-
-    let applied = checkpoint.applied;
-    if begins_after > applied && !checkpoint.catching_up {
-        return Err(WalError::Gap { directory: disk.directory(), begins_after, applied });
-    }
-    Ok(())
-}
-
-/// Creates an empty WAL. This is only safe if the store is empty too.
-fn create<D: Disk>(
-    disk: D,
-    options: Options,
-    checkpoint: StoreCheckpoint<'_>,
-    rng: fastrand::Rng,
-    ring: SegmentRing,
-) -> Result<(Wal<D>, Recovered), WalError> {
-    if checkpoint.applied > Index(0) {
-        return Err(WalError::Missing { directory: disk.directory(), applied: checkpoint.applied });
-    }
-
-    let wal = Wal::create(disk, options, checkpoint.members, rng, ring)?;
-    let replay =
-        Replay::new(EntryId::default(), HardState::default(), checkpoint.applied, Bugs::default());
-    Ok((wal, Recovered::new(replay, None, Vec::new())))
-}
-
-/// The result of replaying all segments.
-struct ChainContents {
-    replay: Replay,
-    /// Where writing continues.
-    tail: WalTail,
-    warning: Option<TornTail>,
-}
-
-/// Replays all segments, oldest first.
-fn read_chain<D: Disk>(
-    disk: &mut D,
-    chain: &[Segment],
-    applied: Index,
-    bugs: Bugs,
-) -> Result<ChainContents, WalError> {
-    let first = &chain.first().expect("a log has a segment").header;
-    let mut replay = Replay::new(first.preceding, first.hard_state, applied, bugs);
-
-    for (index, segment) in chain.iter().enumerate() {
-        let mut cursor = SegmentCursor::new(segment, bugs);
-        check_header(disk, &cursor, &replay)?;
-        if segment.header.preceding.index <= applied {
-            // The store has every entry before this segment.
-            replay.drop_entries();
-        }
-
-        let next = chain.get(index + 1);
-        let torn = read_segment(disk, &mut cursor, &mut replay, bugs)?;
-        // Fails if a later batch or segment proves that a missing batch had been synced.
-        cursor.check_end(disk, next)?;
-
-        // Only the last segment can have a torn tail. In other segments, such bytes are stale data.
-        if next.is_none() {
-            let warning = torn.map(|torn| TornTail::new(disk, &cursor, &torn));
-            let tail = WalTail {
-                header: segment.header.clone(),
-                end: cursor.offset,
-                next_batch: cursor.number,
-                last: replay.last,
-                hard_state: replay.hard_state,
-            };
-            return Ok(ChainContents { replay, tail, warning });
-        }
-    }
-    unreachable!("the last segment has no next")
-}
-
 /// Checks that a header's preceding entry and hard state match the end of the earlier segments.
-pub(super) fn check_header<D: Disk>(
-    disk: &D,
+pub(super) fn check_header(
+    disk: &impl SlotReader,
     cursor: &SegmentCursor<'_>,
     replay: &Replay,
-) -> Result<(), WalError> {
+) -> Result<(), WalDamage> {
     let header = &cursor.segment.header;
     if header.preceding == replay.last && header.hard_state == replay.hard_state {
         return Ok(());
@@ -308,41 +275,6 @@ pub(super) fn check_header<D: Disk>(
         header.sequence, header.preceding, header.hard_state, replay.last, replay.hard_state
     );
     Err(cursor.corruption(disk, what))
-}
-
-/// Replays one segment's complete batches. Returns the incomplete batch after them, if any.
-fn read_segment<D: Disk>(
-    disk: &mut D,
-    cursor: &mut SegmentCursor<'_>,
-    replay: &mut Replay,
-    bugs: Bugs,
-) -> Result<Option<TornBatch>, WalError> {
-    loop {
-        let batch = match cursor.next(disk)? {
-            NextBatch::Batch(batch) => batch,
-            NextBatch::Torn(torn) => return Ok(Some(torn)),
-            NextBatch::Absent => return Ok(None),
-        };
-
-        let result = replay_batch(disk, cursor, &batch, replay);
-        // Tests turn on this deliberate fault to show that they detect it.
-        if !bugs.has(Bug::TornBatchAccepted) {
-            result?;
-        }
-    }
-}
-
-fn replay_batch<D: Disk>(
-    disk: &D,
-    cursor: &SegmentCursor<'_>,
-    batch: &Batch,
-    replay: &mut Replay,
-) -> Result<(), WalError> {
-    for record in records(&batch.payload) {
-        let record = record.map_err(|offset| batch.invalid_record(disk, cursor, offset))?;
-        replay.push(record).map_err(|gap| batch.corruption(disk, cursor, &gap.to_string()))?;
-    }
-    Ok(())
 }
 
 /// Rewrites bad header copies. If the disk is full, they are left for the next start.

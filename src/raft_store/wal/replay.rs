@@ -100,12 +100,22 @@ impl Replay {
         }
     }
 
-    /// Drops all entries so far. Call it when the store already has all of them.
-    pub(super) fn drop_entries(&mut self) {
-        self.restart(self.last);
+    /// Makes `id` the last entry. Returns false, and changes nothing, if entries up to it are
+    /// missing.
+    pub(super) fn resume_after(&mut self, id: EntryId) -> bool {
+        if id.index <= self.start.index || id.index <= self.applied {
+            self.restart(id);
+        } else if self.contains(id) {
+            self.entries.retain(|entry| entry.index() <= id.index);
+            self.last = id;
+        } else {
+            return false;
+        }
+        true
     }
 
-    fn restart(&mut self, id: EntryId) {
+    /// Drops all entries, and continues after `id`.
+    pub(super) fn restart(&mut self, id: EntryId) {
         self.entries.clear();
         self.start = id;
         self.last = id;

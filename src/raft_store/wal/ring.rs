@@ -11,14 +11,16 @@
 //!
 //! A *slot* is one of the WAL's files, and is reused for one segment after another. A segment is
 //! *live* until the store has *flushed* its entries, that is, made them durable in its own file.
+//! A *retired* file may be damaged, so it is deleted instead of becoming a spare.
 
 use std::collections::VecDeque;
 
 use solder_base::types::Index;
 
 use super::PendingSegment;
-use super::disk::{Disk, Slot, remove_slot};
-use super::error::{DiskOperation, WalError, is_full};
+use super::disk::{Disk, Slot, create_slot, remove_slot};
+use super::error::WalError;
+use super::layout::Segment;
 
 /// The number of spare segments that are never deleted as surplus. One is for the next segment
 /// switch. The other keeps a slightly lagging store from forcing an allocation at every second
@@ -36,11 +38,9 @@ pub const SPARES_MAX: usize = 8;
 pub const SLOTS_MAX: u16 = 256;
 
 /// A segment that is in use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct LiveSegment {
-    pub slot: Slot,
-    /// The last entry before this segment.
-    pub preceding: Index,
+    pub segment: Segment,
     pub bytes: u64,
 }
 
@@ -68,6 +68,12 @@ pub(super) struct SegmentRing {
     spares_target: usize,
     /// A slot that another thread is creating.
     creating: Option<SpareSlot>,
+    /// The segments before this sequence number are retired.
+    first_trusted: u64,
+    /// The retired slots that are no longer needed, oldest first.
+    retired: VecDeque<Slot>,
+    /// The argument of the last `release`.
+    applied: Index,
 }
 
 impl SegmentRing {
@@ -77,12 +83,30 @@ impl SegmentRing {
             spares: spares.into(),
             spares_target: SPARES_MIN,
             creating: None,
+            first_trusted: 0,
+            retired: VecDeque::new(),
+            applied: Index(0),
         }
     }
 
     /// The slot of the current segment.
     pub(super) fn current(&self) -> Slot {
-        self.live.back().expect("a log has a segment").slot
+        self.live.back().expect("a log has a segment").segment.slot
+    }
+
+    /// The live segments from `sequence` on that are not retired.
+    pub(super) fn trusted_segments(&self, sequence: u64) -> impl Iterator<Item = &Segment> {
+        let first = sequence.max(self.first_trusted);
+        let segments = self.live.iter().map(|live| &live.segment);
+        segments.filter(move |segment| segment.header.sequence >= first)
+    }
+
+    /// Retires the segments before `sequence`. That includes the spares, whose old segments must
+    /// not outlast later segments.
+    pub(super) fn retire_before(&mut self, sequence: u64) {
+        self.first_trusted = sequence;
+        self.retired.extend(self.spares.drain(..).map(|spare| spare.slot));
+        self.release(self.applied);
     }
 
     /// The numbers of live segments and of spares.
@@ -106,14 +130,20 @@ impl SegmentRing {
     /// For example, three segments begin after entries 0, 100 and 200. With `applied` at 150, only
     /// the first is released.
     pub(super) fn release(&mut self, applied: Index) {
-        let released = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
+        self.applied = applied;
+        let follows_store = |live: &LiveSegment| live.segment.header.preceding.index <= applied;
+        let released = self.live.iter().rposition(follows_store).unwrap_or(0);
         if released == 0 {
             return;
         }
 
         self.spares_target = released.clamp(SPARES_MIN, SPARES_MAX);
-        for LiveSegment { slot, bytes, .. } in self.live.drain(..released) {
-            self.spares.push_back(SpareSlot { slot, bytes });
+        for LiveSegment { segment, bytes } in self.live.drain(..released) {
+            if segment.header.sequence < self.first_trusted {
+                self.retired.push_back(segment.slot);
+            } else {
+                self.spares.push_back(SpareSlot { slot: segment.slot, bytes });
+            }
         }
     }
 
@@ -124,6 +154,7 @@ impl SegmentRing {
         disk: &mut D,
         segment_bytes: u32,
     ) -> Result<Slot, WalError> {
+        self.remove_retired(disk)?;
         loop {
             let spare = self.spares.pop_front().expect("a spare segment was secured");
             if spare.has_size(segment_bytes) {
@@ -189,6 +220,7 @@ impl SegmentRing {
         disk: &mut D,
         segment_bytes: u32,
     ) -> Result<(), WalError> {
+        self.remove_retired(disk)?;
         while let Some(&oldest) = self.spares.front() {
             if self.spares.len() <= self.spares_target && oldest.has_size(segment_bytes) {
                 break;
@@ -200,26 +232,29 @@ impl SegmentRing {
         Ok(())
     }
 
+    fn remove_retired<D: Disk>(&mut self, disk: &mut D) -> Result<(), WalError> {
+        while let Some(slot) = self.retired.pop_front() {
+            remove_slot(disk, slot)?;
+        }
+        Ok(())
+    }
+
     /// Allocates a new spare segment.
     pub(super) fn allocate<D: Disk>(
         &mut self,
         disk: &mut D,
         segment_bytes: u32,
     ) -> Result<(), WalError> {
+        self.remove_retired(disk)?;
         let bytes = u64::from(segment_bytes);
         let Some(slot) = self.free_slot() else {
             return Err(WalError::full(disk, bytes, format!("{SLOTS_MAX} segments are in use")));
         };
 
-        match disk.allocate(slot, bytes) {
-            Ok(()) => {
-                // A new slot holds no old segment, so it is used first.
-                self.spares.push_front(SpareSlot { slot, bytes });
-                Ok(())
-            }
-            Err(error) if is_full(&error) => Err(WalError::full(disk, bytes, error.to_string())),
-            Err(error) => Err(WalError::io(DiskOperation::Allocate, disk.directory(), &error)),
-        }
+        create_slot(disk, slot, bytes, &[])?;
+        // A new slot holds no old segment, so it is used first.
+        self.spares.push_front(SpareSlot { slot, bytes });
+        Ok(())
     }
 
     fn free_slot(&self) -> Option<Slot> {
@@ -227,7 +262,7 @@ impl SegmentRing {
     }
 
     fn contains(&self, slot: Slot) -> bool {
-        self.live.iter().any(|live| live.slot == slot)
+        self.live.iter().any(|live| live.segment.slot == slot)
             || self.spares.iter().any(|spare| spare.slot == slot)
             || self.creating.is_some_and(|spare| spare.slot == slot)
     }

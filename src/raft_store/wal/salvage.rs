@@ -3,202 +3,159 @@
 //!
 //! ```text
 //!   | batch 17 | batch 18 | (damage) | batch 20 | batch 21 |     segment 4 ..
-//!   kept                  ^ discarded from here                  deleted
+//!   kept                  ^ discarded from here
 //! ```
 //!
 //! Data after the damage cannot be kept, because the entries before it are missing. Whatever is
 //! still readable there is reported in advance, and again when it is discarded.
 //!
-//! The WAL is truncated from the end backwards. After a crash, it is therefore either still
-//! rejected as damaged, or completely salvaged.
-//!
-//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment
-//! holds two copies of its header, then numbered *batches* of records. The *chain* is the
-//! consecutive segments from the oldest up to the first gap.
+//! Salvage keeps the same log as `Wal::open_for_repair`, and replaces the files in the same way.
+//! After a crash, the WAL is therefore either still rejected as damaged, or completely salvaged.
 
-use solder_base::types::Bugs;
+use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId};
 
-use super::disk::{Disk, Slot, read_slot, remove_slot, sync_slot};
-use super::error::{DiskOperation, WalError};
-use super::format::{BATCHES_START, BLOCK, block_start};
-use super::inspect::{Inspector, WalItem, WalSummary};
-use super::layout::{READ_BYTES, ReadableSegments, Segment, wrong_size};
+use super::disk::{Disk, Slot, SlotReader, remove_set_aside};
+use super::error::{WalDamage, WalError};
+use super::format::{BATCHES_START, BLOCK};
+use super::inspect::{WalItem, WalSummary};
+use super::layout::Segment;
+use super::log::Options;
 use super::padded_disk::PaddedDisk;
-use super::record::{Record, records};
-use super::recovery::TornTail;
+use super::record::records;
+use super::recovery::StoreCheckpoint;
+use super::replacement::Replacement;
 use super::scan::{BatchPosition, NextBatch, SegmentCursor};
+use super::survey::Survey;
+
+/// What a WAL needs before it can be opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Salvage {
+    Undamaged,
+    /// Nothing is lost, so opening the WAL repairs it.
+    Covered(WalDamage),
+    Needed(Box<SalvagePlan>),
+}
 
 /// The changes that would salvage a damaged WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvagePlan {
-    pub damage: WalError,
-    /// A summary of the WAL after salvaging. Its members come from the whole WAL, as far as that is
-    /// readable.
+    pub damage: WalDamage,
+    /// A summary of the part that is kept. Its hard state and members come from the whole WAL, as
+    /// far as that is readable.
     pub kept: WalSummary,
-    /// The parts to fill with zeros: the end of the last segment that is kept, and the missing ends
-    /// of truncated files.
-    zeros: Vec<ZeroRange>,
-    /// The segments after the damage, newest first.
-    remove: Vec<Slot>,
+    owner: (ClusterId, NodeId),
+    segment_bytes: u32,
+    replacement: Replacement,
 }
 
-/// The bytes `from..to` of a slot, which are to be filled with zeros.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ZeroRange {
-    slot: Slot,
-    from: u64,
-    to: u64,
+impl Salvage {
+    /// Checks the WAL, and passes everything readable that would be discarded to `on_discard`.
+    /// `store` is the store's cluster and checkpoint, if they are readable.
+    ///
+    /// Fails with `Damaged` if neither the WAL nor the store shows whose WAL this is.
+    pub fn assess<D: Disk>(
+        disk: &mut D,
+        store: Option<(ClusterId, StoreCheckpoint<'_>)>,
+        on_discard: &mut dyn FnMut(WalItem<'_>),
+    ) -> Result<Salvage, WalError> {
+        let members = &Membership::default();
+        let keep_all = StoreCheckpoint { applied: Index(0), catching_up: true, members };
+        let checkpoint = store.map_or(keep_all, |(_, checkpoint)| checkpoint);
+
+        let survey = Survey::read(disk, checkpoint, Bugs::default())?;
+        let Some(damage) = survey.coverage.loss().cloned() else {
+            return Ok(survey.coverage.damage.map_or(Salvage::Undamaged, Salvage::Covered));
+        };
+
+        let header = survey.layout.newest_header();
+        let owner = match header {
+            Some(header) => Some((header.cluster, header.member)),
+            None => store.map(|(cluster, _)| cluster).zip(only_member(checkpoint.members)),
+        };
+        let Some(owner) = owner else { return Err(damage.into()) };
+
+        report_discarded(&mut PaddedDisk::new(disk), &survey, on_discard)?;
+        Ok(Salvage::Needed(Box::new(SalvagePlan {
+            damage,
+            kept: summarize(&survey),
+            owner,
+            segment_bytes: header.map_or(Options::SEGMENT_BYTES, |header| header.segment_bytes),
+            replacement: Replacement::new(&survey),
+        })))
+    }
 }
 
 impl SalvagePlan {
-    /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would
-    /// be discarded to `on_discard`.
-    ///
-    /// 1. Sort the slots into the `chain`, the `rest` after a gap, and those that are `headerless`.
-    ///    `PaddedDisk` makes truncated files readable, with zeros for their missing ends.
-    /// 2. Read the chain up to its end or its first damaged batch. That part is kept.
-    /// 3. Plan to zero the remainder of that segment, and to delete all later and headerless ones.
-    pub fn build<D: Disk>(
-        disk: &mut D,
-        on_discard: &mut dyn FnMut(WalItem<'_>),
-    ) -> Result<Option<SalvagePlan>, WalError> {
-        let mut disk = PaddedDisk::new(disk);
-        let ReadableSegments { chain, rest, headerless, damage: layout_damage } =
-            ReadableSegments::load(&mut disk)?;
-        let mut zeros = truncated_ranges(&mut disk, &chain)?;
-        let truncation =
-            zeros.first().map(|range| wrong_size(&disk, range.slot, range.from, range.to));
-
-        let mut kept = WalSummary::default();
-        let end = find_readable_end(&mut disk, &chain, &mut kept)?;
-        let Some(damage) = end.damage.or(layout_damage).or(truncation) else { return Ok(None) };
-
-        let Some(end_index) = chain.iter().position(|segment| disk.file(segment.slot) == end.file)
-        else {
-            // No segment can be kept, so there is nothing to salvage.
-            return Err(damage);
-        };
-        let last_kept = &chain[end_index];
-        let later: Vec<&Segment> = chain[end_index + 1..].iter().chain(&rest).collect();
-
-        report_discarded(&mut disk, last_kept, end.offset, &mut kept, on_discard)?;
-        for segment in &later {
-            on_discard(WalItem::Segment { file: disk.file(segment.slot), header: &segment.header });
-            report_discarded(&mut disk, segment, BATCHES_START, &mut kept, on_discard)?;
-        }
-
-        let mut remove = headerless;
-        remove.extend(later.iter().rev().map(|segment| segment.slot));
-
-        zeros.retain(|range| !remove.contains(&range.slot));
-        zeros.push(ZeroRange {
-            slot: last_kept.slot,
-            from: end.offset,
-            to: last_kept.header.segment_bytes.into(),
-        });
-        Ok(Some(SalvagePlan { damage, kept, zeros, remove }))
-    }
-
-    /// The slots that will be changed or removed.
+    /// The slots that will be removed, without those that hold nothing of use.
     pub fn slots(&self) -> Vec<Slot> {
-        let mut slots: Vec<Slot> = self.zeros.iter().map(|range| range.slot).collect();
-        slots.extend(&self.remove);
+        let mut slots = self.replacement.needed_slots().to_vec();
         slots.sort();
-        slots.dedup();
         slots
     }
 
     /// Carries out the plan.
-    pub fn execute<D: Disk>(&self, disk: &mut D) -> Result<(), WalError> {
-        let mut disk = PaddedDisk::new(disk);
-        for &slot in &self.remove {
-            remove_slot(&mut disk, slot)?;
-        }
-        for range in &self.zeros {
-            range.write(&mut disk)?;
-        }
+    pub fn execute<D: Disk>(
+        mut self,
+        disk: &mut D,
+        rng: &mut fastrand::Rng,
+    ) -> Result<(), WalError> {
+        let (cluster, member) = self.owner;
+        let options =
+            Options { segment_bytes: self.segment_bytes, cluster, member, bugs: Bugs::default() };
+
+        let WalSummary { hard_state, members, .. } = self.kept;
+        self.replacement.execute(disk, &options, hard_state, &members, rng.u32(..))?;
+        remove_set_aside(disk)?;
         Ok(())
     }
 }
 
-impl ZeroRange {
-    /// Writes from the end backwards, so that the damage disappears last.
-    fn write<D: Disk>(&self, disk: &mut PaddedDisk<'_, D>) -> Result<(), WalError> {
-        let mut end = self.to;
-        while end > self.from {
-            // Only whole blocks can be written, so preserve what precedes `from` in its block.
-            let start = block_start(self.from).max(end.saturating_sub(READ_BYTES));
-            let mut bytes = read_slot(disk, self.slot, start, end - start)?;
-            let kept_bytes = self.from.saturating_sub(start) as usize;
-            bytes[kept_bytes..].fill(0);
+fn only_member(members: &Membership) -> Option<NodeId> {
+    let mut ids = members.members();
+    ids.next().filter(|_| ids.next().is_none())
+}
 
-            disk.write(self.slot, start, &bytes).map_err(|error| {
-                WalError::io(DiskOperation::Write, disk.file(self.slot), &error)
-            })?;
-            end = start;
-        }
-
-        sync_slot(disk, self.slot)
+fn summarize(survey: &Survey) -> WalSummary {
+    let Survey { coverage, usable, .. } = survey;
+    WalSummary {
+        segments: usable.segments as u64,
+        batches: usable.batches,
+        records: usable.records,
+        start: coverage.replay.start,
+        last: coverage.replay.last,
+        hard_state: coverage.hard_state(),
+        committed: coverage.replay.committed().unwrap_or_default(),
+        members: coverage.newest_members.members.clone(),
+        ..WalSummary::default()
     }
 }
 
-/// Returns the missing ends of truncated files in the chain.
-fn truncated_ranges<D: Disk>(
-    disk: &mut PaddedDisk<'_, D>,
-    chain: &[Segment],
-) -> Result<Vec<ZeroRange>, WalError> {
-    let mut ranges = Vec::new();
-    for segment in chain {
-        let expected_bytes = u64::from(segment.header.segment_bytes);
-        let real_bytes = disk
-            .real_size(segment.slot)
-            .map_err(|error| WalError::io(DiskOperation::List, disk.directory(), &error))?;
-
-        if real_bytes < expected_bytes {
-            ranges.push(ZeroRange { slot: segment.slot, from: real_bytes, to: expected_bytes });
-        }
+/// Reports everything that is readable after the usable part.
+fn report_discarded(
+    disk: &mut impl SlotReader,
+    survey: &Survey,
+    on_discard: &mut dyn FnMut(WalItem<'_>),
+) -> Result<(), WalError> {
+    let (kept, later) = survey.layout.chain.split_at(survey.usable.segments);
+    if let Some(segment) = kept.last() {
+        report_batches(disk, segment, survey.usable.offset, on_discard)?;
     }
-    Ok(ranges)
-}
 
-/// Where the readable part of the chain ends.
-struct ReadableEnd {
-    /// Empty if the chain has no segments.
-    file: String,
-    offset: u64,
-    /// The damage at this position. `None` if the chain ends normally, or with a torn batch: a last
-    /// write that a crash interrupted.
-    damage: Option<WalError>,
-}
-
-/// Reads the chain up to its end or its first damage, and summarizes that part in `kept`.
-fn find_readable_end<D: Disk>(
-    disk: &mut D,
-    chain: &[Segment],
-    kept: &mut WalSummary,
-) -> Result<ReadableEnd, WalError> {
-    let mut end = ReadableEnd { file: String::new(), offset: BATCHES_START, damage: None };
-    let mut record_end = |item: WalItem<'_>| {
-        if let WalItem::End { file, offset } | WalItem::Torn(TornTail { file, offset, .. }) = item {
-            end.file = file;
-            end.offset = offset;
+    for segment in later {
+        if segment.has_header {
+            let file = disk.file_name(segment.slot);
+            on_discard(WalItem::Segment { file, header: &segment.header });
         }
-    };
-
-    let mut inspector = Inspector { on_item: &mut record_end, pause: &mut || {} };
-    let Err(error) = inspector.read_chain(disk, chain, kept) else { return Ok(end) };
-
-    let WalError::Damaged { file, offset, .. } = &error else { return Err(error) };
-    Ok(ReadableEnd { file: file.clone(), offset: *offset, damage: Some(error) })
+        report_batches(disk, segment, BATCHES_START, on_discard)?;
+    }
+    Ok(())
 }
 
-/// Reports every readable batch from `offset` on. Its membership changes are still applied to
-/// `summary`, so that the caller can tell whether this board really was the only voter.
-fn report_discarded<D: Disk>(
-    disk: &mut D,
+/// Reports every readable batch from `offset` on.
+fn report_batches(
+    disk: &mut impl SlotReader,
     segment: &Segment,
     offset: u64,
-    summary: &mut WalSummary,
     on_discard: &mut dyn FnMut(WalItem<'_>),
 ) -> Result<(), WalError> {
     let mut cursor = SegmentCursor::new(segment, Bugs::default());
@@ -215,9 +172,6 @@ fn report_discarded<D: Disk>(
 
         on_discard(WalItem::Batch { offset, header: &batch.header });
         for record in records(&batch.payload).filter_map(Result::ok) {
-            if let Record::Entry(entry) = &record {
-                summary.apply_membership(&entry.payload);
-            }
             on_discard(WalItem::Record(&record));
         }
 

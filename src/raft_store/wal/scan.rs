@@ -6,8 +6,9 @@
 //!                          ^
 //! ```
 //!
-//! - If no later batch follows, batch 19 was never synced or never written, so the WAL ends here.
 //! - If a later batch or segment follows, batch 19 had been synced, so it is corrupt.
+//! - If no power cut can explain its state, it is corrupt too (see `broken_batch`).
+//! - Otherwise batch 19 was never synced or never written, so the WAL ends here.
 //!
 //! A batch is only written after the previous batch is synced, so even its header alone proves that
 //! the previous batch was durable.
@@ -21,13 +22,15 @@
 
 use solder_base::types::{Bug, Bugs};
 
-use super::batch::{BATCH_HEADER_BYTES, BatchHeader, is_torn_batch};
-use super::disk::{Disk, read_slot};
-use super::error::WalError;
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader, resembles_batch};
+use super::broken_batch::BrokenPayload;
+use super::disk::{SlotReader, read_slot};
+use super::error::{WalDamage, WalError};
 use super::format::{BATCHES_START, BLOCK};
 use super::header::SegmentHeader;
 use super::layout::{READ_BYTES, Segment};
 use super::record::{Record, records};
+use super::trailer::Trailer;
 
 /// The alignment of batches under `Bug::BatchesShareBlock`, at which several fit into one block.
 const SHARED_BLOCK_ALIGNMENT_BYTES: u64 = 64;
@@ -58,6 +61,14 @@ pub(super) struct Batch {
     pub offset: u64,
     pub header: BatchHeader,
     pub payload: Vec<u8>,
+    pub trailer: Option<Trailer>,
+}
+
+/// What is left of a batch that is not complete.
+pub(super) enum Remains {
+    /// Only one byte of the header is wrong.
+    IntactPayload(Batch),
+    BrokenPayload(BrokenPayload),
 }
 
 /// What the cursor finds where the next batch should start.
@@ -80,14 +91,14 @@ pub(super) struct TornBatch {
 impl Batch {
     /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug
     /// or was newer.
-    pub(super) fn corruption<D: Disk>(
+    pub(super) fn corruption<D: SlotReader>(
         &self,
         disk: &D,
         cursor: &SegmentCursor<'_>,
         what: &str,
-    ) -> WalError {
-        WalError::Damaged {
-            file: disk.file(cursor.segment.slot),
+    ) -> WalDamage {
+        WalDamage::Corrupt {
+            file: disk.file_name(cursor.segment.slot),
             offset: self.offset,
             what: format!("batch {} has a valid checksum, but {what}", self.header.number),
         }
@@ -100,12 +111,12 @@ impl Batch {
     }
 
     /// Builds the error for a record that cannot be decoded, at `offset` within the payload.
-    pub(super) fn invalid_record<D: Disk>(
+    pub(super) fn invalid_record<D: SlotReader>(
         &self,
         disk: &D,
         cursor: &SegmentCursor<'_>,
         offset: usize,
-    ) -> WalError {
+    ) -> WalDamage {
         let what = format!("its payload has an invalid record at byte {offset}");
         self.corruption(disk, cursor, &what)
     }
@@ -141,18 +152,12 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// Reads the next batch. The cursor moves on if it is complete.
-    pub(super) fn next<D: Disk>(&mut self, disk: &mut D) -> Result<NextBatch, WalError> {
-        let SegmentHeader { sequence, crc_seed, segment_bytes, .. } = self.segment.header;
-        let slot = self.segment.slot;
-        let remaining = u64::from(segment_bytes) - self.offset;
-        if remaining < BATCH_HEADER_BYTES as u64 {
-            return Ok(NextBatch::Absent);
-        }
-
-        let header_bytes = read_slot(disk, slot, self.offset, BATCH_HEADER_BYTES as u64)?;
+    pub(super) fn next<D: SlotReader>(&mut self, disk: &mut D) -> Result<NextBatch, WalError> {
+        let SegmentHeader { sequence, crc_seed, .. } = self.segment.header;
+        let Some(header_bytes) = self.read_header(disk)? else { return Ok(NextBatch::Absent) };
         let header = match BatchHeader::decode(&header_bytes, crc_seed) {
             Some(header) if self.expects(&header) => header,
-            _ if is_torn_batch(&header_bytes, sequence, self.number) => {
+            _ if resembles_batch(&header_bytes, sequence, self.number..=self.number) => {
                 return Ok(NextBatch::Torn(TornBatch { payload_bytes: None, records: None }));
             }
             _ => return Ok(NextBatch::Absent),
@@ -160,22 +165,84 @@ impl<'a> SegmentCursor<'a> {
 
         let torn =
             TornBatch { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
-        let batch_bytes = BATCH_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
-        if batch_bytes > remaining {
+        let Some(body) = self.read_body(disk, &header)? else { return Ok(NextBatch::Torn(torn)) };
+        let payload = &body[..header.payload_bytes as usize];
+        if !header.matches_payload(payload, crc_seed) && !self.bugs.has(Bug::TornBatchAccepted) {
             return Ok(NextBatch::Torn(torn));
         }
+        Ok(NextBatch::Batch(self.accept(header, body)))
+    }
 
-        let payload_offset = self.offset + BATCH_HEADER_BYTES as u64;
-        let payload = read_slot(disk, slot, payload_offset, header.payload_bytes.into())?;
-        if !header.matches_payload(&payload, crc_seed) && !self.bugs.has(Bug::TornBatchAccepted) {
-            return Ok(NextBatch::Torn(torn));
+    /// Reads a batch that `next` has rejected. The cursor moves on unless its header is lost.
+    pub(super) fn next_remains<D: SlotReader>(
+        &mut self,
+        disk: &mut D,
+    ) -> Result<Option<Remains>, WalError> {
+        let SegmentHeader { sequence, crc_seed, .. } = self.segment.header;
+        let Some(bytes) = self.read_header(disk)? else { return Ok(None) };
+        let header = BatchHeader::decode_damaged(&bytes, crc_seed, sequence, self.number);
+        let Some(header) = header.filter(|header| self.expects(header)) else { return Ok(None) };
+        let Some(body) = self.read_body(disk, &header)? else { return Ok(None) };
+
+        if header.matches_payload(&body[..header.payload_bytes as usize], crc_seed) {
+            return Ok(Some(Remains::IntactPayload(self.accept(header, body))));
         }
 
-        let batch = Batch { offset: self.offset, header, payload };
-        self.offset = (self.offset + batch_bytes).next_multiple_of(batch_alignment(self.bugs));
-        self.number += 1;
+        self.advance(&body);
+        let mut broken = BrokenPayload::examine(&header, crc_seed, body);
+        broken.is_damage |= BatchHeader::decode(&bytes, crc_seed).is_none();
+        Ok(Some(Remains::BrokenPayload(broken)))
+    }
+
+    pub(super) fn position(&self) -> BatchPosition {
+        BatchPosition { offset: self.offset, number: self.number }
+    }
+
+    fn read_header<D: SlotReader>(&self, disk: &mut D) -> Result<Option<Vec<u8>>, WalError> {
+        self.read_range(disk, self.offset, self.offset + BATCH_HEADER_BYTES as u64)
+    }
+
+    /// Reads the payload and the padding.
+    fn read_body<D: SlotReader>(
+        &self,
+        disk: &mut D,
+        header: &BatchHeader,
+    ) -> Result<Option<Vec<u8>>, WalError> {
+        let start = self.offset + BATCH_HEADER_BYTES as u64;
+        let payload_end = start + u64::from(header.payload_bytes);
+        self.read_range(disk, start, payload_end.next_multiple_of(batch_alignment(self.bugs)))
+    }
+
+    /// Returns `None` if the range does not fit into the segment.
+    fn read_range<D: SlotReader>(
+        &self,
+        disk: &mut D,
+        start: u64,
+        end: u64,
+    ) -> Result<Option<Vec<u8>>, WalError> {
+        if end > self.segment.header.segment_bytes.into() {
+            return Ok(None);
+        }
+        read_slot(disk, self.segment.slot, start, end - start).map(Some)
+    }
+
+    /// Returns the batch at the cursor, and moves past it.
+    fn accept(&mut self, header: BatchHeader, mut body: Vec<u8>) -> Batch {
+        let offset = self.offset;
+        self.advance(&body);
+
+        let payload_bytes = header.payload_bytes as usize;
+        let trailer =
+            Trailer::decode(&header, self.segment.header.crc_seed, &body[payload_bytes..]);
+        body.truncate(payload_bytes);
+
+        let batch = Batch { offset, header, payload: body, trailer };
         self.follows_mark = batch.is_mark();
-        Ok(NextBatch::Batch(batch))
+        batch
+    }
+
+    fn advance(&mut self, body: &[u8]) {
+        self.seek(self.offset + (BATCH_HEADER_BYTES + body.len()) as u64, self.number + 1);
     }
 
     fn expects(&self, header: &BatchHeader) -> bool {
@@ -183,11 +250,12 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// Searches the rest of the segment for a batch header with a higher number than expected.
-    pub(super) fn find_later_batch<D: Disk>(
+    pub(super) fn find_later_batch<D: SlotReader>(
         &self,
         disk: &mut D,
     ) -> Result<Option<BatchPosition>, WalError> {
-        let segment_bytes = u64::from(self.segment.header.segment_bytes);
+        let SegmentHeader { sequence, crc_seed, segment_bytes, .. } = self.segment.header;
+        let segment_bytes = u64::from(segment_bytes);
         let alignment = batch_alignment(self.bugs) as usize;
 
         let mut offset = self.offset;
@@ -195,8 +263,8 @@ impl<'a> SegmentCursor<'a> {
             let chunk_bytes = READ_BYTES.min(segment_bytes - offset);
             let chunk = read_slot(disk, self.segment.slot, offset, chunk_bytes)?;
             for candidate in chunk.chunks(alignment) {
-                if let Some(header) = BatchHeader::decode(candidate, self.segment.header.crc_seed)
-                    && self.is_later(&header)
+                if let Some(header) =
+                    BatchHeader::decode_damaged(candidate, crc_seed, sequence, self.number + 1)
                 {
                     return Ok(Some(BatchPosition { offset, number: header.number }));
                 }
@@ -207,16 +275,12 @@ impl<'a> SegmentCursor<'a> {
         Ok(None)
     }
 
-    fn is_later(&self, header: &BatchHeader) -> bool {
-        header.sequence == self.segment.header.sequence && header.number > self.number
-    }
-
     /// Checks that the segment may end at the cursor. `next` is the following segment, or `None`
     /// for the last one.
     ///
     /// It may if the next segment starts with the expected batch number. The last segment may end
-    /// if no later batch is found in it.
-    pub(super) fn check_end<D: Disk>(
+    /// if no later batch is found in it, and a power cut can explain what is at the cursor.
+    pub(super) fn check_end<D: SlotReader>(
         &self,
         disk: &mut D,
         next: Option<&Segment>,
@@ -226,13 +290,30 @@ impl<'a> SegmentCursor<'a> {
             Some(next) => {
                 let later =
                     BatchPosition { offset: BATCHES_START, number: next.header.first_batch };
-                Err(self.lost_batch(disk, next, later))
+                Err(self.lost_batch(disk, next, later).into())
             }
             None => match self.find_later_batch(disk)? {
-                Some(later) => Err(self.lost_batch(disk, self.segment, later)),
-                None => Ok(()),
+                Some(later) => Err(self.lost_batch(disk, self.segment, later).into()),
+                None => self.check_may_be_torn(disk),
             },
         }
+    }
+
+    fn check_may_be_torn<D: SlotReader>(&self, disk: &mut D) -> Result<(), WalError> {
+        let is_damage = match self.clone().next_remains(disk)? {
+            Some(Remains::BrokenPayload(broken)) => broken.is_damage,
+            // A running server may have completed the batch since `next` rejected it.
+            Some(Remains::IntactPayload(_)) => {
+                !matches!(self.clone().next(disk)?, NextBatch::Batch(_))
+            }
+            None => false,
+        };
+        if !is_damage {
+            return Ok(());
+        }
+
+        let what = format!("batch {} has changed since it was written", self.number);
+        Err(self.corruption(disk, what).into())
     }
 
     /// Returns whether `next` starts with the batch that follows the cursor.
@@ -246,9 +327,14 @@ impl<'a> SegmentCursor<'a> {
 
     /// Builds the error for an unreadable batch at the cursor. The `later` batch in `segment`
     /// proves that it had been synced.
-    fn lost_batch<D: Disk>(&self, disk: &D, segment: &Segment, later: BatchPosition) -> WalError {
+    fn lost_batch<D: SlotReader>(
+        &self,
+        disk: &D,
+        segment: &Segment,
+        later: BatchPosition,
+    ) -> WalDamage {
         let BatchPosition { offset, number } = later;
-        let file = disk.file(segment.slot);
+        let file = disk.file_name(segment.slot);
         let what = format!(
             "batch {} is unreadable, but had been synced: batch {number} follows in {file} at \
              offset {offset}",
@@ -258,7 +344,7 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// An error about the cursor's position.
-    pub(super) fn corruption<D: Disk>(&self, disk: &D, what: String) -> WalError {
-        WalError::Damaged { file: disk.file(self.segment.slot), offset: self.offset, what }
+    pub(super) fn corruption<D: SlotReader>(&self, disk: &D, what: String) -> WalDamage {
+        WalDamage::Corrupt { file: disk.file_name(self.segment.slot), offset: self.offset, what }
     }
 }

@@ -12,9 +12,11 @@ use std::{io, thread};
 
 use clap::Subcommand;
 use solder_base::system::sync_directory;
-use solder_raft_store::store::FileLock;
+use solder_raft_store::snapshot;
+use solder_raft_store::store::{FileLock, Store};
 use solder_raft_store::wal::{
-    Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary,
+    Inspector, Salvage, SalvagePlan, Slot, StoreCheckpoint, WalDirectory, WalError, WalItem,
+    WalSummary,
 };
 
 use self::report::{ItemReport, SalvageEvent, SummaryReport};
@@ -40,8 +42,8 @@ pub(crate) enum WalCommand {
     /// Repair the damaged WAL of a standalone board
     ///
     /// By default, the command only shows which writes would be lost. Pass --give-up to discard
-    /// those writes. The cluster must have exactly one voter, and the start of the WAL must be
-    /// intact.
+    /// those writes. The cluster must have exactly one voter. Writes that the database already has
+    /// are never lost.
     Salvage {
         /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,
@@ -62,19 +64,19 @@ pub(crate) fn run(command: WalCommand, printer: Printer) -> CliResult {
     }
 }
 
-/// The paths of a WAL directory and of its data directory's lock file.
+/// The paths of a WAL directory and of its data directory.
 struct WalPaths {
     wal: PathBuf,
-    lock: PathBuf,
+    data: PathBuf,
 }
 
 impl WalPaths {
     fn new(directory: &Path) -> WalPaths {
         let inner = directory.join("wal");
-        if inner.is_dir() {
-            WalPaths { wal: inner, lock: directory.join("LOCK") }
+        if inner.is_dir() || directory.join("db").is_dir() {
+            WalPaths { wal: inner, data: directory.into() }
         } else {
-            WalPaths { wal: directory.into(), lock: directory.join("../LOCK") }
+            WalPaths { wal: directory.into(), data: directory.join("..") }
         }
     }
 
@@ -88,10 +90,11 @@ impl WalPaths {
     /// Takes the lock that a running server holds. Returns `None` if there is no lock file, because
     /// no server has run here.
     fn lock(&self) -> CliResult<Option<FileLock>> {
-        let lock = match File::open(&self.lock) {
+        let path = self.data.join("LOCK");
+        let lock = match File::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             lock => lock.map_err(|error| {
-                CliError::other(format!("cannot open {}: {error}", self.lock.display()))
+                CliError::other(format!("cannot open {}: {error}", path.display()))
                     .with_code(ErrorCode::of_io(&error))
             })?,
         };
@@ -103,9 +106,7 @@ impl WalPaths {
                 self.wal.display()
             ))
             .with_code(ErrorCode::Rejected)),
-            Err(error) => {
-                Err(CliError::other(format!("cannot lock {}: {error}", self.lock.display())))
-            }
+            Err(error) => Err(CliError::other(format!("cannot lock {}: {error}", path.display()))),
         }
     }
 }
@@ -151,9 +152,13 @@ fn verify(paths: &WalPaths, printer: Printer) -> CliResult {
 fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     let _lock = paths.lock()?;
 
+    // Without a readable database, every entry in the WAL counts as needed.
+    let store = snapshot::open_read_only(&paths.data).ok().flatten();
+    let checkpoint = store.as_ref().map(|store| (store.cluster(), checkpoint_of(store)));
+
     let mut discarded = 0;
     let mut printed = Ok(());
-    let plan = SalvagePlan::build(&mut paths.read_only()?, &mut |item| {
+    let salvage = Salvage::assess(&mut paths.read_only()?, checkpoint, &mut |item| {
         if printed.is_ok() {
             let item = ItemReport::new(&item);
             printed = printer.print(&SalvageEvent::Discard { item, is_first: discarded == 0 });
@@ -161,9 +166,15 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
         discarded += 1;
     });
     printed?;
-    let Some(plan) = plan.map_err(|error| explain_unsalvageable(&error))? else {
-        inspect(paths, &mut |_| {})?;
-        return printer.print(&SalvageEvent::Undamaged);
+    let plan = match salvage.map_err(|error| explain_unsalvageable(&error))? {
+        Salvage::Needed(plan) => *plan,
+        Salvage::Covered(damage) => {
+            return printer.print(&SalvageEvent::Covered { damage: damage.to_string() });
+        }
+        Salvage::Undamaged => {
+            inspect(paths, &mut |_| {})?;
+            return printer.print(&SalvageEvent::Undamaged);
+        }
     };
 
     let summary = SummaryReport::new(&plan.kept, Vec::new());
@@ -178,7 +189,18 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
         ))
         .with_code(ErrorCode::Corrupt));
     }
+    execute(plan, paths, printer)
+}
 
+fn checkpoint_of(store: &Store) -> StoreCheckpoint<'_> {
+    StoreCheckpoint {
+        applied: store.applied().index,
+        catching_up: store.receive_mark().is_some(),
+        members: store.membership(),
+    }
+}
+
+fn execute(plan: SalvagePlan, paths: &WalPaths, printer: Printer) -> CliResult {
     for slot in plan.slots() {
         let copy = back_up_segment(paths, slot)?;
         printer.print(&SalvageEvent::SavedCopy { file: copy.display().to_string() })?;
@@ -187,18 +209,16 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     let mut disk = WalDirectory::open(&paths.wal).map_err(|error| {
         CliError::other(format!("cannot open {}: {error}", paths.wal.display()))
     })?;
-    plan.execute(&mut disk)?;
+    plan.execute(&mut disk, &mut fastrand::Rng::new())?;
     let repaired = inspect(paths, &mut |_| {})?;
     printer.print(&SalvageEvent::Repaired(SummaryReport::new(&repaired, Vec::new())))
 }
 
-/// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be
-/// kept.
+/// Explains an error that salvage cannot repair.
 fn explain_unsalvageable(error: &WalError) -> CliError {
     match error {
-        WalError::Damaged { file, offset, what } => CliError::other(format!(
-            "no part of the WAL can be salvaged ({file} at offset {offset}: {what}). Restore this \
-             board from a snapshot"
+        WalError::Damaged(damage) => CliError::other(format!(
+            "{damage}. No part of the WAL can be salvaged. Restore this board from a snapshot"
         ))
         .with_code(ErrorCode::Corrupt),
         error => CliError::other(error),
@@ -217,22 +237,26 @@ fn require_single_voter(plan: &SalvagePlan) -> CliResult {
         ))
         .with_code(ErrorCode::Corrupt)),
         voters => Err(CliError::other(format!(
-            "{}. This board is one of {voters} voters, so it must not lose WAL entries. Remove \
-             the board from the cluster, empty its data directory, and join again",
+            "{}. This board is one of {voters} voters, so it must not lose WAL entries. Start \
+             Solder, which copies them from the other voters. If those have no quorum, run \
+             `sudo solder recover` on an undamaged board",
             plan.damage
         ))
         .with_code(ErrorCode::Corrupt)),
     }
 }
 
-/// Copies a segment's file to an unused name in the same directory, durably.
+/// Keeps a segment's file under an unused name in the same directory, durably.
 fn back_up_segment(paths: &WalPaths, slot: Slot) -> CliResult<PathBuf> {
     let file = paths.read_only()?.path(slot);
     let mut names =
         (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
     let copy = names.find(|name| !name.exists()).expect("an unused file name exists");
 
-    let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
+    // Salvage never writes to the file, so a link will do. It needs no space, and works even if
+    // blocks are unreadable. FAT has no links.
+    let copied = fs::hard_link(&file, &copy)
+        .or_else(|_| fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all()));
     match copied.and_then(|()| sync_directory(&paths.wal)) {
         Ok(()) => Ok(copy),
         Err(error) => {

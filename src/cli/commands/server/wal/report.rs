@@ -90,6 +90,10 @@ impl Report for SummaryReport {
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub(super) enum SalvageEvent {
     Undamaged,
+    /// The damage has lost nothing.
+    Covered {
+        damage: String,
+    },
     /// An item after the damage.
     Discard {
         #[serde(flatten)]
@@ -114,6 +118,10 @@ impl Report for SalvageEvent {
         match self {
             SalvageEvent::Undamaged => {
                 output.line("the WAL is not damaged, so there is nothing to discard");
+            }
+            SalvageEvent::Covered { damage } => {
+                output.line(damage);
+                output.line("no writes are lost. Start Solder, which then repairs the WAL");
             }
             SalvageEvent::Discard { item, is_first } => {
                 if *is_first {

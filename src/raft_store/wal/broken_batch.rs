@@ -1,0 +1,85 @@
+//! Examines a batch that fails a checksum: was it *torn* by a power cut, or damaged afterwards?
+//!
+//! A power cut leaves each sector of 512 bytes complete, unchanged, or destroyed as a whole. So the
+//! batch was damaged if:
+//!
+//! - One byte of its header is wrong.
+//! - Its payload lies in the sectors that hold its intact header and trailer.
+//! - Exactly one bit of its payload is wrong, in a sector that is not blank. Unless the trailer
+//!   confirms the bit, it must be in the first sector.
+//!
+//! Everything else may be a torn write. The last rule errs only if a power cut skips a sector in
+//! the middle of a batch, and that sector's old content differs from the new by exactly one bit.
+
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use super::format::{crc, rewind_crc};
+use super::record::{Record, records};
+use super::trailer::{TRAILER_CRC_BYTES, Trailer, parity};
+
+const SECTOR_BYTES: usize = 512;
+
+/// A batch whose header is known, but whose payload fails its CRC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BrokenPayload {
+    /// No power cut can have caused this.
+    pub is_damage: bool,
+    pub trailer: Option<Trailer>,
+    /// The records, if undoing one flipped bit satisfies the checksums. They only show what kind of
+    /// data is lost. Their commands are never applied, because little of the CRC's strength is left
+    /// after such a search.
+    pub probable_records: Option<Vec<Record>>,
+}
+
+impl BrokenPayload {
+    /// `body` is the payload and the padding.
+    pub(super) fn examine(header: &BatchHeader, seed: u32, mut body: Vec<u8>) -> BrokenPayload {
+        let payload_bytes = header.payload_bytes as usize;
+        let trailer = Trailer::decode(header, seed, &body[payload_bytes..]);
+        let is_damage = match sector_of(payload_bytes.saturating_sub(1)) {
+            0 => true,
+            1 => trailer.is_some() && sector_of(payload_bytes + TRAILER_CRC_BYTES - 1) == 1,
+            _ => false,
+        };
+        let mut broken = BrokenPayload { is_damage, trailer, probable_records: None };
+
+        let Some((offset, mask)) = find_flipped_bit(header, seed, &body[..payload_bytes]) else {
+            return broken;
+        };
+        let may_be_unwritten = is_blank(&body, sector_of(offset));
+        body[offset] ^= mask;
+        let payload = &body[..payload_bytes];
+
+        broken.is_damage |= match &broken.trailer {
+            Some(trailer) => trailer.parity == parity(payload) && !may_be_unwritten,
+            None => sector_of(offset) == 0,
+        };
+        broken.probable_records = records(payload).map(Result::ok).collect();
+        broken
+    }
+}
+
+/// The sector of the batch that holds this byte of its body.
+fn sector_of(offset: usize) -> usize {
+    (BATCH_HEADER_BYTES + offset) / SECTOR_BYTES
+}
+
+/// Returns whether a sector of the batch looks like a new file, or like erased flash memory.
+fn is_blank(body: &[u8], sector: usize) -> bool {
+    let Some(start) = (sector * SECTOR_BYTES).checked_sub(BATCH_HEADER_BYTES) else { return false };
+    let bytes = &body[start..body.len().min(start + SECTOR_BYTES)];
+    bytes.iter().all(|&byte| byte == 0) || bytes.iter().all(|&byte| byte == 0xff)
+}
+
+/// Returns the offset and the mask of the one bit that would explain the wrong CRC.
+fn find_flipped_bit(header: &BatchHeader, seed: u32, payload: &[u8]) -> Option<(usize, u8)> {
+    let mut difference = crc(seed, &[payload]) ^ header.payload_crc;
+    for offset in (0..payload.len()).rev() {
+        difference = rewind_crc(difference);
+        if let Ok(mask) = u8::try_from(difference)
+            && mask.is_power_of_two()
+        {
+            return Some((offset, mask));
+        }
+    }
+    None
+}
