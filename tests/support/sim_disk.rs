@@ -14,8 +14,10 @@
 //! old and some are new), or filled with garbage.
 //!
 //! A failed sync leaves the cache as it is, so a read can return data that never reached the disk.
-//! Only a crash or `sync_and_drop_cache` reveals the difference. Files never grow: `allocate`
-//! creates a durable file of zeros at its final size, so `capacity_bytes` limits only `allocate`.
+//! Only a crash or `drop_cache` reveals the difference. Files never grow: `allocate`
+//! creates a durable file at its final size, so `capacity_bytes` limits only `allocate`.
+//!
+//! [`SimDisk::inject_damage`] changes synced data, as a worn SD card does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,12 +25,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, mem};
 
 use fastrand::Rng;
+use rustix::io::Errno;
 use solder_raft_store::wal::{Disk, Slot};
 
 use crate::wal::BLOCK;
 
 /// The unit in which a block can be torn.
 const SECTOR: usize = 512;
+
+/// Each batch of the WAL starts with these bytes.
+const BATCH_MAGIC: &[u8] = b"SolderBt";
 
 /// A handle to the disk. Clones share the disk, so a test can keep one while the WAL owns another.
 #[derive(Clone, Default)]
@@ -47,6 +53,24 @@ pub struct Faults {
     /// With `Some(n)`, the power fails in the middle of the nth operation from now. Reads do not
     /// count. All later operations fail too, until [`SimDisk::crash`] restores the power.
     pub operations_until_power_cut: Option<u64>,
+}
+
+/// What a worn SD card does to a synced block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageKind {
+    FlippedBit,
+    ZeroedBlock,
+    /// The block has the content from before its last write.
+    StaleBlock,
+    /// Reads fail with `EIO` until the block is written again.
+    UnreadableBlock,
+}
+
+impl DamageKind {
+    pub fn random(rng: &mut Rng) -> DamageKind {
+        use DamageKind::{FlippedBit, StaleBlock, UnreadableBlock, ZeroedBlock};
+        [FlippedBit, ZeroedBlock, StaleBlock, UnreadableBlock][usize::from(rng.u8(..4))]
+    }
 }
 
 /// How often the disk has been used.
@@ -100,11 +124,47 @@ impl SimDisk {
         *file = File::synced(mem::take(&mut file.durable));
     }
 
+    /// Damages a random block that was written to this disk, and returns its file and offset. The
+    /// cache hides a changed block until it is dropped. Returns `None` if no block qualifies.
+    ///
+    /// However often this is called, the WAL can detect the result. To that end, the last synced
+    /// batch gets at most one flipped bit, and its segment keeps one copy of its header.
+    pub fn inject_damage(&self, kind: DamageKind, rng: &mut Rng) -> Option<(Slot, u64)> {
+        let mut state = self.state();
+        let last = state.last_synced_batch?;
+        let mut blocks = state.blocks_before(last);
+        if kind == DamageKind::FlippedBit && !last.is_damaged {
+            blocks.push((last.slot, last.block));
+        }
+        if blocks.is_empty() {
+            return None;
+        }
+
+        let (slot, block) = blocks[rng.u32(..blocks.len() as u32) as usize];
+        let is_last = (slot, block) == (last.slot, last.block);
+        if is_last {
+            state.last_synced_batch = Some(BatchWrite { is_damaged: true, ..last });
+        }
+        state.file(slot).ok()?.damage(block, if is_last { SECTOR } else { BLOCK }, kind, rng);
+        Some((slot, (block * BLOCK) as u64))
+    }
+
+    /// Makes reads of the block at `offset` fail with `EIO`, until it is written again.
+    pub fn make_unreadable(&self, slot: Slot, offset: usize) {
+        self.state().file(slot).expect("the slot exists").unreadable_blocks.insert(offset / BLOCK);
+    }
+
+    /// Returns the content of the files that the WAL has set aside.
+    pub fn set_aside_files(&self) -> Vec<(Slot, Vec<u8>)> {
+        self.state().set_aside.clone().into_iter().collect()
+    }
+
     /// Cuts and restores the power. This clears all faults except the capacity.
     pub fn crash(&self, rng: &mut Rng) {
         let mut state = self.state();
         state.faults = Faults { capacity_bytes: state.faults.capacity_bytes, ..Faults::default() };
         state.rng = Some(rng.fork());
+        state.unsynced_batch = None;
         for file in state.files.values_mut() {
             file.sync_partially(Interruption::PowerCut, rng);
             file.drop_cache();
@@ -122,7 +182,7 @@ impl Disk for SimDisk {
         Ok(state.files.iter().map(|(&slot, file)| (slot, file.cache.len() as u64)).collect())
     }
 
-    fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
+    fn allocate(&mut self, slot: Slot, bytes: u64, content: &[u8]) -> io::Result<()> {
         let mut state = self.state();
         assert!(!state.files.contains_key(&slot), "slot {slot} is allocated twice");
         let power = state.begin_operation()?;
@@ -134,6 +194,7 @@ impl Disk for SimDisk {
         if state.takes_effect(power) {
             let length = usize::try_from(bytes).expect("the file fits in memory");
             state.files.insert(slot, File::synced(vec![0; length]));
+            state.fill_new_file(slot, content)?;
         }
         power.result()
     }
@@ -144,7 +205,12 @@ impl Disk for SimDisk {
             return Err(io_error());
         }
 
-        let cache = &state.file(slot)?.cache;
+        let File { cache, unreadable_blocks, .. } = state.file(slot)?;
+        let blocks = offset as usize / BLOCK..(offset as usize + buffer.len()).div_ceil(BLOCK);
+        if unreadable_blocks.range(blocks).next().is_some() {
+            return Err(Errno::IO.into());
+        }
+
         let rest = usize::try_from(offset).ok().and_then(|offset| cache.get(offset..));
         let source = rest.and_then(|rest| rest.get(..buffer.len()));
         buffer.copy_from_slice(source.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -168,9 +234,10 @@ impl Disk for SimDisk {
 
         state.counts.writes += 1;
         state.counts.bytes_written += bytes.len() as u64;
-        state.file(slot)?.write(offset, bytes)?;
+        state.write(slot, offset, bytes)?;
 
         if state.is_full_for_writes {
+            state.unsynced_batch = None;
             return Err(io::ErrorKind::StorageFull.into());
         }
         power.result()
@@ -184,16 +251,15 @@ impl Disk for SimDisk {
         power.result()?;
 
         if state.faults.sync_fails {
+            state.unsynced_batch = None;
             let mut rng = state.rng().fork();
             state.file(slot)?.sync_partially(Interruption::FailedSync, &mut rng);
             return Err(io_error());
         }
-        state.file(slot)?.sync();
-        Ok(())
+        state.sync(slot)
     }
 
-    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
-        self.sync(slot)?;
+    fn drop_cache(&mut self, slot: Slot) -> io::Result<()> {
         self.state().file(slot)?.drop_cache();
         Ok(())
     }
@@ -207,6 +273,30 @@ impl Disk for SimDisk {
             state.files.remove(&slot).ok_or(io::ErrorKind::NotFound)?;
         }
         power.result()
+    }
+
+    fn set_aside(&mut self, slot: Slot) -> io::Result<()> {
+        let mut state = self.state();
+        let power = state.begin_operation()?;
+
+        if state.takes_effect(power) {
+            let file = state.files.remove(&slot).ok_or(io::ErrorKind::NotFound)?;
+            state.set_aside.insert(slot, file.durable);
+        }
+        power.result()
+    }
+
+    fn remove_set_aside(&mut self) -> io::Result<bool> {
+        let mut state = self.state();
+        if state.set_aside.is_empty() {
+            return Ok(false);
+        }
+
+        let power = state.begin_operation()?;
+        if state.takes_effect(power) {
+            state.set_aside.clear();
+        }
+        power.result().map(|()| true)
     }
 
     fn file(&self, slot: Slot) -> String {
@@ -225,6 +315,11 @@ fn io_error() -> io::Error {
 #[derive(Default)]
 struct DiskState {
     files: BTreeMap<Slot, File>,
+    set_aside: BTreeMap<Slot, Vec<u8>>,
+    /// Counts all writes, to give them an order.
+    clock: u64,
+    unsynced_batch: Option<BatchWrite>,
+    last_synced_batch: Option<BatchWrite>,
     faults: Faults,
     is_full_for_writes: bool,
     counts: Counts,
@@ -232,7 +327,52 @@ struct DiskState {
     rng: Option<Rng>,
 }
 
+/// Where and when the WAL has written a batch.
+#[derive(Clone, Copy)]
+struct BatchWrite {
+    slot: Slot,
+    block: usize,
+    time: u64,
+    is_damaged: bool,
+}
+
 impl DiskState {
+    fn write(&mut self, slot: Slot, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        self.clock += 1;
+        let time = self.clock;
+        if bytes.starts_with(BATCH_MAGIC) {
+            let block = offset / BLOCK;
+            self.unsynced_batch = Some(BatchWrite { slot, block, time, is_damaged: false });
+        }
+        self.file(slot)?.write(offset, bytes, time)
+    }
+
+    fn sync(&mut self, slot: Slot) -> io::Result<()> {
+        self.file(slot)?.sync();
+        if let Some(batch) = self.unsynced_batch.take_if(|batch| batch.slot == slot) {
+            self.last_synced_batch = Some(batch);
+        }
+        Ok(())
+    }
+
+    fn fill_new_file(&mut self, slot: Slot, content: &[u8]) -> io::Result<()> {
+        for (block, bytes) in content.chunks(BLOCK).enumerate() {
+            self.write(slot, block * BLOCK, bytes)?;
+        }
+        self.sync(slot)
+    }
+
+    /// The blocks that were written before `batch`, except for the second copy of its header.
+    fn blocks_before(&self, batch: BatchWrite) -> Vec<(Slot, usize)> {
+        let mut blocks = Vec::new();
+        for (&slot, file) in &self.files {
+            let earlier = file.last_writes.iter().filter(|(_, write)| write.time < batch.time);
+            blocks.extend(earlier.map(|(&block, _)| (slot, block)));
+        }
+        blocks.retain(|&block| block != (batch.slot, 1));
+        blocks
+    }
+
     /// Counts an operation towards the planned power cut. Fails if the power is already off.
     fn begin_operation(&mut self) -> io::Result<Power> {
         match &mut self.faults.operations_until_power_cut {
@@ -259,7 +399,8 @@ impl DiskState {
     }
 
     fn has_space_for(&self, bytes: u64) -> bool {
-        let used: u64 = self.files.values().map(|file| file.cache.len() as u64).sum();
+        let files = self.files.values().map(|file| &file.cache).chain(self.set_aside.values());
+        let used: u64 = files.map(|file| file.len() as u64).sum();
         self.faults.capacity_bytes.is_none_or(|capacity| used + bytes <= capacity)
     }
 }
@@ -287,8 +428,17 @@ struct File {
     durable: Vec<u8>,
     /// The blocks that the next sync writes.
     dirty_blocks: BTreeSet<usize>,
-    /// The blocks whose sync was interrupted. They count as clean, but may differ from the disk.
+    /// The blocks that count as clean but may differ from the disk, after damage or an interrupted
+    /// sync.
     stale_blocks: BTreeSet<usize>,
+    unreadable_blocks: BTreeSet<usize>,
+    last_writes: BTreeMap<usize, BlockWrite>,
+}
+
+#[derive(Clone, Default)]
+struct BlockWrite {
+    time: u64,
+    old_content: Vec<u8>,
 }
 
 impl File {
@@ -296,12 +446,37 @@ impl File {
         File { cache: bytes.clone(), durable: bytes, ..File::default() }
     }
 
-    fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+    fn write(&mut self, offset: usize, bytes: &[u8], time: u64) -> io::Result<()> {
         let end = offset + bytes.len();
         let target = self.cache.get_mut(offset..end).ok_or(io::ErrorKind::UnexpectedEof)?;
         target.copy_from_slice(bytes);
-        self.dirty_blocks.extend(offset / BLOCK..end / BLOCK);
+
+        for block in offset / BLOCK..end / BLOCK {
+            self.dirty_blocks.insert(block);
+            self.stale_blocks.remove(&block);
+            self.unreadable_blocks.remove(&block);
+            let old_content = self.durable[self.byte_range(block)].to_vec();
+            self.last_writes.insert(block, BlockWrite { time, old_content });
+        }
         Ok(())
+    }
+
+    /// A flipped bit lies within the first `flip_bytes` of the block, and before its final zeros.
+    fn damage(&mut self, block: usize, flip_bytes: usize, kind: DamageKind, rng: &mut Rng) {
+        let range = self.byte_range(block);
+        let bytes = &mut self.durable[range];
+        match kind {
+            DamageKind::FlippedBit => {
+                let last = bytes[..flip_bytes].iter().rposition(|&byte| byte != 0).unwrap_or(0);
+                bytes[rng.u32(..=last as u32) as usize] ^= 1 << rng.u8(..8);
+            }
+            DamageKind::ZeroedBlock => bytes.fill(0),
+            DamageKind::StaleBlock => bytes.copy_from_slice(&self.last_writes[&block].old_content),
+            DamageKind::UnreadableBlock => {
+                self.unreadable_blocks.insert(block);
+            }
+        }
+        self.stale_blocks.insert(block);
     }
 
     fn sync(&mut self) {
@@ -332,8 +507,7 @@ impl File {
         }
     }
 
-    /// Makes reads return the durable content. No block may be dirty, so the two copies can differ
-    /// only in the stale blocks.
+    /// Makes reads return the durable content, except in dirty blocks.
     fn drop_cache(&mut self) {
         for block in mem::take(&mut self.stale_blocks) {
             let range = self.byte_range(block);

@@ -9,7 +9,9 @@ use solder_base::types::{
     Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload,
     ProposalId, Term,
 };
-use solder_raft_store::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalError};
+use solder_raft_store::wal::{
+    CheckStatus, Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalCheck, WalError,
+};
 
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const MEMBER: NodeId = NodeId(1);
@@ -60,6 +62,33 @@ pub fn open_with_empty_store<D: Disk>(
     let applied = 0;
     let seed = 1;
     open(disk, options, applied, seed)
+}
+
+/// Like [`open`], but accepts a loss. Without `applied`, the store is unreadable.
+pub fn open_for_repair<D: Disk>(
+    disk: D,
+    options: &Options,
+    applied: Option<u64>,
+    seed: u64,
+) -> Result<(Wal<D>, Recovered), WalError> {
+    let members = &members();
+    let checkpoint = applied.map(|applied| StoreCheckpoint {
+        applied: Index(applied),
+        catching_up: false,
+        members,
+    });
+    Wal::open_for_repair(disk, options.clone(), checkpoint, fastrand::Rng::with_seed(seed))
+}
+
+/// Checks an open WAL from start to end, in the smallest slices.
+pub fn check_fully<D: Disk>(wal: &mut Wal<D>) -> Result<CheckStatus, WalError> {
+    let mut check = WalCheck::default();
+    loop {
+        let status = wal.check(&mut check, 1)?;
+        if status != CheckStatus::Unfinished {
+            return Ok(status);
+        }
+    }
 }
 
 /// Makes the records durable.
@@ -129,6 +158,11 @@ impl Model {
             }
         }
         model
+    }
+
+    /// Compares everything except the term and vote.
+    pub fn has_same_log(&self, other: &Model) -> bool {
+        self.start == other.start && self.entries == other.entries
     }
 
     pub fn last(&self) -> EntryId {

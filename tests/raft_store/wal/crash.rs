@@ -7,7 +7,10 @@
 //! - All synced records must be there.
 //! - Unsynced records may be there, but only in whole batches and in order. A *batch* is the group
 //!   of records that one sync covers.
-//! - Nothing else may be there.
+//! - Nothing else may be there, and a crash never counts as damage.
+//!
+//! A second test also damages synced blocks. The same then holds, unless the WAL reports a loss. It
+//! must keep reporting that loss until it has the vote that marks the member as rolled back.
 //!
 //! The write-ahead log (WAL) is a series of files (*segments*), each with two copies of a header.
 //! `release` tells it which entries the store has saved, so that it can reuse their files, and
@@ -18,12 +21,12 @@ use std::iter;
 
 use fastrand::Rng;
 use solder_base::types::{Bug, Bugs, EntryId, Index};
-use solder_raft_store::wal::{Options, Record, Recovered, Wal, WalError};
+use solder_raft_store::wal::{CheckStatus, Options, Record, Recovered, Wal, WalError};
 use test_support::random;
-use test_support::sim_disk::{Faults, SimDisk};
+use test_support::sim_disk::{DamageKind, Faults, SimDisk};
 use test_support::wal::{
-    BATCH_HEADER_BYTES, Model, SEGMENT_HEADERS_BYTES, commit_mark, entry, hard_state, members,
-    open, options,
+    BATCH_HEADER_BYTES, Model, SEGMENT_HEADERS_BYTES, check_fully, commit_mark, entry, hard_state,
+    members, open, open_for_repair, options, write_and_sync,
 };
 
 const STARTS_PER_SEED: u64 = 25;
@@ -39,6 +42,18 @@ const RECORD_LENGTH_BYTES: usize = 4;
 #[test]
 fn nothing_synced_is_lost_and_nothing_is_invented() {
     random::run_seeds(random::seed_range(0..600), |seed| simulate(seed, Bugs::default()), |_| {});
+}
+
+#[test]
+fn damage_loses_nothing_unless_a_loss_is_reported() {
+    let seeds = random::seed_range(0..300);
+    let count = seeds.end - seeds.start;
+
+    let mut total = Coverage::default();
+    random::run_seeds(seeds, simulate_damage, |run| total.add(run));
+
+    let rarest = total.covered.min(total.losses).min(total.retirements);
+    assert!(rarest >= count / 2, "{total:?}");
 }
 
 /// Checks that the simulation is harsh enough to reach the WAL's repair and reuse code.
@@ -73,6 +88,9 @@ fn simulate(seed: u64, bugs: Bugs) -> Result<Coverage, String> {
     let mut simulation = CrashSimulation::new(seed, bugs);
     for _ in 0..STARTS_PER_SEED {
         let (wal, recovered) = simulation.start()?;
+        if let Some(damage) = recovered.loss.as_ref().or(recovered.damage.as_ref()) {
+            return Err(format!("a crash counts as damage: {damage}"));
+        }
         simulation.check_recovery(recovered)?;
         simulation.run_until_crash(wal);
     }
@@ -80,6 +98,23 @@ fn simulate(seed: u64, bugs: Bugs) -> Result<Coverage, String> {
     let counts = simulation.disk.counts();
     let writes_per_file = counts.writes / counts.allocations.max(1);
     Ok(Coverage { writes_per_file, ..simulation.coverage })
+}
+
+fn simulate_damage(seed: u64) -> Result<Coverage, String> {
+    let mut simulation = CrashSimulation::new(seed, Bugs::default());
+    simulation.has_damage = true;
+
+    for _ in 0..STARTS_PER_SEED {
+        let (mut wal, recovered) = simulation.start()?;
+        if recovered.loss.is_some() {
+            wal = simulation.roll_back(wal, recovered)?;
+        } else {
+            simulation.check_recovery(recovered)?;
+        }
+        simulation.run_until_crash(wal);
+        simulation.inject_damage();
+    }
+    Ok(simulation.coverage)
 }
 
 /// How often the interesting cases occurred.
@@ -91,6 +126,11 @@ struct Coverage {
     repaired_headers: u64,
     /// A high number shows that files were reused.
     writes_per_file: u64,
+    /// Starts that found covered damage.
+    covered: u64,
+    losses: u64,
+    /// Checks of a running WAL that found damage.
+    retirements: u64,
 }
 
 impl Coverage {
@@ -98,6 +138,9 @@ impl Coverage {
         self.torn_batches += other.torn_batches;
         self.repaired_headers += other.repaired_headers;
         self.writes_per_file += other.writes_per_file;
+        self.covered += other.covered;
+        self.losses += other.losses;
+        self.retirements += other.retirements;
     }
 }
 
@@ -121,6 +164,9 @@ struct CrashSimulation {
     /// The index of the last entry that is durable in the imaginary store.
     applied: u64,
     term: u64,
+    has_damage: bool,
+    /// With damage: the content after each batch so far.
+    history: Vec<Model>,
     coverage: Coverage,
 }
 
@@ -137,6 +183,8 @@ impl CrashSimulation {
             unsynced: Vec::new(),
             applied: 0,
             term: 1,
+            has_damage: false,
+            history: vec![Model::default()],
             coverage: Coverage::default(),
         }
     }
@@ -145,18 +193,21 @@ impl CrashSimulation {
     fn start(&mut self) -> Result<(Wal<SimDisk>, Recovered), String> {
         self.maybe_cut_power_within(RECOVERY_OPERATIONS);
         let seed = self.rng.u64(..);
-        if let Ok(opened) = open(self.disk.clone(), &self.options, self.applied, seed) {
+        if let Ok(opened) =
+            open_for_repair(self.disk.clone(), &self.options, Some(self.applied), seed)
+        {
             return Ok(opened);
         }
 
         // `crash` also restores the power, so the second attempt runs without faults.
         self.disk.crash(&mut self.rng);
-        open(self.disk.clone(), &self.options, self.applied, seed)
+        open_for_repair(self.disk.clone(), &self.options, Some(self.applied), seed)
             .map_err(|error| format!("cannot open the WAL: {error}"))
     }
 
     /// Checks that the WAL recovered one of the allowed states, and continues from that state.
     fn check_recovery(&mut self, recovered: Recovered) -> Result<(), String> {
+        self.coverage.covered += u64::from(recovered.damage.is_some());
         self.coverage.torn_batches += u64::from(recovered.warning.is_some());
         self.coverage.repaired_headers += u64::from(!recovered.repaired.is_empty());
 
@@ -204,6 +255,67 @@ impl CrashSimulation {
     }
 }
 
+/// Damage and repair.
+impl CrashSimulation {
+    fn inject_damage(&mut self) {
+        for _ in 0..self.rng.u8(..5) {
+            self.disk.inject_damage(DamageKind::random(&mut self.rng), &mut self.rng);
+        }
+    }
+
+    fn maybe_damage_and_check(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), Crashed> {
+        if !self.one_in(10) {
+            return Ok(());
+        }
+
+        self.inject_damage();
+        // The new segment may reuse a file with a bad block.
+        while let CheckStatus::Damaged(_) = check_fully(wal)? {
+            self.coverage.retirements += 1;
+            wal.retire_segments(&members())?;
+        }
+        Ok(())
+    }
+
+    /// Writes the vote of a rolled-back member, and repeats that after each power cut.
+    fn roll_back(
+        &mut self,
+        mut wal: Wal<SimDisk>,
+        recovered: Recovered,
+    ) -> Result<Wal<SimDisk>, String> {
+        self.coverage.losses += 1;
+        self.disk.set_faults(Faults::default());
+        if open(self.disk.clone(), &self.options, self.applied, 0).is_ok() {
+            return Err(format!("a strict open ignores {:?}", recovered.loss));
+        }
+
+        let prefix = Model::from(recovered);
+        let had_log = |earlier: &Model| earlier.without_applied(self.applied).has_same_log(&prefix);
+        if !prefix.entries.is_empty() && !self.history.iter().rev().any(had_log) {
+            return Err(format!("the log never was {prefix:?}"));
+        }
+
+        self.term += 1;
+        let vote = [hard_state(self.term, u64::MAX)];
+        self.synced = prefix;
+        self.synced.append(&vote);
+        self.unsynced.clear();
+        loop {
+            self.maybe_cut_power_within(RECOVERY_OPERATIONS);
+            if write_and_sync(&mut wal, &vote).is_ok() {
+                return Ok(wal);
+            }
+
+            self.disk.crash(&mut self.rng);
+            let (reopened, recovered) = self.start()?;
+            wal = reopened;
+            if recovered.loss.is_none() {
+                return self.check_recovery(recovered).map(|()| wal);
+            }
+        }
+    }
+}
+
 /// The workload.
 impl CrashSimulation {
     fn append_random_records(&mut self, wal: &mut Wal<SimDisk>) -> Result<(), Crashed> {
@@ -213,6 +325,9 @@ impl CrashSimulation {
         for batch in split_into_batches(&records, &self.options) {
             model.append(batch);
             self.unsynced.push(model.clone());
+            if self.has_damage {
+                self.history.push(model.without_applied(self.applied));
+            }
         }
 
         wal.write(&records, &members())?;
@@ -225,8 +340,10 @@ impl CrashSimulation {
         self.synced = model;
 
         self.maybe_apply_entries(wal);
-        // Version 0.1 wrote the commit index without a sync. Such WALs must recover too.
-        if self.rng.bool() {
+        if self.has_damage {
+            self.maybe_damage_and_check(wal)?;
+        } else if self.rng.bool() {
+            // Version 0.1 wrote the commit index without a sync. Such WALs must recover too.
             wal.write_unsynced_mark(self.synced.last())?;
         }
         Ok(wal.ensure_spare()?)
@@ -285,6 +402,8 @@ impl CrashSimulation {
     fn random_entries(&mut self, last_index: u64) -> Vec<Record> {
         let truncates = self.one_in(4);
         let previous = if truncates { self.rng.u64(self.applied..=last_index) } else { last_index };
+        // As in Raft, an entry's id determines the log up to that entry.
+        self.term += u64::from(truncates);
         let count = [1, 1, 2, 5][self.rng.usize(..4)];
 
         let mut entries = Vec::new();

@@ -65,8 +65,7 @@ use solder_base::types::{
     PutRequest,
 };
 use solder_raft_store::wal::{
-    Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal, WalItem,
-    WalSummary,
+    Inspector, Options, Record, Recovered, Salvage, Slot, StoreCheckpoint, Wal, WalItem, WalSummary,
 };
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{MEMBER, hard_state, members, options};
@@ -189,6 +188,9 @@ impl WalRunner {
         if let Some(torn_tail) = recovered.warning {
             writeln!(self.output, "warning: {torn_tail}")?;
         }
+        if let Some(damage) = recovered.damage {
+            writeln!(self.output, "covered: {damage}")?;
+        }
         for repaired_header in recovered.repaired {
             writeln!(self.output, "warning: {repaired_header}")?;
         }
@@ -256,9 +258,8 @@ impl WalRunner {
 
     fn salvage(&mut self, args: &mut Args) -> ScriptResult {
         let mut discarded = Vec::new();
-        let plan =
-            SalvagePlan::build(&mut self.disk, &mut |item| discarded.push(item.to_string()))?;
-        let Some(plan) = plan else {
+        let on_discard = &mut |item: WalItem<'_>| discarded.push(item.to_string());
+        let Salvage::Needed(plan) = Salvage::assess(&mut self.disk, None, on_discard)? else {
             return Ok(writeln!(self.output, "nothing to discard")?);
         };
 
@@ -271,7 +272,7 @@ impl WalRunner {
         writeln!(self.output, "affected files: {}", files.join(", "))?;
 
         if args.flag("give_up") {
-            plan.execute(&mut self.disk)?;
+            plan.execute(&mut self.disk, &mut Rng::with_seed(0))?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Tests that the WAL rejects files that are truncated, missing, unreadable, or not its own.
+//! Tests WAL files that are truncated, missing, unreadable, or not its own.
 //! Each test changes a copy of the same sample WAL. A *slot* is the number of a WAL file.
 //!
 //! Each file of the write-ahead log (WAL) starts with two copies of a header, one block each. The
@@ -7,58 +7,67 @@
 
 use arbtest::arbitrary::{self, Unstructured};
 use solder_base::types::NodeId;
-use solder_raft_store::wal::{Options, Slot, WalError};
+use solder_raft_store::wal::{Options, Slot, WalDamage, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BLOCK, Model, SEGMENT_HEADERS_BYTES, open, options};
 
-use super::sample::{APPLIED, RECOVERY_SEED, SEGMENT_BLOCKS, SampleWal, file_name};
+use super::sample::{APPLIED, LAST, RECOVERY_SEED, SEGMENT_BLOCKS, SampleWal, file_name};
 use crate::wal::fixture::set_format_version;
 
 /// Two header blocks and one batch.
 const SEGMENT_BYTES_MIN: usize = 3 * BLOCK;
 
 #[test]
-#[ignore = "slow"]
-fn rejects_a_file_truncated_at_any_length() {
+fn a_truncated_file_is_a_loss_only_if_it_may_hide_the_end() {
     let sample = SampleWal::new();
+    let last = sample.batches.last().unwrap();
 
     for (slot, original) in &sample.files {
-        let is_spare = !sample.used_slots.contains(slot);
-        for length in 0..original.len() {
+        for length in (0..original.len()).step_by(64) {
             let disk = sample.damaged_copy(*slot, |file| file.truncate(length));
-            let result = sample.recover(&disk).map(Model::from);
+            let recovered = sample.recover_for_repair(&disk, LAST);
 
-            // An unused file of a valid size may come from a different segment size setting.
-            let is_valid_size = length >= SEGMENT_BYTES_MIN && length.is_multiple_of(BLOCK);
-            if is_spare && is_valid_size {
-                assert_eq!(result.as_ref(), Ok(sample.content()), "slot {slot}, {length} bytes");
-                continue;
-            }
-
-            // In every other case, the error names the file and the offset at which it ends.
-            let Err(WalError::Damaged { file, offset, .. }) = result else {
-                panic!("slot {slot}, {length} bytes: {result:?}");
+            let length_min = if *slot == last.slot {
+                last.bytes.end.next_multiple_of(BLOCK) + BLOCK
+            } else if sample.used_slots.contains(slot) {
+                // One copy of the header shows that the segment is old.
+                BLOCK
+            } else {
+                SEGMENT_BYTES_MIN
             };
-            assert_eq!(file, file_name(*slot));
-            assert_eq!(offset, length as u64);
+            assert_eq!(recovered.loss.is_some(), length < length_min, "{slot}, {length} bytes");
+            if recovered.loss.is_none() {
+                assert_eq!(Model::from(recovered), sample.content().without_applied(LAST));
+            }
         }
     }
 }
 
 #[test]
-fn rejects_a_file_that_lost_both_header_copies() {
+fn reads_files_that_lost_both_header_copies() {
     let sample = SampleWal::new();
-    let undamaged_result = sample.recover(&sample.copy());
-    let oldest_slot = sample.used_slots[0];
 
-    for &slot in &sample.used_slots {
-        let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
-        let result = sample.recover(&disk);
+    for slots in sample.used_slots.chunks(1).chain([&sample.used_slots[..]]) {
+        let disk = sample.copy();
+        for &slot in slots {
+            disk.damage(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
+        }
 
-        let is_rejected = matches!(result, Err(WalError::Damaged { .. } | WalError::Gap { .. }));
-        // The oldest file may hold only entries that the store already has.
-        let is_harmless = slot == oldest_slot && result.is_ok() && result == undamaged_result;
-        assert!(is_rejected || is_harmless, "slot {slot}: {result:?}");
+        assert_eq!(&Model::from(sample.recover(&disk).unwrap()), sample.content(), "{slots:?}");
+    }
+}
+
+#[test]
+fn a_missing_old_file_is_covered_by_the_store() {
+    let sample = SampleWal::without_trailers();
+    let (_newest, older_slots) = sample.used_slots.split_last().unwrap();
+
+    for missing in older_slots {
+        let remaining = sample.files.iter().filter(|(slot, _)| slot != missing).cloned();
+        let recovered = sample.recover_for_repair(&SimDisk::with_files(remaining), LAST);
+
+        assert_eq!(recovered.loss, None);
+        assert_eq!(Model::from(recovered), sample.content().without_applied(LAST));
     }
 }
 
@@ -75,7 +84,7 @@ fn rejects_a_wal_with_a_missing_file() {
         let error =
             open(SimDisk::with_files(remaining), &sample.options, applied, RECOVERY_SEED).err();
 
-        let is_rejected = matches!(error, Some(WalError::Damaged { .. } | WalError::Gap { .. }));
+        let is_rejected = matches!(error, Some(WalError::Damaged(_)));
         assert!(is_rejected, "slot {missing}: {error:?}");
     }
 }
@@ -86,7 +95,7 @@ fn rejects_an_empty_disk_if_the_store_has_entries() {
 
     let error = open(SimDisk::new(), &options(SEGMENT_BLOCKS), applied, RECOVERY_SEED).err();
 
-    assert!(matches!(error, Some(WalError::Missing { .. })), "{error:?}");
+    assert!(matches!(error, Some(WalError::Damaged(WalDamage::Missing { .. }))), "{error:?}");
 }
 
 #[test]

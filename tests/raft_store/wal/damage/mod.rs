@@ -5,8 +5,10 @@
 //!
 //! | Damage in | Result |
 //! |---|---|
-//! | Only the last batch | That batch is discarded with a warning, as after a power cut |
-//! | An earlier batch | Opening fails, and the error has the batch's file and offset |
+//! | A batch without entries that the store lacks | Nothing is lost, and the damage is reported once |
+//! | One byte of a batch's header | The same |
+//! | Any other batch | A loss with the batch's file and offset. The log ends before the batch |
+//! | The last batch, if it could be a torn write | The batch is discarded, as after a power cut |
 //! | One copy of a header | The copy is repaired, and nothing is lost |
 //! | Padding or unused space | None |
 //!
@@ -15,47 +17,92 @@
 //! logical content of a WAL: its term, vote and entries.
 
 mod invalid_files;
+mod repair;
+mod running;
 mod salvage;
 mod sample;
 
 use std::ops::Range;
 
-use solder_raft_store::wal::{Recovered, Slot, WalError};
+use solder_raft_store::wal::{Recovered, Slot, WalDamage};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{BATCH_HEADER_BYTES, BLOCK, Model};
 
-use self::sample::{BatchLocation, SampleWal, file_name};
+use self::sample::{APPLIED, BatchLocation, LAST, SampleWal, file_name};
 
 const SECTOR: usize = 512;
-
-/// The first bytes of a batch header identify the batch. Damage of this size can destroy all of
-/// them. The batch then looks as if it was never written, so recovery cannot warn about it.
-const BATCH_IDENTITY_BYTES: usize = 24;
 
 /// To save time, only one in this many cases opens the WAL a second time.
 const REOPEN_INTERVAL: usize = 64;
 
 #[test]
 fn a_zeroed_byte_is_detected_or_harmless() {
-    damage_each_chunk(1, |bytes| bytes.fill(0));
+    damage_each_chunk(&SampleWal::new(), APPLIED, 1, |bytes| bytes.fill(0));
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_flipped_bit_is_detected_or_harmless() {
-    damage_each_chunk(1, |bytes| bytes[0] ^= 0x10);
+    damage_each_chunk(&SampleWal::new(), APPLIED, 1, |bytes| bytes[0] ^= 0x10);
+}
+
+#[test]
+fn a_flipped_bit_loses_nothing_that_the_store_has_in_any_version() {
+    for sample in [SampleWal::new(), SampleWal::without_trailers()] {
+        let is_released = sample.files != SampleWal::new().files;
+        for batch in &sample.batches {
+            // Without a trailer, a later sector of the last batch may always be torn.
+            let is_last = Some(batch) == sample.batches.last();
+            let bytes = if is_released && is_last { SECTOR } else { usize::MAX };
+
+            for offset in batch.bytes.clone().take(bytes).step_by(13) {
+                let disk =
+                    sample.damaged_copy(batch.slot, |file| file[offset] ^= 1 << (offset % 8));
+                let recovered = sample.recover_for_repair(&disk, LAST);
+
+                assert!(recovered.damage.is_some(), "{offset} in {batch:?}: {:?}", recovered.loss);
+                assert_eq!(Model::from(recovered), sample.content().without_applied(LAST));
+            }
+        }
+    }
 }
 
 #[test]
 fn a_lost_sector_is_detected_or_harmless() {
-    damage_each_chunk(SECTOR, |bytes| bytes.fill(0));
-    damage_each_chunk(SECTOR, |bytes| bytes.fill(0xff));
+    for applied in [APPLIED, 16, LAST] {
+        damage_each_chunk(&SampleWal::new(), applied, SECTOR, |bytes| bytes.fill(0));
+        damage_each_chunk(&SampleWal::new(), applied, SECTOR, |bytes| bytes.fill(0xff));
+    }
 }
 
 #[test]
 fn a_lost_block_is_detected_or_harmless() {
-    damage_each_chunk(BLOCK, |bytes| bytes.fill(0));
-    damage_each_chunk(BLOCK, |bytes| bytes.fill(0xa5));
+    for applied in [APPLIED, 16, LAST] {
+        damage_each_chunk(&SampleWal::new(), applied, BLOCK, |bytes| bytes.fill(0));
+        damage_each_chunk(&SampleWal::new(), applied, BLOCK, |bytes| bytes.fill(0xa5));
+    }
+}
+
+#[test]
+fn an_unreadable_block_is_never_taken_for_a_torn_write() {
+    let sample = SampleWal::new();
+    let last = sample.batches.last().unwrap();
+
+    for (slot, file) in &sample.files {
+        for offset in (0..file.len()).step_by(BLOCK) {
+            let disk = sample.copy();
+            disk.make_unreadable(*slot, offset);
+            let recovered = sample.recover_for_repair(&disk, LAST);
+
+            // The block after the last batch may have held another batch.
+            let end = last.bytes.start..last.bytes.end + BLOCK;
+            let hides_end = *slot == last.slot && end.contains(&offset);
+            assert_eq!(recovered.loss.is_some(), hides_end, "{slot} at {offset}");
+            if !hides_end {
+                assert_eq!(Model::from(recovered), sample.content().without_applied(LAST));
+            }
+        }
+    }
 }
 
 #[test]
@@ -63,17 +110,14 @@ fn sample_wal_covers_all_cases() {
     let sample = SampleWal::new();
 
     assert!(sample.used_slots.len() >= 3, "{:?}", sample.used_slots);
-    // The sample restarts its log after entry 40, and then adds entries 41 to 43.
-    assert_eq!(sample.content().entries.len(), 3);
-    assert_ne!(sample.content(), sample.content_without_last_batch());
+    assert_eq!(sample.content().entries.len() as u64, LAST - APPLIED);
 
     let recovered = sample.recover(&sample.copy()).unwrap();
     assert_eq!(&Model::from(recovered), sample.content());
 }
 
 /// Applies `change` to one chunk at a time, each time in a fresh copy of the sample.
-fn damage_each_chunk(chunk_bytes: usize, change: fn(&mut [u8])) {
-    let sample = SampleWal::new();
+fn damage_each_chunk(sample: &SampleWal, applied: u64, chunk_bytes: usize, change: fn(&mut [u8])) {
     let mut successful_opens: usize = 0;
 
     for (slot, file) in &sample.files {
@@ -86,12 +130,12 @@ fn damage_each_chunk(chunk_bytes: usize, change: fn(&mut [u8])) {
             }
 
             let disk = sample.damaged_copy(*slot, |file| change(&mut file[chunk]));
-            let result = sample.recover(&disk);
-            check_result(&sample, &damage, &result);
+            let recovered = sample.recover_for_repair(&disk, applied);
+            check_result(sample, applied, &damage, &recovered);
 
-            if let Ok(recovered) = result {
+            if recovered.loss.is_none() {
                 if successful_opens.is_multiple_of(REOPEN_INTERVAL) {
-                    check_repair_is_permanent(&sample, &disk, recovered);
+                    check_repair_is_permanent(sample, applied, &disk, recovered);
                 }
                 successful_opens += 1;
             }
@@ -104,6 +148,7 @@ fn damage_each_chunk(chunk_bytes: usize, change: fn(&mut [u8])) {
 struct Damage {
     slot: Slot,
     offsets: Vec<usize>,
+    flipped_bits: u32,
 }
 
 impl Damage {
@@ -112,8 +157,10 @@ impl Damage {
         let mut changed = file[chunk.clone()].to_vec();
         change(&mut changed);
 
+        let flipped_bits =
+            file[start..].iter().zip(&changed).map(|(old, new)| (old ^ new).count_ones()).sum();
         let offsets = chunk.filter(|&offset| file[offset] != changed[offset - start]).collect();
-        Damage { slot, offsets }
+        Damage { slot, offsets, flipped_bits }
     }
 
     fn touches(&self, bytes: &Range<usize>) -> bool {
@@ -126,25 +173,47 @@ impl Damage {
 }
 
 /// Checks the result of opening the WAL against the table at the top of this file.
-fn check_result(sample: &SampleWal, damage: &Damage, result: &Result<Recovered, WalError>) {
-    let first_damaged_batch = sample.batches.iter().find(|batch| damage.touches_batch(batch));
-    let is_last_batch = first_damaged_batch == sample.batches.last();
+fn check_result(sample: &SampleWal, applied: u64, damage: &Damage, recovered: &Recovered) {
+    let actual = Model::from(recovered.clone());
+    let complete = sample.content().without_applied(applied);
+    let Some(position) = sample.batches.iter().position(|batch| damage.touches_batch(batch)) else {
+        assert_eq!(actual, complete, "{damage:?}");
+        return check_no_batch_is_reported(sample, damage, recovered);
+    };
 
-    match (first_damaged_batch, result) {
-        (None, Ok(recovered)) => check_nothing_is_lost(sample, damage, recovered),
-        (Some(batch), Ok(recovered)) if is_last_batch => {
-            check_last_batch_is_discarded(sample, damage, batch, recovered);
-        }
-        (Some(batch), Err(WalError::Damaged { file, offset, .. })) if !is_last_batch => {
-            assert_eq!(*file, file_name(batch.slot), "{damage:?}");
-            assert_eq!(*offset, batch.bytes.start as u64, "{damage:?}");
-        }
-        _ => panic!("{damage:?} gives {:?}", result.clone().map(Model::from)),
+    let batch = &sample.batches[position];
+    let (before, after) = sample.content_around(position);
+    let header = batch.bytes.start..batch.bytes.start + BATCH_HEADER_BYTES;
+    let is_header_byte = damage.offsets.len() == 1 && damage.touches(&header);
+    let may_be_torn = position == sample.batches.len() - 1 && damage.flipped_bits > 1;
+    let is_needed = !after.has_same_log(before) && after.last().index.0 > applied;
+
+    if is_header_byte || !(is_needed || may_be_torn) {
+        assert_eq!(actual, complete, "{damage:?}");
+        assert_names_batch(recovered.damage.as_ref(), batch, damage);
+    } else if may_be_torn {
+        assert_eq!(actual, before.without_applied(applied), "{damage:?}");
+        assert_eq!(recovered.loss, None, "{damage:?}");
+        // Without its header, the batch looks as if it was never written.
+        assert_eq!(recovered.warning.is_none(), damage.touches(&header), "{damage:?}");
+    } else {
+        assert!(actual.has_same_log(&before.without_applied(applied)), "{damage:?}: {actual:?}");
+        assert_eq!(actual.hard_state, complete.hard_state, "{damage:?}");
+        assert_names_batch(recovered.loss.as_ref(), batch, damage);
     }
 }
 
-fn check_nothing_is_lost(sample: &SampleWal, damage: &Damage, recovered: &Recovered) {
-    assert_eq!(&Model::from(recovered.clone()), sample.content(), "{damage:?}");
+#[track_caller]
+fn assert_names_batch(report: Option<&WalDamage>, batch: &BatchLocation, damage: &Damage) {
+    let Some(WalDamage::Corrupt { file, offset, .. }) = report else {
+        panic!("{damage:?} gives {report:?}");
+    };
+    assert_eq!(*file, file_name(batch.slot), "{damage:?}");
+    assert_eq!(*offset, batch.bytes.start as u64, "{damage:?}");
+}
+
+fn check_no_batch_is_reported(sample: &SampleWal, damage: &Damage, recovered: &Recovered) {
+    assert_eq!((&recovered.damage, &recovered.loss), (&None, &None), "{damage:?}");
     assert_eq!(recovered.warning, None, "{damage:?}");
 
     // The header of a spare file needs no repair.
@@ -156,29 +225,11 @@ fn check_nothing_is_lost(sample: &SampleWal, damage: &Damage, recovered: &Recove
     assert_eq!(recovered.repaired.len(), expected_repairs, "{damage:?}");
 }
 
-fn check_last_batch_is_discarded(
-    sample: &SampleWal,
-    damage: &Damage,
-    batch: &BatchLocation,
-    recovered: &Recovered,
-) {
-    assert_eq!(&Model::from(recovered.clone()), sample.content_without_last_batch(), "{damage:?}");
-    if damage.offsets.len() >= BATCH_IDENTITY_BYTES {
-        return;
-    }
-
-    let Some(warning) = &recovered.warning else { panic!("no warning for {damage:?}") };
-    assert_eq!(warning.file, file_name(batch.slot), "{damage:?}");
-    assert_eq!(warning.offset, batch.bytes.start as u64, "{damage:?}");
-    if let Some(payload_bytes) = warning.payload_bytes {
-        assert_eq!(payload_bytes as usize, batch.bytes.len() - BATCH_HEADER_BYTES, "{damage:?}");
-    }
-}
-
 /// Checks that a second recovery returns the same content, and finds nothing left to repair.
-fn check_repair_is_permanent(sample: &SampleWal, disk: &SimDisk, first: Recovered) {
-    let second = sample.recover(disk).unwrap();
+fn check_repair_is_permanent(sample: &SampleWal, applied: u64, disk: &SimDisk, first: Recovered) {
+    let second = sample.recover_for_repair(disk, applied);
 
+    assert_eq!((&second.damage, &second.loss), (&None, &None));
     assert_eq!(second.warning, None);
     assert_eq!(second.repaired, []);
     assert_eq!(Model::from(second), Model::from(first));

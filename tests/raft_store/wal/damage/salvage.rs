@@ -1,19 +1,19 @@
 //! Tests salvage, which makes a damaged WAL usable by discarding everything from the damage on.
 //!
-//! The salvaged WAL must open, and must have exactly the content that it had at some earlier time.
+//! The salvaged WAL must open, and must have exactly the log that it had at some earlier time.
 //! That must hold even if power cuts interrupt the salvage.
 //!
 //! `SampleWal` is a small write-ahead log (WAL) on a simulated disk. `used_slots` are the numbers
 //! of its files that hold records, and `history` is its content after each sync. The test flips
-//! bits in each file, and also erases both copies of the file's header. `SalvagePlan::build`
-//! returns `None` once no damage is left.
+//! bits in each file, and also erases the file's headers and first batch.
 
 use fastrand::Rng;
-use solder_raft_store::wal::{SalvagePlan, WalError};
+use solder_base::types::Index;
+use solder_raft_store::wal::{Salvage, StoreCheckpoint, WalError};
 use test_support::sim_disk::{Faults, SimDisk};
-use test_support::wal::{Model, SEGMENT_HEADERS_BYTES};
+use test_support::wal::{BLOCK, CLUSTER, Model, SEGMENT_HEADERS_BYTES, members};
 
-use super::sample::SampleWal;
+use super::sample::{APPLIED, SampleWal};
 
 /// The distance between damaged bytes. A prime, so that it hits different fields in each block.
 const DAMAGE_STEP: usize = 67;
@@ -33,7 +33,7 @@ fn salvage_restores_an_earlier_state() {
             }
         }
 
-        let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES].fill(0));
+        let disk = sample.damaged_copy(slot, |file| file[..SEGMENT_HEADERS_BYTES + BLOCK].fill(0));
         if needs_salvage(&sample, &disk) {
             let seed = 1;
             check_salvage(&sample, disk, seed);
@@ -44,6 +44,11 @@ fn salvage_restores_an_earlier_state() {
     assert!(salvaged > 20, "only {salvaged} cases needed a salvage");
 }
 
+#[test]
+fn salvage_replaces_the_missing_wal_of_a_single_board() {
+    check_salvage(&SampleWal::new(), SimDisk::new(), 1);
+}
+
 fn needs_salvage(sample: &SampleWal, disk: &SimDisk) -> bool {
     matches!(sample.recover(disk), Err(WalError::Damaged { .. }))
 }
@@ -52,20 +57,24 @@ fn check_salvage(sample: &SampleWal, mut disk: SimDisk, seed: u64) {
     salvage_with_power_cuts(&mut disk, seed);
 
     let content = Model::from(sample.recover(&disk).unwrap());
-    assert!(sample.history.contains(&content), "the WAL never had the content {content:?}");
+    let is_earlier_log = sample.history.iter().any(|earlier| earlier.has_same_log(&content));
+    assert!(is_earlier_log, "the WAL never had the content {content:?}");
 }
 
 /// Repeats the salvage until it is complete. The power fails during the first disk operation of the
 /// first attempt, during the second operation of the second attempt, and so on.
 fn salvage_with_power_cuts(disk: &mut SimDisk, seed: u64) {
+    let checkpoint =
+        StoreCheckpoint { applied: Index(APPLIED), catching_up: false, members: &members() };
     for attempt in 1..12 {
-        let Some(plan) = SalvagePlan::build(disk, &mut |_discarded_item| {}).unwrap() else {
+        let salvage = Salvage::assess(disk, Some((CLUSTER, checkpoint)), &mut |_discarded| {});
+        let Salvage::Needed(plan) = salvage.unwrap() else {
             return;
         };
 
         // Reads do not count. `crash` restores the power.
         disk.set_faults(Faults { operations_until_power_cut: Some(attempt), ..Faults::default() });
-        if plan.execute(disk).is_err() {
+        if plan.execute(disk, &mut Rng::with_seed(seed)).is_err() {
             disk.crash(&mut Rng::with_seed(seed * 31 + attempt));
         }
         disk.set_faults(Faults::default());

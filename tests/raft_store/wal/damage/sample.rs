@@ -13,13 +13,16 @@ use solder_base::types::{EntryId, Index};
 use solder_raft_store::wal::{Disk, Options, Record, Recovered, Slot, WalError};
 use test_support::sim_disk::SimDisk;
 use test_support::wal::{
-    BATCH_HEADER_BYTES, Model, entry, hard_state, open, open_with_empty_store, options,
-    write_and_sync,
+    BATCH_HEADER_BYTES, BLOCK, Model, entry, hard_state, open, open_for_repair,
+    open_with_empty_store, options, write_and_sync,
 };
 
 /// The store has the entries up to this index, so the WAL has reused their files. Each of these
 /// entries is a batch of one block, so together they fill about four files.
 pub(super) const APPLIED: u64 = 12;
+
+/// The index of the sample's last entry.
+pub(super) const LAST: u64 = 19;
 
 /// Two blocks for headers, and three for batches. A batch is padded to whole blocks of 4096 bytes.
 pub(super) const SEGMENT_BLOCKS: u32 = 5;
@@ -78,12 +81,29 @@ impl SampleWal {
         SampleWal { options, files: disk.files(), batches, used_slots, history }
     }
 
-    pub(super) fn content(&self) -> &Model {
-        self.history.last().unwrap()
+    /// Returns the sample as versions before 0.4 wrote it, with only zeros as padding.
+    pub(super) fn without_trailers() -> SampleWal {
+        let mut sample = SampleWal::new();
+        for BatchLocation { slot, bytes } in &sample.batches {
+            let (_, file) = sample.files.iter_mut().find(|(other, _)| other == slot).unwrap();
+            file[bytes.end..bytes.end.next_multiple_of(BLOCK)].fill(0);
+        }
+        sample
     }
 
-    pub(super) fn content_without_last_batch(&self) -> &Model {
-        &self.history[self.history.len() - 2]
+    /// Returns the content before and after `batches[position]`.
+    pub(super) fn content_around(&self, position: usize) -> (&Model, &Model) {
+        let after = self.history.len() - self.batches.len() + position;
+        (&self.history[after - 1], &self.history[after])
+    }
+
+    /// Opens a copy of the WAL even if it has lost data, for a store that has applied `applied`.
+    pub(super) fn recover_for_repair(&self, disk: &SimDisk, applied: u64) -> Recovered {
+        open_for_repair(disk.clone(), &self.options, Some(applied), RECOVERY_SEED).unwrap().1
+    }
+
+    pub(super) fn content(&self) -> &Model {
+        self.history.last().unwrap()
     }
 
     pub(super) fn file(&self, slot: Slot) -> &[u8] {
@@ -117,20 +137,21 @@ pub(super) fn file_name(slot: Slot) -> String {
 
 fn sample_batches() -> Vec<Vec<Record>> {
     let mut batches = vec![vec![hard_state(1, 1)]];
-    for index in 1..=APPLIED {
+    for index in 1..APPLIED {
         batches.push(vec![entry(1, index, 200)]);
     }
     batches.extend([
+        // The log restarts after a snapshot.
+        vec![Record::LogStart(EntryId::new(1, APPLIED))],
         // A batch of two blocks.
         vec![entry(1, 13, 100), entry(1, 14, 4500), entry(1, 15, 0)],
         // A new leader replaces entries 14 and 15.
         vec![hard_state(2, 3), entry(2, 14, 300), entry(2, 15, 20)],
         vec![entry(2, 16, 9)],
-        // The log restarts after a snapshot.
-        vec![Record::LogStart(EntryId::new(2, 40)), entry(2, 41, 30)],
+        vec![entry(2, 17, 30)],
         vec![hard_state(3, 1)],
         // The last batch has two blocks too.
-        vec![entry(3, 42, 4200), entry(3, 43, 50)],
+        vec![entry(3, 18, 4200), entry(3, LAST, 50)],
     ]);
     batches
 }
@@ -172,8 +193,8 @@ impl Disk for RecordingDisk<'_> {
         self.inner.list()
     }
 
-    fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.inner.allocate(slot, bytes)
+    fn allocate(&mut self, slot: Slot, bytes: u64, content: &[u8]) -> io::Result<()> {
+        self.inner.allocate(slot, bytes, content)
     }
 
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -184,8 +205,16 @@ impl Disk for RecordingDisk<'_> {
         self.inner.sync(slot)
     }
 
-    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
-        self.inner.sync_and_drop_cache(slot)
+    fn drop_cache(&mut self, slot: Slot) -> io::Result<()> {
+        self.inner.drop_cache(slot)
+    }
+
+    fn set_aside(&mut self, slot: Slot) -> io::Result<()> {
+        self.inner.set_aside(slot)
+    }
+
+    fn remove_set_aside(&mut self) -> io::Result<bool> {
+        self.inner.remove_set_aside()
     }
 
     fn file(&self, slot: Slot) -> String {
