@@ -34,6 +34,10 @@ pub fn wal_records(data: &[u8]) {
     let members = Membership::from_voters([NodeId(1)]);
     let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     let Ok(Some((_, recovered))) = peek(&mut disk, known) else { return };
+    // `peek` skips damage that has lost nothing, but the inspector reports it.
+    if recovered.damage.is_some() {
+        return;
+    }
     let seen = seen.expect("a WAL that can be opened can be inspected");
     let last = recovered.entries.last().map_or(recovered.start, |entry| entry.id);
     assert_eq!(

@@ -205,6 +205,9 @@ pub(super) fn open_wal<D: Disk>(
     if let Some(torn) = &recovered.warning {
         log::warn!("{torn}. The batch was being written when the power failed");
     }
+    if let Some(damage) = &recovered.damage {
+        log::warn!("{damage}. No data is lost");
+    }
     for header in &recovered.repaired {
         log::warn!("{header}");
     }

@@ -15,12 +15,12 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use solder_base::types::EntryId;
-use solder_raft_store::wal::{Disk, Record, Slot, WalDirectory, WalError};
+use solder_raft_store::wal::{Disk, Record, Slot, WalDamage, WalDirectory, WalError};
 use test_support::fault::SmallDisk;
 use test_support::files::permissions;
 use test_support::wal::{BLOCK, Model, entry, members, open, options, write_and_sync};
 
-use super::fixture::{SEGMENT_BYTES, WalFiles, read_files, sample_content};
+use super::fixture::{IN_FIRST_BATCH, SEGMENT_BYTES, WalFiles, read_files, sample_content};
 
 const MIB: u64 = 1 << 20;
 
@@ -30,6 +30,21 @@ fn recovers_a_wal_from_real_files() {
 
     assert_eq!(files.recover(), sample_content());
     assert_eq!(files.names(), ["00.seg", "01.seg", "02.seg", "03.seg", "04.seg"]);
+}
+
+#[test]
+fn covered_damage_moves_the_wal_to_a_new_file() {
+    let files = WalFiles::sample();
+    // This batch holds only a vote, which later batches repeat.
+    files.corrupt("00.seg", IN_FIRST_BATCH);
+
+    let (mut wal, recovered) = files.open().unwrap();
+    assert!(recovered.damage.is_some());
+    assert!(files.path("00.damaged").exists());
+
+    wal.discard_damaged_files().unwrap();
+    assert_eq!(files.names(), ["00.seg", "05.seg"]);
+    assert_eq!(files.recover(), sample_content());
 }
 
 #[test]
@@ -78,7 +93,7 @@ fn allocated_file_has_a_fixed_size_and_no_holes() {
     let files = WalFiles::empty();
     let mut disk = WalDirectory::open(files.wal_dir()).unwrap();
 
-    disk.allocate(Slot(0), MIB).unwrap();
+    disk.allocate(Slot(0), MIB, &[]).unwrap();
 
     let metadata = fs::metadata(disk.path(Slot(0))).unwrap();
     assert_eq!(metadata.len(), MIB);
@@ -135,7 +150,7 @@ fn corrupt_byte_is_detected_or_harmless() {
         for offset in (0..SEGMENT_BYTES).step_by(1009) {
             files.corrupt(name, offset);
             match files.open() {
-                Err(WalError::Damaged { file, .. }) => {
+                Err(WalError::Damaged(WalDamage::Corrupt { file, .. })) => {
                     assert_eq!(Path::new(&file), files.path(name));
                     rejected += 1;
                 }
@@ -162,7 +177,7 @@ fn only_the_owner_can_read_the_wal() {
     let dir = files.wal_dir();
     let segment = files.path("00.seg");
 
-    WalDirectory::open(&dir).unwrap().allocate(Slot(0), BLOCK as u64).unwrap();
+    WalDirectory::open(&dir).unwrap().allocate(Slot(0), BLOCK as u64, &[]).unwrap();
     assert_eq!(permissions(&dir), 0o700);
     assert_eq!(permissions(&segment), 0o600);
 

@@ -11,7 +11,7 @@
 use std::{fs, thread};
 
 use solder_base::types::{EntryId, Index};
-use test_support::wal::{entry, options, write_and_sync};
+use test_support::wal::{SEGMENT_HEADERS_BYTES, entry, options, write_and_sync};
 use test_support::{assert_contains, golden};
 
 use super::fixture::{IN_FIRST_BATCH, IN_SECOND_BATCH, SEGMENT_BYTES, WalFiles};
@@ -56,8 +56,9 @@ fn verify_fails_without_a_wal() {
 fn verify_accepts_a_torn_last_batch_but_no_earlier_damage() {
     let files = WalFiles::sample();
 
-    // A power cut can tear the last batch, so this is only a warning.
-    files.corrupt("03.seg", IN_FIRST_BATCH);
+    // Without its header, the last batch may have been torn, so this is only a warning.
+    files.corrupt("03.seg", SEGMENT_HEADERS_BYTES);
+    files.corrupt("03.seg", SEGMENT_HEADERS_BYTES + 1);
     golden::assert_message("torn last batch", &files.cli().ok("wal verify ."));
 
     files.corrupt("00.seg", IN_SECOND_BATCH);

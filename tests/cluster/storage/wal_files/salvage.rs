@@ -19,7 +19,7 @@ use solder_raft_store::wal::Record;
 use test_support::wal::{MEMBER, members, options, write_and_sync};
 use test_support::{assert_contains, golden};
 
-use super::fixture::{IN_FIRST_BATCH, IN_SECOND_BATCH, SEGMENT_BYTES, WalFiles, write_sample};
+use super::fixture::{IN_FIRST_BATCH, IN_SECOND_BATCH, WalFiles, write_sample};
 
 const SALVAGE: &str = "wal salvage --give-up .";
 
@@ -62,6 +62,17 @@ fn discards_the_damaged_part_and_keeps_backups() {
 }
 
 #[test]
+fn discards_nothing_if_the_damage_is_covered() {
+    let files = WalFiles::sample();
+    // This batch holds only a vote, which later batches repeat.
+    files.corrupt("00.seg", IN_FIRST_BATCH);
+    let before = files.contents();
+
+    assert_eq!(files.cli().json(SALVAGE)["event"], "covered");
+    assert!(files.contents() == before, "the WAL has changed");
+}
+
+#[test]
 fn repairs_a_truncated_file() {
     let files = WalFiles::sample();
     // This cuts the batch that starts term 2.
@@ -71,8 +82,7 @@ fn repairs_a_truncated_file() {
 
     files.cli().ok(SALVAGE);
 
-    // The file has its full size again. Without term 2, the original entries 5 and 6 are back.
-    assert_eq!(fs::metadata(files.path("02.seg")).unwrap().len(), SEGMENT_BYTES as u64);
+    // Without term 2, the original entries 5 and 6 are back.
     assert_eq!(files.recover().entry_ids(), first_term_entries(6));
 }
 
@@ -97,7 +107,7 @@ fn rejects_the_wal_of_one_of_several_voters() {
     let files = WalFiles::empty();
     let voters = Membership::from_voters([NodeId(1), NodeId(2), NodeId(3)]);
     write_sample(&files.wal_dir(), &files.options, &voters);
-    files.corrupt("00.seg", IN_FIRST_BATCH);
+    files.corrupt("00.seg", IN_SECOND_BATCH);
 
     assert_salvage_fails(&files, "stderr");
 }
@@ -117,7 +127,7 @@ fn counts_a_voter_that_was_added_after_the_damage() {
     };
     let (mut wal, _) = files.open().unwrap();
     write_and_sync(&mut wal, &[Record::Entry(Entry { id: EntryId::new(2, 8), payload })]).unwrap();
-    files.corrupt("00.seg", IN_FIRST_BATCH);
+    files.corrupt("00.seg", IN_SECOND_BATCH);
 
     assert_salvage_fails(&files, "stderr");
 }
