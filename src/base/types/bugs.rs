@@ -57,6 +57,8 @@ pub enum Bug {
     /// raft: a follower accepts any commit index in a heartbeat, and rollback detection compares
     /// only indexes.
     CommitUnmatched,
+    /// raft: a member whose WAL is damaged votes before it has the lost entries again.
+    RepairingMemberVotes,
     /// device: commands and telemetry of all devices share one budget.
     SharedBudget,
     /// device: a wire that switches too often stops permanently, even while its output is on.

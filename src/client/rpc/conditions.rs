@@ -77,6 +77,7 @@ codes! {
         CLUSTER_SPLIT = "cluster-split",
         DISK_FULL = "disk-full",
         MAP_FULL = "map-full",
+        STORAGE_DAMAGED = "storage-damaged",
         BOARD_STALLED = "board-stalled",
         ALARM_NOSPACE = "alarm-nospace",
         ALARM_CORRUPT = "alarm-corrupt",
@@ -99,6 +100,8 @@ codes! {
         DISK_NEARLY_FULL = "disk-nearly-full",
         QUOTA_NEARLY_FULL = "quota-nearly-full",
         QUOTA_EXCEEDED = "quota-exceeded",
+        STORAGE_REPAIRED = "storage-repaired",
+        CARD_FAILING = "card-failing",
         DISK_SLOW = "disk-slow",
         CARD_WEAR = "card-wear",
         STORAGE_UNSAFE = "storage-unsafe",
@@ -198,7 +201,7 @@ impl Condition {
         if self.is(DISK_FULL) {
             return self.severity != "warning";
         }
-        self.is_any_of(&[MAP_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK])
+        self.is_any_of(&[MAP_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK, STORAGE_DAMAGED])
     }
 
     /// Lowers the severity of an error that has no effect yet.
