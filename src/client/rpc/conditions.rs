@@ -201,7 +201,13 @@ impl Condition {
         if self.is(DISK_FULL) {
             return self.severity != "warning";
         }
-        self.is_any_of(&[MAP_FULL, BOARD_STALLED, CATCHING_UP, STORAGE_ROLLED_BACK, STORAGE_DAMAGED])
+        self.is_any_of(&[
+            MAP_FULL,
+            BOARD_STALLED,
+            CATCHING_UP,
+            STORAGE_ROLLED_BACK,
+            STORAGE_DAMAGED,
+        ])
     }
 
     /// Lowers the severity of an error that has no effect yet.

@@ -4,6 +4,7 @@
 //! ```text
 //!   leader (Sender)                           member (Receiver)
 //!   Open: stop removing compacted records
+//!   Check: the whole store, in slices
 //!        -- Offer { base } ------------------>
 //!                                             Begin: mark the store as catching up, durably
 //!        <-------------- Want { after } ------  (its own last revision, or 0 after a wipe)
@@ -13,6 +14,9 @@
 //!                                             Store: one synced transaction with the new cursor
 //!        <-------------- Want { after } ------
 //!        ...
+//!        -- Slice { after, records, tail } -->
+//!                                             Verify: the whole store. If that takes several
+//!        <-------------- Want { after } ------  slices, fetch what the leader has applied since
 //!        -- Slice { after, records, tail } -->
 //!                                             Store: small tables, applied entry, mark cleared
 //!        <-------------- Done ----------------
@@ -25,6 +29,7 @@
 //! - The sender sends only applied state. That state is committed, whichever member is the leader
 //!   now.
 //! - The receiver's store runs one job at a time, and no other job starts during a catch-up.
+//! - The sender verifies each chunk, so a receiver can resume after a sender turns out damaged.
 //! - Each side holds at most one chunk in memory.
 //!
 //! This file defines the messages. `transfer_sender` and `transfer_receiver` decide what to send,
@@ -40,7 +45,7 @@
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, Membership, NodeId};
 
-use crate::store::{TransferBase, TransferSlice, TransferTail};
+use crate::store::{CheckTicket, TransferBase, TransferSlice, TransferTail};
 
 /// Identifies one transfer to one member. Random, so that no two are confused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +68,8 @@ pub enum TransferMessage {
     /// Receiver: declines the offer, because it is ahead of it. `committed` is known to be
     /// committed.
     Decline { committed: EntryId },
+    /// Receiver: it is still checking its store, so the sender must not give up.
+    Verifying,
 }
 
 /// One chunk of a transfer.
@@ -77,6 +84,8 @@ pub struct TransferChunk {
 /// The result of a `TransferJob`.
 #[derive(Clone, Debug)]
 pub enum TransferDone {
+    /// Sender: the check of the store needs another slice.
+    Checking { peer: NodeId, session: TransferSession, ticket: CheckTicket },
     /// Sender: the store is ready to be sent, and `base` describes it.
     Opened { peer: NodeId, session: TransferSession, base: TransferBase },
     /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries
@@ -88,6 +97,12 @@ pub enum TransferDone {
     Stored { session: TransferSession, after: KeyRev, committed: EntryId },
     /// Receiver: the store has reached its maximum size, so the transfer cannot continue.
     Overflowed { session: TransferSession },
+    /// Receiver: the check of the store needs another slice.
+    Verifying { session: TransferSession },
+    /// Receiver: a sender has skipped records, so the store has discarded all records.
+    Rejected { session: TransferSession },
+    /// Receiver: the store is damaged. The next transfer starts from scratch.
+    Failed { session: TransferSession },
     /// Receiver: the store is complete as of entry `at`.
     Finished { session: TransferSession, at: EntryId, membership: Membership },
 }

@@ -16,12 +16,15 @@
 //!
 //! The first 0.1.0 (commit 952b495) has no link messages. It ignores them like any response that it
 //! is not waiting for, whereas an unknown variant would make it close the connection.
+//!
+//! For the same reason, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor.
+//! Versions before 0.4 ignore it as a duplicate.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use solder_base::types::NodeId;
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
+use solder_base::types::{EntryId, KeyRev, NodeId};
 
 use super::{
     DigestScope, PeerMessage, PeerRequest, PeerResponse, TransferMessage, TransferSession,
@@ -31,6 +34,9 @@ use crate::raft::Envelope;
 
 /// No request has this number.
 const UNSOLICITED: u64 = 0;
+
+/// No store has this cursor.
+const VERIFYING: KeyRev = KeyRev::new(-1, 0);
 
 /// The order of variants and fields is part of the wire format, here and in the types of the
 /// fields. Add new ones at the end, and never reorder or reuse them.
@@ -68,7 +74,7 @@ impl<'a> WireMessage<'a> {
         match *message {
             PeerMessage::Raft(ref envelope) => Self::Raft(Cow::Borrowed(envelope)),
             PeerMessage::Transfer { from, to, session, ref message } => {
-                Self::Transfer { from, to, session, message: Cow::Borrowed(message) }
+                Self::Transfer { from, to, session, message: encode_transfer(message) }
             }
             PeerMessage::Request { from, to, number, ref request } => {
                 Self::Request { from, to, number, request: Cow::Borrowed(request) }
@@ -89,9 +95,12 @@ impl<'a> WireMessage<'a> {
     fn into_message(self) -> PeerMessage {
         match self {
             Self::Raft(envelope) => PeerMessage::Raft(envelope.into_owned()),
-            Self::Transfer { from, to, session, message } => {
-                PeerMessage::Transfer { from, to, session, message: message.into_owned() }
-            }
+            Self::Transfer { from, to, session, message } => PeerMessage::Transfer {
+                from,
+                to,
+                session,
+                message: decode_transfer(message.into_owned()),
+            },
             Self::Request { from, to, number, request } => {
                 PeerMessage::Request { from, to, number, request: request.into_owned() }
             }
@@ -101,6 +110,22 @@ impl<'a> WireMessage<'a> {
             },
             Self::Digest { from, to, of, hash } => PeerMessage::Digest { from, to, of, hash },
         }
+    }
+}
+
+fn encode_transfer(message: &TransferMessage) -> Cow<'_, TransferMessage> {
+    match message {
+        TransferMessage::Verifying => {
+            Cow::Owned(TransferMessage::Want { after: VERIFYING, committed: EntryId::default() })
+        }
+        message => Cow::Borrowed(message),
+    }
+}
+
+fn decode_transfer(message: TransferMessage) -> TransferMessage {
+    match message {
+        TransferMessage::Want { after: VERIFYING, .. } => TransferMessage::Verifying,
+        message => message,
     }
 }
 
@@ -165,8 +190,6 @@ impl<'de> Deserialize<'de> for RoleReason {
 
 #[cfg(test)]
 mod tests {
-    use solder_base::types::EntryId;
-
     use super::*;
 
     const FROM: NodeId = NodeId(1);

@@ -8,7 +8,7 @@ use solder_base::types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId
 
 use super::{PeerMessage, RequestId, TransferChunk, TransferSession};
 use crate::raft::{Notice, WriteTicket};
-use crate::store::TransferBase;
+use crate::store::{CheckTicket, TransferBase};
 
 #[derive(Clone, Debug)]
 pub enum Effect {
@@ -60,7 +60,10 @@ pub enum RequestResult {
 #[derive(Clone, Debug)]
 pub enum TransferJob {
     /// Sender: stop removing compacted records, for this peer, and report the store's state.
-    Open { peer: NodeId, session: TransferSession },
+    /// The store is checked first, unless it `was_checked_recently`.
+    Open { peer: NodeId, session: TransferSession, was_checked_recently: bool },
+    /// Sender: continue the check that `Open` has begun.
+    Check { peer: NodeId, session: TransferSession, ticket: CheckTicket },
     /// Sender: read what comes after the cursor, and from now on keep only that.
     Read { peer: NodeId, session: TransferSession, after: KeyRev },
     /// Sender: the transfer is over, so keep nothing for it any more.
@@ -72,4 +75,6 @@ pub enum TransferJob {
     BeginFresh { session: TransferSession, base: TransferBase },
     /// Receiver: store a chunk, durably. A chunk with a tail completes the transfer.
     Store { session: TransferSession, piece: Box<TransferChunk> },
+    /// Receiver: continue the check that the first chunk with a tail has begun.
+    Verify { session: TransferSession },
 }

@@ -3,15 +3,18 @@
 //!
 //! `Replica` makes all decisions. These functions only carry them out.
 //!
-//! A *transfer* sends a copy of the leader's store to a member in chunks. `Open`, `Read` and
-//! `Close` run on the sender, and `Begin` and `Store` on the receiver. The *cursor* (`after`) is
-//! the position in history up to which the receiver has all records. A *flush* writes the store's
-//! pending changes to disk.
+//! A *transfer* sends a copy of the leader's store to a member in chunks. `Open`, `Check`, `Read`
+//! and `Close` run on the sender, and `Begin`, `Store` and `Verify` on the receiver. The *cursor*
+//! (`after`) is the position in history up to which the receiver has all records. A *flush* writes
+//! the store's pending changes to disk.
 
 use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
 
 use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
-use crate::store::{ApplyStatus, ReceiveResult, Store, StoreError, TransferId};
+use crate::store::{
+    ApplyStatus, CHECK_SLICE, CheckTicket, ReceiveResult, SliceLimits, Store, StoreError,
+    TransferId,
+};
 
 /// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry.
 /// Returns `None` if only part of the entry was applied. Call again with the same entry once
@@ -46,24 +49,39 @@ pub fn conflicts_with_flush(job: &TransferJob) -> bool {
         | TransferJob::Begin { .. }
         | TransferJob::BeginFresh { .. }
         | TransferJob::Store { .. } => true,
-        TransferJob::Read { .. } | TransferJob::Close { .. } => false,
+        TransferJob::Check { .. }
+        | TransferJob::Read { .. }
+        | TransferJob::Close { .. }
+        | TransferJob::Verify { .. } => false,
     }
 }
 
 /// Runs one job of a transfer, with chunks of at most `chunk_bytes`. Returns `None` if there is
 /// nothing to report. If `conflicts_with_flush(&job)` is true, no flush may be in progress.
+///
+/// After `Corrupt`, call `Store::mark_damaged`, and report the result of `failure`.
 pub fn transfer(
     store: &mut Store,
     job: TransferJob,
     chunk_bytes: u64,
 ) -> Result<Option<TransferDone>, StoreError> {
+    // A slice of a check takes about as long as reading a chunk.
+    let limits = SliceLimits { bytes: chunk_bytes, ..CHECK_SLICE };
+
     let done = match job {
-        TransferJob::Open { peer, session } => {
+        TransferJob::Open { peer, session, was_checked_recently } => {
             // No compacted record may be removed until the receiver says what it has. `base` tells
             // the receiver how far removal has got, so that it can decide whether to keep its
             // records.
             let base = store.pin_transfer(TransferId(peer.0)).expect("no flush is under way");
-            TransferDone::Opened { peer, session, base }
+            if was_checked_recently && store.was_checked() {
+                TransferDone::Opened { peer, session, base }
+            } else {
+                check_sender(store, peer, session, store.join_check(), limits)?
+            }
+        }
+        TransferJob::Check { peer, session, ticket } => {
+            check_sender(store, peer, session, ticket, limits)?
         }
         TransferJob::Read { peer, session, after } => {
             let chunk = read_chunk(store, peer, after, chunk_bytes)?;
@@ -81,9 +99,48 @@ pub fn transfer(
             let after = store.receive_begin_fresh(base)?;
             TransferDone::Begun { session, after, committed: known_committed(store) }
         }
-        TransferJob::Store { session, piece: chunk } => store_chunk(store, session, &chunk)?,
+        TransferJob::Store { session, piece: chunk } => {
+            store_chunk(store, session, &chunk, limits)?
+        }
+        TransferJob::Verify { session } => {
+            if store.receive_check(limits)? {
+                stored(store, session)
+            } else {
+                TransferDone::Verifying { session }
+            }
+        }
     };
     Ok(Some(done))
+}
+
+/// What to report for a job that has failed on a damaged store. A sender needs no result, because
+/// its transfers end with its leadership.
+pub fn failure(job: &TransferJob) -> Option<TransferDone> {
+    match *job {
+        TransferJob::Begin { session, .. }
+        | TransferJob::BeginFresh { session, .. }
+        | TransferJob::Store { session, .. }
+        | TransferJob::Verify { session } => Some(TransferDone::Failed { session }),
+        TransferJob::Open { .. }
+        | TransferJob::Check { .. }
+        | TransferJob::Read { .. }
+        | TransferJob::Close { .. } => None,
+    }
+}
+
+/// An offer can make the receiver discard its records, so it waits until the check has passed.
+fn check_sender(
+    store: &Store,
+    peer: NodeId,
+    session: TransferSession,
+    ticket: CheckTicket,
+    limits: SliceLimits,
+) -> Result<TransferDone, StoreError> {
+    Ok(if store.continue_check(ticket, limits)? {
+        TransferDone::Opened { peer, session, base: store.transfer_base() }
+    } else {
+        TransferDone::Checking { peer, session, ticket }
+    })
 }
 
 /// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last
@@ -107,23 +164,34 @@ fn read_chunk(
 }
 
 /// Stores a received chunk. A chunk with a tail completes the transfer, unless the tail is invalid,
-/// records are missing, or the sender is behind this store.
+/// records are missing, the sender is behind this store, or the check needs more slices.
 fn store_chunk(
     store: &mut Store,
     session: TransferSession,
     chunk: &TransferChunk,
+    limits: SliceLimits,
 ) -> Result<TransferDone, StoreError> {
-    let after = store.receive_slice(&chunk.slice)?;
+    store.receive_slice(&chunk.slice)?;
 
-    if let Some(tail) = &chunk.tail {
-        let result = store.receive_finish(tail)?;
-        if result == ReceiveResult::Done {
-            let membership = store.membership().clone();
-            return Ok(TransferDone::Finished { session, at: tail.at, membership });
-        }
+    let Some(tail) = &chunk.tail else { return Ok(stored(store, session)) };
+    if !store.receive_check(limits)? {
+        return Ok(TransferDone::Verifying { session });
     }
 
-    Ok(TransferDone::Stored { session, after, committed: known_committed(store) })
+    Ok(match store.receive_finish(tail)? {
+        ReceiveResult::Done => {
+            TransferDone::Finished { session, at: tail.at, membership: store.membership().clone() }
+        }
+        ReceiveResult::Gap => TransferDone::Rejected { session },
+        ReceiveResult::SenderBehind | ReceiveResult::SliceMissing | ReceiveResult::Invalid => {
+            stored(store, session)
+        }
+    })
+}
+
+fn stored(store: &Store, session: TransferSession) -> TransferDone {
+    let mark = store.receive_mark().expect("the transfer has not finished");
+    TransferDone::Stored { session, after: mark.cursor, committed: mark.committed }
 }
 
 /// The last entry that is known to be committed. An unfinished transfer records it in its receive

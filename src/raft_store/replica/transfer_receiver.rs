@@ -21,6 +21,10 @@ use super::{
 use crate::raft::Node;
 use crate::store::TransferBase;
 
+/// After a sender's whole store had a gap, this many of its offers are ignored, so that repeated
+/// copies do not wear out the SD card. A sender repeats its offer once per election timeout.
+const OFFERS_IGNORED_AFTER_GAP: u32 = 600;
+
 /// The side of the member that catches up.
 #[derive(Debug)]
 pub(super) struct TransferReceiver {
@@ -31,6 +35,10 @@ pub(super) struct TransferReceiver {
     committed: EntryId,
     /// The last successful transfer, kept to answer a sender that missed the `Done`.
     finished: Option<TransferSession>,
+    /// All records in the store come from the current session.
+    is_from_scratch: bool,
+    /// A sender whose store has a gap, and how many more of its offers to ignore.
+    ignored: Option<(NodeId, u32)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +46,11 @@ enum ReceiveState {
     Idle,
     /// The store is working for this session.
     Working {
+        session: TransferSession,
+        sender: NodeId,
+    },
+    /// The store is checking what it has received.
+    Verifying {
         session: TransferSession,
         sender: NodeId,
     },
@@ -51,7 +64,14 @@ enum ReceiveState {
 
 impl TransferReceiver {
     pub(super) fn new(id: NodeId, committed: EntryId) -> TransferReceiver {
-        TransferReceiver { id, stage: ReceiveState::Idle, committed, finished: None }
+        TransferReceiver {
+            id,
+            stage: ReceiveState::Idle,
+            committed,
+            finished: None,
+            is_from_scratch: false,
+            ignored: None,
+        }
     }
 
     pub(super) fn on_message(
@@ -67,6 +87,7 @@ impl TransferReceiver {
             TransferMessage::Slice(chunk) => self.on_chunk(from, session, chunk, node, effects),
             // These are for `TransferSender`.
             TransferMessage::Want { .. }
+            | TransferMessage::Verifying
             | TransferMessage::Done
             | TransferMessage::Decline { .. } => {}
         }
@@ -90,7 +111,7 @@ impl TransferReceiver {
 
         match self.stage {
             // The store does one job at a time; the sender will repeat its offer.
-            ReceiveState::Working { .. } => return,
+            ReceiveState::Working { .. } | ReceiveState::Verifying { .. } => return,
             ReceiveState::Waiting { session: current, after, .. } if current == session => {
                 effects.push(self.request_next(from, session, after));
                 return;
@@ -101,6 +122,13 @@ impl TransferReceiver {
         // Only the current leader may start a catch-up, because a deposed leader does not know this
         // member's progress.
         if node.leader() != Some(from) {
+            return;
+        }
+
+        if let Some((sender, offers @ 1..)) = &mut self.ignored
+            && *sender == from
+        {
+            *offers -= 1;
             return;
         }
 
@@ -138,6 +166,8 @@ impl TransferReceiver {
         if is_requested && is_ahead {
             self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
+        } else if self.stage == (ReceiveState::Verifying { session, sender: from }) {
+            effects.push(self.send_effect(from, session, TransferMessage::Verifying));
         } else if self.finished == Some(session) {
             effects.push(self.send_effect(from, session, TransferMessage::Done));
         } else if self.stage == ReceiveState::Idle && node.leader() == Some(from) {
@@ -154,7 +184,14 @@ impl TransferReceiver {
         node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
-        let ReceiveState::Working { session: current, sender } = self.stage else { return };
+        let (ReceiveState::Working { session: current, sender }
+        | ReceiveState::Verifying { session: current, sender }) = self.stage
+        else {
+            return;
+        };
+        if let TransferDone::Begun { after, .. } = done {
+            self.is_from_scratch = after == KeyRev::default();
+        }
 
         match done {
             TransferDone::Begun { session, after, committed }
@@ -170,6 +207,18 @@ impl TransferReceiver {
                 node.suspend_catch_up();
                 effects.push(self.decline(sender, session, node));
             }
+            TransferDone::Verifying { session } => {
+                self.stage = ReceiveState::Verifying { session, sender };
+                effects.push(Effect::Transfer(TransferJob::Verify { session }));
+            }
+            TransferDone::Rejected { session } | TransferDone::Failed { session } => {
+                if self.is_from_scratch && matches!(done, TransferDone::Rejected { .. }) {
+                    self.ignored = Some((sender, OFFERS_IGNORED_AFTER_GAP));
+                }
+                // Declining leads to a new offer.
+                self.stage = ReceiveState::Idle;
+                effects.push(self.decline(sender, session, node));
+            }
             TransferDone::Finished { session, at, membership } => {
                 assert_eq!(session, current, "one job at a time");
                 self.stage = ReceiveState::Idle;
@@ -178,7 +227,9 @@ impl TransferReceiver {
                 effects.push(self.send_effect(sender, session, TransferMessage::Done));
             }
             // These are for `TransferSender`.
-            TransferDone::Opened { .. } | TransferDone::Read { .. } => {}
+            TransferDone::Checking { .. }
+            | TransferDone::Opened { .. }
+            | TransferDone::Read { .. } => {}
         }
     }
 

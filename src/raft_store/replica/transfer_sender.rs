@@ -22,6 +22,10 @@ use super::{
 use crate::raft::Node;
 use crate::store::TransferBase;
 
+/// A check of the store also serves later transfers, for this many times as long as it took. A
+/// leader with many learners to catch up then spends about a tenth of its time on checks.
+const CHECK_REUSE_FACTOR: u64 = 10;
+
 /// The leader's side: the members that it brings up to date.
 #[derive(Debug)]
 pub(super) struct TransferSender {
@@ -32,6 +36,8 @@ pub(super) struct TransferSender {
     transfers_max: usize,
     resend_ticks: u64,
     give_up_ticks: u64,
+    /// For how long new transfers can rely on the last check.
+    check_valid_ticks: u64,
     rng: fastrand::Rng,
 }
 
@@ -39,7 +45,7 @@ pub(super) struct TransferSender {
 struct OutgoingTransfer {
     session: TransferSession,
     stage: SendState,
-    /// Ticks since the receiver's cursor moved.
+    /// Ticks since the receiver's cursor moved, or a check made progress.
     stuck_ticks: u64,
     /// Ticks since anything was sent, or requested from the store.
     silent_ticks: u64,
@@ -49,6 +55,8 @@ struct OutgoingTransfer {
 enum SendState {
     /// The store was asked for its state.
     Opening,
+    /// The store is being checked, which needs several slices.
+    Checking,
     /// The offer was sent.
     Offered { base: TransferBase },
     /// The store is reading what comes after the cursor.
@@ -66,6 +74,7 @@ impl TransferSender {
             transfers_max: options.transfers_max,
             resend_ticks: options.transfer_resend_ticks,
             give_up_ticks: options.transfer_give_up_ticks,
+            check_valid_ticks: 0,
             rng,
         }
     }
@@ -93,13 +102,15 @@ impl TransferSender {
             silent_ticks: 0,
         };
         self.transfers.insert(peer, transfer);
-        effects.push(Effect::Transfer(TransferJob::Open { peer, session }));
+        let was_checked_recently = self.check_valid_ticks > 0;
+        effects.push(Effect::Transfer(TransferJob::Open { peer, session, was_checked_recently }));
     }
 
     /// Cancels all transfers after a loss of leadership. The next leader resumes from each
     /// receiver's cursor.
     pub(super) fn stop(&mut self, effects: &mut Vec<Effect>) {
         self.queue.clear();
+        self.check_valid_ticks = 0;
         while let Some((peer, _)) = self.transfers.pop_first() {
             effects.push(Effect::Transfer(TransferJob::Close { peer }));
         }
@@ -107,6 +118,8 @@ impl TransferSender {
 
     /// Abandons the transfers that make no progress, and repeats messages that may have been lost.
     pub(super) fn tick(&mut self, node: &mut Node, effects: &mut Vec<Effect>) {
+        self.check_valid_ticks = self.check_valid_ticks.saturating_sub(1);
+
         let peers: Vec<NodeId> = self.transfers.keys().copied().collect();
         for peer in peers {
             let transfer = self.transfers.get_mut(&peer).expect("listed above");
@@ -128,7 +141,7 @@ impl TransferSender {
         let session = transfer.session;
 
         match transfer.stage {
-            SendState::Opening | SendState::Reading(_) => {}
+            SendState::Opening | SendState::Checking | SendState::Reading(_) => {}
             SendState::Offered { base } => {
                 transfer.silent_ticks = 0;
                 effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
@@ -163,6 +176,7 @@ impl TransferSender {
                 node.learn_committed(committed);
                 self.close(from, node, effects);
             }
+            TransferMessage::Verifying => transfer.stuck_ticks = 0,
             TransferMessage::Done => self.close(from, node, effects),
             // These are for `TransferReceiver`.
             TransferMessage::Offer { .. } | TransferMessage::Slice(_) => {}
@@ -177,11 +191,15 @@ impl TransferSender {
         effects: &mut Vec<Effect>,
     ) {
         match *done {
-            TransferDone::Opened { peer, session, base } => {
+            TransferDone::Checking { peer, session, ticket } => {
                 if let Some(transfer) = self.current(peer, session) {
-                    transfer.stage = SendState::Offered { base };
-                    effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
+                    transfer.stage = SendState::Checking;
+                    transfer.stuck_ticks = 0;
+                    effects.push(Effect::Transfer(TransferJob::Check { peer, session, ticket }));
                 }
+            }
+            TransferDone::Opened { peer, session, base } => {
+                self.offer(peer, session, base, effects)
             }
             TransferDone::Read { peer, session, ref piece } => {
                 self.on_chunk_read(peer, session, piece.as_deref(), node, effects);
@@ -190,8 +208,27 @@ impl TransferSender {
             TransferDone::Begun { .. }
             | TransferDone::Stored { .. }
             | TransferDone::Overflowed { .. }
+            | TransferDone::Verifying { .. }
+            | TransferDone::Rejected { .. }
+            | TransferDone::Failed { .. }
             | TransferDone::Finished { .. } => {}
         }
+    }
+
+    fn offer(
+        &mut self,
+        peer: NodeId,
+        session: TransferSession,
+        base: TransferBase,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(transfer) = self.current(peer, session) else { return };
+        let check_ticks =
+            if transfer.stage == SendState::Checking { transfer.silent_ticks } else { 0 };
+        transfer.stage = SendState::Offered { base };
+
+        self.check_valid_ticks = self.check_valid_ticks.max(CHECK_REUSE_FACTOR * check_ticks);
+        effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
     }
 
     /// Sends the chunk that the store has read. If it had none yet, `resend` asks it again later.
@@ -249,7 +286,7 @@ impl OutgoingTransfer {
     fn has_reached(&self, after: KeyRev) -> bool {
         match self.stage {
             SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
-            SendState::Opening | SendState::Offered { .. } => false,
+            SendState::Opening | SendState::Checking | SendState::Offered { .. } => false,
         }
     }
 

@@ -16,6 +16,7 @@ const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// Reads all keys with this prefix from a store whose server does not run.
 pub fn read_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord>, SnapshotError> {
+    store.check_once()?;
     Ok(range_prefix(store, prefix)?)
 }
 
@@ -37,6 +38,7 @@ pub(super) fn range_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord
 /// The number of keys that clients see in a data directory whose server does not run.
 pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
     let Some(store) = open_read_only(dir)? else { return Ok(0) };
+    store.check_once()?;
 
     let request =
         RangeRequest { range: KeyRange::all(), count_only: true, ..RangeRequest::default() };

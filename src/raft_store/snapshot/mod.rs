@@ -5,6 +5,7 @@
 //!   store --begin, next_chunk--> stream .. sha256 = file --verify--> summary
 //!                                                     \--restore--> data directory
 //!   data directory --save_offline--> file
+//!   damaged data directory --Salvage--> file
 //!
 //!   file     | "SolderSn" | version | blocks | zeros, up to a multiple of 512 | sha256 |
 //!            | 8          | 4       | ..     | 0 to 511                       | 32     |
@@ -32,6 +33,7 @@
 //!
 //! - A snapshot is exactly the state as of one applied entry, whatever is written and compacted
 //!   while it is read.
+//! - The stream only ends once the store has passed an integrity check.
 //! - The padding matches etcd's snapshots, because etcd's tools look for a sha256 only in a file of
 //!   such a length. Snapshots from version 0.1 have no padding.
 //! - The stream has everything except the sha256, which the sender appends, as in etcd. So the
@@ -56,6 +58,7 @@ mod offline;
 mod omitted_tokens;
 mod read;
 mod restore;
+mod salvage;
 mod source;
 mod staging;
 mod store_builder;
@@ -69,6 +72,7 @@ pub use offline::{open_read_only, replay, save_offline, stream_offline};
 pub use omitted_tokens::omitted_tokens;
 pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
 pub use restore::{RestoreOptions, RestoreReport, create_wal, restore};
+pub use salvage::Salvage;
 pub use source::BlockSource;
 pub use staging::clean_up_unfinished;
 pub use write::{SnapshotCursor, SnapshotScope, next_chunk};

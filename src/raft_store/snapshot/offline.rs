@@ -37,14 +37,21 @@ pub fn save_offline(
     out: &Path,
     scope: SnapshotScope,
 ) -> Result<SnapshotSummary, SnapshotError> {
-    let store = open(dir)?;
-    let cursor = SnapshotCursor::begin(&store, scope)?;
+    save_store(&open(dir)?, out, scope)
+}
+
+pub(super) fn save_store(
+    store: &Store,
+    out: &Path,
+    scope: SnapshotScope,
+) -> Result<SnapshotSummary, SnapshotError> {
+    let cursor = SnapshotCursor::begin(store, scope)?;
     if out.exists() {
         return Err(SnapshotError::Exists { path: out.to_path_buf() });
     }
 
     let partial = with_suffix(out, ".partial");
-    let result = write_and_rename(&store, cursor, &partial, out);
+    let result = write_and_rename(store, cursor, &partial, out);
     if result.is_err() {
         // A partial snapshot is useless. If removing it fails, too, its name shows that it is
         // incomplete.
@@ -141,7 +148,7 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
     if !data_path(dir).exists() {
         return Ok(None);
     }
-    let Some(lmdb) = Lmdb::open_read_only(&dir.join("db"))? else { return Ok(None) };
+    let lmdb = Lmdb::open_read_only(&dir.join("db"))?;
 
     let options = Options { pending_bytes_max: PENDING_BYTES_MAX, ..Options::default() };
     let store = Store::open(Arc::new(lmdb), options)?;
@@ -149,11 +156,13 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
 }
 
 /// Applies the entries that only the WAL has, as far as they are known to be committed. Returns
-/// false if some were left out.
+/// false if some were left out. Fails if the store is damaged.
 ///
 /// An entry is known to be committed if the WAL has recorded a commit index at or after it, or if
 /// this member is the only voter. `dir` is the WAL's directory.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
+    store.check_once()?;
+
     let mut disk = WalDirectory::open_read_only(dir)
         .map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
     let applied = store.applied();

@@ -192,7 +192,7 @@ impl StoreBuilder {
         self.flush()?;
 
         let tail = self.tail(head, options, revision);
-        let result = self.store.receive_finish(&tail)?;
+        let result = self.store.finish_with_any_history(&tail)?;
         if result != ReceiveResult::Done {
             return Err(BuildError::Invalid);
         }

@@ -97,8 +97,8 @@ fn without_private_leases(
 }
 
 /// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are
-/// compacted. Returns `None` when the stream is complete. To make a file, the caller must append
-/// the sha256.
+/// compacted, or while the store is checked. Returns `None` when the stream is complete. To make a
+/// file, the caller must append the sha256.
 ///
 /// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error
 /// the cursor cannot be used any more.

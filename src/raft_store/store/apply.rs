@@ -19,10 +19,12 @@
 //! This file has the dispatch, compaction, lease grants and checkpoints, and alarms. `put`, `txn`,
 //! `delete` and `members` have the other commands.
 
+use std::collections::BTreeMap;
+
 use crc32fast::Hasher;
 use solder_base::types::{
-    AlarmAction, AlarmKind, AlarmRequest, Command, EntryId, Error, KeyRev, LeaseId, LeaseRemaining,
-    NodeId, Outcome, Revision, Term, limits,
+    AlarmAction, AlarmKind, AlarmRequest, Bytes, Command, EntryId, Error, KeyRev, LeaseId,
+    LeaseRemaining, NodeId, Outcome, Revision, Term, limits,
 };
 
 use super::caches::Caches;
@@ -39,6 +41,7 @@ pub(super) struct Applier<'a> {
     pub(super) base: &'a dyn Snapshot,
     pub(super) pending: &'a mut PendingLayers,
     pub(super) state: &'a mut StoreState,
+    pub(super) member_rows: &'a mut BTreeMap<NodeId, Bytes>,
     pub(super) caches: &'a mut Caches,
     pub(super) hot_keys: &'a HotKeys,
     /// The command's progress, including the changes that it made before a pause.

@@ -32,9 +32,10 @@ impl Store {
 
     /// Applies the next entry in memory, or a part of it if it changes very many keys.
     ///
-    /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the
-    /// entry. The store must not be used afterwards.
+    /// Errors: the database is unreadable, or this version of Solder cannot decode the
+    /// entry. The store must not be used afterwards, except through `mark_damaged`.
     pub fn apply(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
+        self.database()?;
         self.assert_is_next(entry);
 
         // The flag stays set if an error returns early, because the layer may then hold part of the
@@ -98,6 +99,7 @@ impl Store {
             hot_keys: &self.hot_keys,
             hasher: Hasher::new_with_initial(execution.hash()),
             state,
+            member_rows: &mut self.member_rows,
             execution,
             limits,
             changes: 0,
@@ -144,7 +146,7 @@ fn execute(applier: &mut Applier<'_>, entry: &Entry) -> Result<Executed, StoreEr
             applier.command(&command, auth_revision, entry.term())
         }
         Payload::Membership { change, info, .. } => {
-            applier.membership(*change, info)?;
+            applier.membership(*change, info);
             Ok(Executed::Done(Outcome::None))
         }
     }

@@ -6,10 +6,11 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::ControlFlow;
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::StoreError;
+use super::{CheckSource, StoreError};
 
 /// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the
 /// rows.
@@ -27,11 +28,21 @@ pub enum Table {
     Members,
     /// The state of the store as a whole.
     Meta,
+    /// The digests of the other tables. LMDB also keeps its own list of the tables here.
+    Root,
 }
 
 impl Table {
+    /// The tables with the store's data, which are all except `Root`.
     pub const ALL: [Table; 6] =
         [Table::Keys, Table::Revs, Table::Leases, Table::LeaseKeys, Table::Members, Table::Meta];
+
+    /// The number of tables, including `Root`.
+    pub(super) const COUNT: usize = Table::ALL.len() + 1;
+
+    pub(super) fn from_name(name: &[u8]) -> Option<Table> {
+        Table::ALL.into_iter().find(|table| table.name().as_bytes() == name)
+    }
 
     pub fn name(self) -> &'static str {
         match self {
@@ -41,6 +52,7 @@ impl Table {
             Table::LeaseKeys => "lease_keys",
             Table::Members => "members",
             Table::Meta => "meta",
+            Table::Root => "root",
         }
     }
 }
@@ -78,6 +90,9 @@ pub trait Snapshot {
 
 /// A write transaction. Only one is open at a time, and it sees its own writes.
 pub trait Transaction: Snapshot {
+    /// The page size of the database.
+    fn page_bytes(&self) -> Result<u32, StoreError>;
+
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
 
     /// Deletes a row. It is not an error if the row does not exist.
@@ -91,15 +106,56 @@ pub trait Transaction: Snapshot {
 /// it must not carry state over from an earlier run.
 pub type TxnBody<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError> + 'a;
 
+/// Gets the key and the value of each row, and by default decides whether to continue.
+pub type RowVisitor<'a, T = ControlFlow<()>> =
+    dyn FnMut(&[u8], &[u8]) -> Result<T, StoreError> + 'a;
+
+/// A snapshot for integrity checks. It is slower than `Snapshot`, but validates the structures
+/// that lead to each row, and no damage can crash it.
+pub trait Inspection {
+    /// Validates the parts of the database that belong to no table.
+    fn check_file(&self) -> Result<(), StoreError>;
+
+    /// Visits the rows at or after `from`, in order.
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<(), StoreError>;
+
+    /// Like `visit`, up to the end of the table.
+    fn for_each(
+        &self,
+        table: Table,
+        from: &[u8],
+        visitor: &mut RowVisitor<'_, ()>,
+    ) -> Result<(), StoreError> {
+        self.visit(table, from, &mut |key, value| visitor(key, value).map(ControlFlow::Continue))
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut found = None;
+        self.visit(table, key, &mut |first, value| {
+            found = (first == key).then(|| value.to_vec());
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(found)
+    }
+}
+
 /// Validates a defragmented copy before it replaces the database. An error describes what is wrong
 /// with the copy.
-pub type CopyCheck<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
+pub type CopyCheck<'a> = dyn FnMut(&dyn Inspection) -> Result<(), StoreError> + 'a;
 
 /// A database, shared by the thread that owns the store and the thread that flushes it.
 pub trait Backend: Send + Sync {
     /// Opens a snapshot of the committed data. A thread must not hold two snapshots at the same
     /// time.
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError>;
+
+    /// Like `read`, for an integrity check.
+    fn inspect(&self, source: CheckSource) -> Result<Box<dyn Inspection + '_>, StoreError>;
 
     /// Returns whether the database is read-only, in which case `write` always fails.
     fn is_read_only(&self) -> bool {
@@ -119,12 +175,6 @@ pub trait Backend: Send + Sync {
         Ok(false)
     }
 
-    /// Lets the file exceed its maximum size by enough to clear its tables, until the next
-    /// `adopt_copy`.
-    fn extend_for_clearing(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
     /// Creates an empty file on the database's disk, which is deleted when it is closed.
     fn temporary_file(&self) -> io::Result<File> {
         Err(io::ErrorKind::Unsupported.into())
@@ -133,14 +183,31 @@ pub trait Backend: Send + Sync {
     /// The size of the database. Costs about as much as one read.
     fn usage(&self) -> Result<Usage, StoreError>;
 
+    /// Returns whether the file system copies the file's blocks on each write. It would not do so
+    /// for a defragmented copy.
+    fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     /// Writes a synced copy without unused pages next to the database. The caller must not write to
     /// the database until the copy is adopted. Returns `Full`, and changes nothing, if there is no
-    /// space for the copy.
-    fn make_copy(&self) -> Result<(), StoreError>;
+    /// space for the copy. A copy that fails `check` is deleted.
+    fn make_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError>;
 
     /// Waits until no snapshot is open, then replaces the database with the copy if the copy passes
     /// `check`. Errors are fatal. The next start finds either the old database or the copy.
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError>;
+
+    /// Atomically replaces the database with a new database that has the rows which `fill` writes.
+    /// The old database is set aside without being read, unless another is set aside already.
+    fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError>;
+
+    fn has_set_aside(&self) -> bool;
+
+    fn discard_set_aside(&self) -> Result<(), StoreError>;
+
+    /// Frees the database's disk space. Opening it fails with `Corrupt` until it is replaced.
+    fn erase(&self) -> Result<(), StoreError>;
 }
 
 /// The size of a database.

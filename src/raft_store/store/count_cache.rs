@@ -128,7 +128,7 @@ impl CountCache {
             return;
         }
 
-        if let Some((_, count)) = self.segment_at(at) {
+        if let Some(count) = self.segment_at(at) {
             *count = None;
         }
         self.segments.insert(at.into(), None);
@@ -137,7 +137,7 @@ impl CountCache {
     /// Adds a new key to the count of its segment.
     pub(super) fn created(&mut self, prefix: &[u8]) {
         let count_max = self.stride.saturating_mul(STRIDES_PER_SEGMENT_MAX);
-        if let Some((_, segment)) = self.segment_at(prefix)
+        if let Some(segment) = self.segment_at(prefix)
             && let Some(count) = *segment
         {
             *segment = if count < count_max { Some(count + 1) } else { None };
@@ -146,17 +146,17 @@ impl CountCache {
 
     /// Subtracts a deleted key from the count of its segment.
     pub(super) fn deleted(&mut self, prefix: &[u8]) {
-        if let Some((start, Some(count))) = self.segment_at(prefix) {
-            assert!(*count > 0, "no key is in the segment from {start:x?}");
-            *count -= 1;
+        if let Some(count) = self.segment_at(prefix) {
+            // The count can only be 0 if a damaged page has hidden the key.
+            *count = count.and_then(|count| count.checked_sub(1));
         }
     }
 
-    /// The start and the count of the segment that contains a key.
-    fn segment_at(&mut self, prefix: &[u8]) -> Option<(&[u8], &mut Option<u32>)> {
+    /// The count of the segment that contains a key.
+    fn segment_at(&mut self, prefix: &[u8]) -> Option<&mut Option<u32>> {
         let bounds = (Bound::Unbounded, Bound::Included(prefix));
-        let (start, count) = self.segments.range_mut::<[u8], _>(bounds).next_back()?;
-        Some((start, count))
+        let (_, count) = self.segments.range_mut::<[u8], _>(bounds).next_back()?;
+        Some(count)
     }
 }
 

@@ -7,15 +7,21 @@
 //! - No flush runs during the job. Applied changes stay pending, and `pending_full` eventually
 //!   blocks further entries.
 //! - Reads continue, except while `finish_defragment` swaps the files.
+//! - The job checks the database before it copies it, and then checks the copy.
 //! - After a crash at any point, the database is either the old file or the new file. Both have the
 //!   same contents.
 
+use std::io;
+use std::sync::Arc;
+
 use solder_base::types::EntryId;
 
-use super::{Backend, Job, Snapshot, Store, StoreError, Usage, state};
+use super::integrity::Ledger;
+use super::{Backend, Inspection, Job, Store, StoreError, Usage, state};
 
 /// A defragmentation job, which can be sent to the flush thread.
 pub struct DefragmentJob {
+    ledger: Arc<Ledger>,
     /// The last entry in the database.
     flushed: EntryId,
 }
@@ -38,9 +44,9 @@ impl DefragmentJob {
     /// Writes the copy. An error leaves the database unchanged.
     ///
     /// `Full` means that the pages in use do not fit into the free disk space. Its message says how
-    /// much space is needed, and the job may be retried. Any other error is fatal.
+    /// much space is needed, and the job may be retried.
     pub fn run(&self, backend: &dyn Backend) -> Result<DefragmentReport, StoreError> {
-        backend.make_copy()?;
+        make_checked_copy(backend, &self.ledger)?;
         Ok(DefragmentReport { flushed: self.flushed })
     }
 }
@@ -54,11 +60,11 @@ impl Store {
         }
 
         self.job = Some(Job::Defragment);
-        Some(DefragmentJob { flushed: self.flushed() })
+        Some(DefragmentJob { ledger: self.ledger.clone(), flushed: self.flushed() })
     }
 
     /// Replaces the database with the copy, which blocks reads for a few milliseconds. If the job
-    /// failed, returns its error. After `Full` nothing has changed. Any other error is fatal.
+    /// failed, returns its error. After `Full` nothing has changed.
     pub fn finish_defragment(
         &mut self,
         result: Result<DefragmentReport, StoreError>,
@@ -68,7 +74,7 @@ impl Store {
         let DefragmentReport { flushed } = result?;
 
         let before = self.usage;
-        self.backend.adopt_copy(&mut |copy| check_copy(copy, flushed))?;
+        self.database()?.adopt_copy(&mut |copy| check_copy(copy, flushed))?;
         self.usage = self.backend.usage()?;
 
         match self.backend.reserve_space() {
@@ -77,10 +83,43 @@ impl Store {
             Err(error) => Err(error),
         }
     }
+
+    /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space
+    /// for both files, the next start tries again.
+    pub(super) fn rewrite_if_copy_on_write(&mut self) -> Result<(), StoreError> {
+        if self.backend.is_read_only() || !self.backend.is_copy_on_write() {
+            return Ok(());
+        }
+
+        match make_checked_copy(&*self.backend, &self.ledger) {
+            Ok(()) => self.backend.adopt_copy(&mut |_| Ok(()))?,
+            Err(StoreError::Full { what }) => log::warn!(
+                "{what}. Until then, deletes fail on a full disk, because btrfs copies the \
+                 database on each write"
+            ),
+            Err(error) => return Err(error),
+        }
+        self.usage = self.backend.usage()?;
+        Ok(())
+    }
+}
+
+fn make_checked_copy(backend: &dyn Backend, ledger: &Ledger) -> Result<(), StoreError> {
+    ledger.check_now(backend)?;
+
+    match backend.make_copy(&mut |copy| ledger.verify_copy(copy)) {
+        Err(StoreError::Corrupt { what }) => {
+            // If only the copy was damaged, the database must not be given up.
+            ledger.check_now(backend)?;
+            let error = io::Error::other(what);
+            Err(StoreError::Io { what: "the disk has damaged the defragmented copy".into(), error })
+        }
+        result => result,
+    }
 }
 
 /// Checks that the copy ends at the same entry as the database.
-fn check_copy(copy: &dyn Snapshot, flushed: EntryId) -> Result<(), StoreError> {
+fn check_copy(copy: &dyn Inspection, flushed: EntryId) -> Result<(), StoreError> {
     let applied = state::applied(copy)?;
     if applied == Some(flushed) {
         return Ok(());

@@ -125,7 +125,8 @@ impl Applier<'_> {
 
         self.delete_lease_keys(id)?;
         self.set(Table::Leases, format::lease_key(id).to_vec(), None);
-        self.state.leases -= 1;
+        let leases = self.state.leases.checked_sub(1);
+        self.state.leases = leases.ok_or_else(|| StoreError::corrupt("a revoked lease is back"))?;
         Ok(Outcome::LeaseRevoked { revision: self.revision() })
     }
 

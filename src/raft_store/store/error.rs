@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use solder_base::types::{DecodeError, Error};
 
-/// A storage failure. Every variant except `Full` is fatal. Messages say where it happened and what
-/// to do.
+/// A storage failure. `Full` may be retried, `Corrupt` calls for `Store::mark_damaged`, and the
+/// other variants are fatal. Messages say where it happened and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The disk or LMDB's memory map is full. Nothing was changed, and the call may be retried once
@@ -16,7 +16,8 @@ pub enum StoreError {
     /// The stored data is corrupt.
     #[error(
         "store: damaged: {what}. In a cluster, remove this member, clear its data directory and \
-         join again. On a single board, restore a snapshot"
+         join again. On a single board, restore a backup, or save the readable data with \
+         `solder snapshot salvage FILE --data-dir DIR`"
     )]
     Corrupt { what: String },
     /// The data was written by an incompatible build: another format, word size or page size.
@@ -30,6 +31,12 @@ pub enum StoreError {
     Command(DecodeError),
     #[error("store: {what}: {error}")]
     Io { what: String, error: io::Error },
+}
+
+impl StoreError {
+    pub(super) fn corrupt(what: impl Into<String>) -> StoreError {
+        StoreError::Corrupt { what: what.into() }
+    }
 }
 
 /// Why a read failed: the request was rejected, or this board's storage failed.

@@ -14,6 +14,7 @@
 
 use solder_base::types::{KeyRev, Revision};
 
+use super::checked_read::CheckedRead;
 use super::hash::is_readable;
 use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format};
 
@@ -23,12 +24,13 @@ pub struct ExportCursor {
     revision: Revision,
     compacted: Revision,
     next: KeyRev,
+    check: CheckedRead,
 }
 
 /// A batch of exported records, in ascending order of revision.
 pub struct ExportSlice {
     pub records: Vec<RevRecord>,
-    /// There are no more records.
+    /// There are no more records, and the store has passed a check.
     pub done: bool,
 }
 
@@ -50,12 +52,13 @@ impl Store {
             revision: tail.revision,
             compacted: tail.compacted,
             next: KeyRev::default(),
+            check: CheckedRead::new(self),
         };
         Ok((tail, cursor))
     }
 
     /// Reads the next slice. It may have few or no records if most of the scanned ones are
-    /// compacted.
+    /// compacted. The last slices only check the store.
     ///
     /// Errors: `Compacted` if the revision was not pinned and records still to be exported were
     /// removed; `NotReady` while this store is receiving a copy of the leader's store.
@@ -66,6 +69,16 @@ impl Store {
     ) -> Result<ExportSlice, ReadError> {
         self.check_removed(cursor.compacted)?;
 
+        let mut slice = self.read_export_slice(cursor, limits)?;
+        slice.done = cursor.check.after_slice(self, cursor.next, slice.done)?;
+        Ok(slice)
+    }
+
+    fn read_export_slice(
+        &self,
+        cursor: &mut ExportCursor,
+        limits: SliceLimits,
+    ) -> Result<ExportSlice, ReadError> {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;

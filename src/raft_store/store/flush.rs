@@ -29,6 +29,7 @@ use std::sync::Arc;
 use solder_base::types::{Bug, Index, Revision};
 
 use super::gc::{GcPlan, GcProgress};
+use super::integrity::Ledger;
 use super::layer::{Layer, LayerRow};
 use super::orphans::OrphanRows;
 use super::state::{self, AppliedState};
@@ -41,7 +42,8 @@ const GC_SHARE: u32 = 8;
 
 /// One flush. It can be sent to the flush thread.
 pub struct FlushJob {
-    /// Rows left by a flush that was interrupted before the last restart. They are deleted first.
+    ledger: Arc<Ledger>,
+    /// Rows left by an interrupted flush that this job does not repeat. They are deleted first.
     orphans: Option<OrphanRows>,
     layer: Option<Arc<Layer>>,
     /// The state of the database after this flush.
@@ -79,16 +81,16 @@ impl FlushJob {
         between: &mut dyn FnMut(),
     ) -> Result<FlushReport, StoreError> {
         if let Some(orphans) = self.orphans {
-            orphans.remove(backend, between)?;
+            orphans.remove(backend, &self.ledger, between)?;
         }
 
         if let Some(layer) = &self.layer {
             return self.write_layer(layer, backend, between);
         }
 
-        // There is no layer to write, so this job only collects garbage.
+        // There is no layer to write, so this job only collects garbage and stores the digests.
         let mut progress = None;
-        backend.write(&mut |txn| {
+        self.ledger.write(backend, &mut |txn| {
             progress = self.run_gc(txn)?;
             Ok(())
         })?;
@@ -108,7 +110,7 @@ impl FlushJob {
             // starts from a clone of the iterator.
             let mut rest = rows.clone();
             let mut progress = None;
-            backend.write(&mut |txn| {
+            self.ledger.write(backend, &mut |txn| {
                 rest = rows.clone();
                 // The rows may use an encoding that is newer than the format recorded in the file.
                 state::raise_format(txn)?;
@@ -224,16 +226,18 @@ fn write_row(
 
 impl Store {
     /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or
-    /// there are records to remove. The other half of the limit is for changes that arrive during
-    /// the flush.
+    /// there are records to remove or first digests to store. The other half of the limit is for
+    /// changes that arrive during the flush.
     pub fn flush_due(&self) -> bool {
-        // `receive_mark` is set while a copy of another board's store is being received.
-        if self.job.is_some() || self.receive_mark.is_some() {
+        if !self.may_start_job() {
             return false;
         }
 
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
-        !self.pending.sealed.is_empty() || is_half_full || self.has_gc_work()
+        !self.pending.sealed.is_empty()
+            || is_half_full
+            || self.has_gc_work()
+            || self.ledger.has_unsealed_digests()
     }
 
     /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns
@@ -252,7 +256,7 @@ impl Store {
         let pages_max = self.options.flush_pages_max;
         let gc_pages_max = if layer.is_some() { pages_max / GC_SHARE } else { pages_max };
         let gc = self.plan_gc(gc_pages_max);
-        if layer.is_none() && gc.is_none() {
+        if layer.is_none() && gc.is_none() && !self.ledger.has_unsealed_digests() {
             return None;
         }
 
@@ -263,7 +267,8 @@ impl Store {
         self.job = Some(Job::Flush { removes: gc.is_some() });
 
         let as_of = Box::new(self.state_after_flush(layer.as_deref()));
-        Some(FlushJob { orphans: self.orphans, layer, as_of, gc, pages_max })
+        let orphans = if layer.is_some() { self.orphans } else { self.orphan_rows() };
+        Some(FlushJob { ledger: self.ledger.clone(), orphans, layer, as_of, gc, pages_max })
     }
 
     /// The state that the database will have after a flush of `layer`.
@@ -281,13 +286,16 @@ impl Store {
     }
 
     /// Records the job's result, and returns its error if it failed. After `Full` the next job
-    /// repeats the work. Any other error is fatal.
+    /// repeats the work. A damaged store ignores the result, so the WAL keeps its entries.
     pub fn finish_flush(
         &mut self,
         result: Result<FlushReport, StoreError>,
     ) -> Result<(), StoreError> {
         let job = self.job.take();
         assert!(matches!(job, Some(Job::Flush { .. })), "a flush ended during {job:?}: {result:?}");
+        if self.is_damaged {
+            return Ok(());
+        }
 
         let FlushReport { layer_written, progress, usage } = result?;
         self.usage = usage;
@@ -305,9 +313,10 @@ impl Store {
 
     /// Returns whether a flush or defragmentation job may start: no job is running, no entry has
     /// failed to apply, no copy of another board's store is being received, and the store is
-    /// initialised.
+    /// initialised and not damaged.
     pub(super) fn may_start_job(&self) -> bool {
-        self.job.is_none() && !self.poisoned && self.receive_mark.is_none() && self.state.is_some()
+        let is_usable = self.state.is_some() && !self.poisoned && !self.is_damaged;
+        is_usable && self.job.is_none() && self.receive_mark.is_none()
     }
 
     /// Returns whether everything that a compaction at `revision` made unreachable has been deleted
@@ -321,7 +330,7 @@ impl Store {
     pub fn is_gc_pending(&self) -> bool {
         let Some(flushed) = &self.flushed else { return false };
         let has_unflushed_compaction = flushed.state.compacted < self.compacted();
-        has_unflushed_compaction || self.has_gc_work()
+        !self.is_damaged && (has_unflushed_compaction || self.has_gc_work())
     }
 
     fn has_gc_work(&self) -> bool {

@@ -7,7 +7,7 @@ use super::{Store, StoreError, Table, format, state};
 
 impl Store {
     /// Makes this the store of `cluster`, with `member` as its only member and no alarms. All other
-    /// members are marked as removed. Nothing may be pending. Uses one synced transaction.
+    /// members are marked as removed. Nothing may be pending. Fails if the store is damaged.
     ///
     /// A positive `bump` is added to the revision, and all older revisions are compacted.
     pub fn force_new_cluster(
@@ -22,6 +22,9 @@ impl Store {
             self.flushed()
         );
 
+        self.check_now()?;
+        self.remove_orphans()?;
+
         let mut as_of = self.flushed_as_of().clone();
         let Membership { voters, learners, mut removed } = as_of.state.membership;
         let others: Vec<_> = voters.union(&learners).copied().filter(|id| *id != member).collect();
@@ -35,7 +38,7 @@ impl Store {
             as_of.state.compacted = as_of.state.revision;
         }
 
-        self.backend.write(&mut |txn| {
+        self.write(&mut |txn| {
             for id in &others {
                 txn.delete(Table::Members, &format::member_key(*id))?;
             }

@@ -11,7 +11,8 @@
 //!             | 8  | 1 ..     |
 //! members     | id |  ->  MemberRow; id 0: ClusterRow
 //!             | 8  |
-//! meta        name  ->  | crc32 | postcard |
+//! meta        name  ->  | crc32 | postcard | stamp (see `state`) |
+//! root        see `integrity::seal`
 //! ```
 //!
 //! `revs` has one record per change, with its value. `keys` indexes those changes by key: each row
@@ -114,10 +115,6 @@ impl Serialize for RawBytes<'_> {
     }
 }
 
-fn corrupt(what: impl Into<String>) -> StoreError {
-    StoreError::Corrupt { what: what.into() }
-}
-
 pub(super) fn rev_key(rev: KeyRev) -> [u8; REV_BYTES] {
     let mut bytes = [0; REV_BYTES];
     bytes[..8].copy_from_slice(&rev.main.0.to_be_bytes());
@@ -126,7 +123,7 @@ pub(super) fn rev_key(rev: KeyRev) -> [u8; REV_BYTES] {
 }
 
 pub(super) fn decode_rev(bytes: &[u8]) -> Result<KeyRev, StoreError> {
-    let invalid = || corrupt(format!("a revision of {} bytes", bytes.len()));
+    let invalid = || StoreError::corrupt(format!("a revision of {} bytes", bytes.len()));
     let (main, sub) = bytes.split_first_chunk::<8>().ok_or_else(invalid)?;
     let sub: [u8; 4] = sub.try_into().map_err(|_| invalid())?;
     Ok(KeyRev { main: Revision(i64::from_be_bytes(*main)), sub: u32::from_be_bytes(sub) })
@@ -148,6 +145,11 @@ pub(super) fn key_prefix(key: &[u8]) -> Vec<u8> {
             return bytes;
         }
     }
+}
+
+/// Returns whether `prefix` encodes `key`. It allocates only for a key with zeros.
+pub(super) fn is_prefix_of(prefix: &[u8], key: &[u8]) -> bool {
+    prefix.strip_suffix(&[0; RUN_BYTES]) == Some(key) || prefix == key_prefix(key)
 }
 
 /// Writes a run of zeros, and whether the key ends after it.
@@ -176,7 +178,7 @@ pub(super) fn decode_prefix(prefix: &[u8]) -> Result<Bytes, StoreError> {
             Some(&code) if code < 0xff => usize::from(0xff - code),
             _ => {
                 let prefix = prefix.escape_ascii();
-                return Err(corrupt(format!("the key \"{prefix}\" in table keys")));
+                return Err(StoreError::corrupt(format!("the key \"{prefix}\" in table keys")));
             }
         };
         key.resize(key.len() + zeros, 0);
@@ -263,7 +265,7 @@ pub(super) fn decode_version_rev(bytes: &[u8], prefix_len: usize) -> Result<KeyR
 }
 
 fn bad_version_key(bytes: &[u8]) -> StoreError {
-    corrupt(format!("the row \"{}\" in table keys", bytes.escape_ascii()))
+    StoreError::corrupt(format!("the row \"{}\" in table keys", bytes.escape_ascii()))
 }
 
 pub(super) fn encode_version(version: &Version) -> Vec<u8> {
@@ -272,7 +274,7 @@ pub(super) fn encode_version(version: &Version) -> Vec<u8> {
 
 pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
     postcard::from_bytes(bytes)
-        .map_err(|error| corrupt(format!("a version in table keys: {error}")))
+        .map_err(|error| StoreError::corrupt(format!("a version in table keys: {error}")))
 }
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
@@ -287,10 +289,11 @@ pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &
 /// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than
 /// `rev`.
 pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, StoreError> {
-    let body = verify_checksum(&rev_key(rev), bytes)
-        .ok_or_else(|| corrupt(format!("wrong checksum in the record of revision {rev}")))?;
+    let body = verify_checksum(&rev_key(rev), bytes).ok_or_else(|| {
+        StoreError::corrupt(format!("wrong checksum in the record of revision {rev}"))
+    })?;
     let RecordBody { version, key, value } = postcard::from_bytes(body)
-        .map_err(|error| corrupt(format!("the record of revision {rev}: {error}")))?;
+        .map_err(|error| StoreError::corrupt(format!("the record of revision {rev}: {error}")))?;
 
     let Version { tombstone, create, version, lease } = version;
     Ok(RecordRef { rev, key: key.0, value: value.0, create, version, lease, tombstone })
@@ -301,7 +304,7 @@ pub(super) fn lease_key(id: LeaseId) -> [u8; 8] {
 }
 
 pub(super) fn decode_lease_key(bytes: &[u8]) -> Result<LeaseId, StoreError> {
-    let bytes = bytes.try_into().map_err(|_| corrupt("a lease's id"))?;
+    let bytes = bytes.try_into().map_err(|_| StoreError::corrupt("a lease's id"))?;
     Ok(LeaseId((u64::from_be_bytes(bytes) ^ SIGN_BIT) as i64))
 }
 
@@ -314,7 +317,7 @@ pub(super) fn member_key(id: NodeId) -> [u8; 8] {
 }
 
 pub(super) fn decode_member_key(bytes: &[u8]) -> Result<NodeId, StoreError> {
-    let bytes = bytes.try_into().map_err(|_| corrupt("a member's id"))?;
+    let bytes = bytes.try_into().map_err(|_| StoreError::corrupt("a member's id"))?;
     Ok(NodeId(u64::from_be_bytes(bytes)))
 }
 
@@ -324,7 +327,7 @@ pub(super) fn encode_plain<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StoreError> {
-    postcard::from_bytes(bytes).map_err(|error| corrupt(format!("{what}: {error}")))
+    postcard::from_bytes(bytes).map_err(|error| StoreError::corrupt(format!("{what}: {error}")))
 }
 
 /// Encodes a row of `meta`, with a checksum.
@@ -332,10 +335,14 @@ pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
     encode_with_checksum(name.as_bytes(), value, 0)
 }
 
-pub(super) fn decode_meta<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T, StoreError> {
+/// Decodes a row of `meta`. Also returns the bytes after the value.
+pub(super) fn decode_meta<'a, T: DeserializeOwned>(
+    name: &str,
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), StoreError> {
     let body = verify_checksum(name.as_bytes(), bytes)
-        .ok_or_else(|| corrupt(format!("\"{name}\" in table meta has a wrong checksum")))?;
-    decode_plain(name, body)
+        .ok_or_else(|| StoreError::corrupt(format!("the row \"{name}\" has a wrong checksum")))?;
+    postcard::take_from_bytes(body).map_err(|error| StoreError::corrupt(format!("{name}: {error}")))
 }
 
 fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {

@@ -8,6 +8,7 @@
 use crc32fast::Hasher;
 use solder_base::types::{Error, KeyRev, Revision};
 
+use super::checked_read::CheckedRead;
 use super::view::View;
 use super::{ReadError, SliceLimits, Store, StoreError, Table, format};
 
@@ -17,6 +18,7 @@ pub struct HashCursor {
     compacted: Revision,
     next: KeyRev,
     hasher: Hasher,
+    check: CheckedRead,
 }
 
 /// The result of a hash computation.
@@ -50,10 +52,17 @@ impl Store {
 
         let revision = self.resolve_revision(revision)?;
         let compacted = self.compacted();
-        Ok(HashCursor { revision, compacted, next: KeyRev::default(), hasher: Hasher::new() })
+        Ok(HashCursor {
+            revision,
+            compacted,
+            next: KeyRev::default(),
+            hasher: Hasher::new(),
+            check: CheckedRead::new(self),
+        })
     }
 
-    /// Hashes the next slice of records. Returns `None` if more records remain.
+    /// Hashes the next slice of records. Returns `None` until all records are hashed and the store
+    /// has passed a check.
     ///
     /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were
     /// removed.
@@ -64,15 +73,22 @@ impl Store {
     ) -> Result<Option<RevisionHash>, ReadError> {
         self.check_removed(cursor.compacted)?;
 
+        let is_at_end = self.hash_slice(cursor, limits)?;
+        let is_done = cursor.check.after_slice(self, cursor.next, is_at_end)?;
+        Ok(is_done.then(|| cursor.finish()))
+    }
+
+    /// Returns whether all records are hashed.
+    fn hash_slice(&self, cursor: &mut HashCursor, limits: SliceLimits) -> Result<bool, StoreError> {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
 
         for _ in 0..limits.rows.max(1) {
-            let Some((row, bytes)) = rows.next()? else { return Ok(Some(cursor.finish())) };
+            let Some((row, bytes)) = rows.next()? else { return Ok(true) };
             let rev = format::decode_rev(row)?;
             if rev.main > cursor.revision {
-                return Ok(Some(cursor.finish()));
+                return Ok(true);
             }
 
             cursor.next = rev.next();
@@ -82,7 +98,7 @@ impl Store {
             }
         }
 
-        Ok(None)
+        Ok(false)
     }
 }
 

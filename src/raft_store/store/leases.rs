@@ -13,6 +13,7 @@ const BATCH_KEYS: usize = 256;
 impl Store {
     /// All leases, in the order of their ids. There are at most `limits::LEASES_MAX`.
     pub fn leases(&self) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
+        self.ledger.verify_table(self.database()?, Table::Leases)?;
         let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Leases, &[])?;
 

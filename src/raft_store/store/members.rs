@@ -1,6 +1,8 @@
 //! Reads and updates the `members` table. It has one row per member, and rows under reserved ids:
 //! row 0 holds the cluster's settings, and `USERS_ROW` (`u64::MAX`) holds the users and roles.
 
+use std::collections::BTreeMap;
+
 use solder_base::types::{
     AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error,
     MemberRow, MembershipChange, NodeId, Outcome, RoleChange, USERS_ROW, check_users_size,
@@ -15,11 +17,7 @@ const CLUSTER: NodeId = NodeId(0);
 impl Applier<'_> {
     /// Applies a membership change. For a new member, `info` is its encoded row. For a promotion or
     /// demotion, it may be an encoded `RoleChange`, which has the time of the change.
-    pub(super) fn membership(
-        &mut self,
-        change: MembershipChange,
-        info: &[u8],
-    ) -> Result<(), StoreError> {
+    pub(super) fn membership(&mut self, change: MembershipChange, info: &[u8]) {
         let Some(next) = self.state.membership.with_change(change) else {
             panic!("{change:?} does not fit {:?}", self.state.membership);
         };
@@ -29,11 +27,12 @@ impl Applier<'_> {
                 self.write_row(id, info)
             }
             MembershipChange::Remove(id) => {
+                self.member_rows.remove(&id);
                 self.set(Table::Members, format::member_key(id).to_vec(), None)
             }
             MembershipChange::Promote(id) | MembershipChange::Demote(id) => {
                 if let Some(RoleChange { since_s, .. }) = RoleChange::decode(info) {
-                    let current = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
+                    let current = self.read_row(id, MemberRow::decode).unwrap_or_default();
                     let changed = MemberRow { since_s, ..current };
                     self.write_row(id, &changed.encode());
                 }
@@ -42,7 +41,6 @@ impl Applier<'_> {
 
         self.hasher.update(&format::encode_plain(&change));
         self.state.membership = next;
-        Ok(())
     }
 
     /// Edits a member's row. Nothing is stored if the member is unknown or `change` fails.
@@ -55,7 +53,7 @@ impl Applier<'_> {
             return Err(Error::MemberNotFound.into());
         }
 
-        let mut row = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
+        let mut row = self.read_row(id, MemberRow::decode).unwrap_or_default();
         change(&mut row)?;
         self.write_row(id, &row.encode());
 
@@ -119,7 +117,7 @@ impl Applier<'_> {
         &mut self,
         change: impl FnOnce(&mut ClusterRow),
     ) -> Result<Outcome, ApplyError> {
-        let mut row = self.read_row(CLUSTER, ClusterRow::decode)?.unwrap_or_default();
+        let mut row = self.read_row(CLUSTER, ClusterRow::decode).unwrap_or_default();
         change(&mut row);
         self.write_row(CLUSTER, &row.encode());
 
@@ -141,7 +139,7 @@ impl Applier<'_> {
 
     /// Reads whether authentication is enabled, and the auth revision, without decoding the users.
     fn read_auth_header(&self) -> Result<(bool, u64), StoreError> {
-        match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
+        match self.member_rows.get(&USERS_ROW) {
             Some(row) => AuthState::decode_header(row).map_err(corrupt_users),
             None => Ok((false, AuthState::default().revision)),
         }
@@ -149,7 +147,7 @@ impl Applier<'_> {
 
     /// Changes users or roles, or enables or disables authentication.
     pub(super) fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, ApplyError> {
-        let mut state = match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
+        let mut state = match self.member_rows.get(&USERS_ROW) {
             Some(row) => AuthState::decode(row).map_err(corrupt_users)?,
             None => AuthState::default(),
         };
@@ -167,16 +165,12 @@ impl Applier<'_> {
 
     /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row
     /// counts as missing.
-    fn read_row<T, E>(
-        &self,
-        id: NodeId,
-        decode: fn(&[u8]) -> Result<T, E>,
-    ) -> Result<Option<T>, StoreError> {
-        let bytes = self.view().get(Table::Members, &format::member_key(id))?;
-        Ok(bytes.and_then(|bytes| decode(bytes).ok()))
+    fn read_row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Option<T> {
+        decode(self.member_rows.get(&id)?).ok()
     }
 
     fn write_row(&mut self, id: NodeId, row: &[u8]) {
+        self.member_rows.insert(id, row.into());
         self.set(Table::Members, format::member_key(id).to_vec(), Some(row.to_vec()));
     }
 }
@@ -200,12 +194,17 @@ fn corrupt_users(error: DecodeError) -> StoreError {
 impl Store {
     /// All rows in the order of their ids, including the reserved rows that are not members.
     pub fn members(&self) -> Result<Vec<(NodeId, Bytes)>, StoreError> {
-        let snapshot = self.db_snapshot()?;
-        let mut rows = self.view(&*snapshot).scan(Table::Members, &[])?;
+        Ok(self.member_rows.clone().into_iter().collect())
+    }
 
-        let mut members = Vec::new();
-        while let Some((id, info)) = rows.next()? {
-            members.push((format::decode_member_key(id)?, info.into()));
+    pub(super) fn read_member_rows(&self) -> Result<BTreeMap<NodeId, Bytes>, StoreError> {
+        // These rows have no checksums, and one bit in them turns authentication off.
+        self.ledger.verify_table(&*self.backend, Table::Members)?;
+
+        let mut members = BTreeMap::new();
+        for row in self.backend.read()?.scan(Table::Members, &[])? {
+            let (id, info) = row?;
+            members.insert(format::decode_member_key(id)?, info.into());
         }
         Ok(members)
     }

@@ -31,6 +31,9 @@
 //! A board that is too far behind to catch up from the Raft log copies the store from another
 //! board. `transfer` implements the sender and `receive` the receiver.
 //!
+//! `integrity` detects damage to the database. A `damaged` store is repaired by such a copy, and
+//! `salvage` reads what is left if no other board has the data.
+//!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 //!
 //! This file defines `Store`, opens and initialises it, and has its accessors and the checks that
@@ -40,7 +43,9 @@ mod apply;
 mod apply_entry;
 mod backend;
 mod caches;
+mod checked_read;
 mod count_cache;
+mod damaged;
 mod defragment;
 mod delete;
 mod error;
@@ -52,6 +57,7 @@ mod gc;
 mod hash;
 mod history;
 mod hot_keys;
+mod integrity;
 mod layer;
 mod leases;
 mod lmdb;
@@ -63,9 +69,11 @@ mod put;
 mod range;
 mod range_count;
 mod receive;
+mod receive_gaps;
 mod record;
 mod row_cache;
 mod row_changes;
+mod salvage;
 mod sim_backend;
 mod slice_reader;
 mod sorted;
@@ -79,10 +87,15 @@ mod view;
 mod walk;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use apply_entry::ApplyStatus;
-pub use backend::{Backend, CopyCheck, Row, Rows, Snapshot, Table, Transaction, TxnBody, Usage};
+pub use backend::{
+    Backend, CopyCheck, Inspection, Row, RowVisitor, Rows, Snapshot, Table, Transaction, TxnBody,
+    Usage,
+};
+pub use damaged::StoreOutline;
 pub use defragment::{DefragmentJob, DefragmentReport, Defragmented};
 pub use error::{ReadError, StoreError};
 pub use export::{ExportCursor, ExportSlice};
@@ -91,11 +104,14 @@ pub use gc::{PinId, TransferId};
 pub use hash::{HashCursor, RevisionHash};
 pub use history::{HistorySlice, KeySet};
 pub use hot_keys::HotKeys;
+pub use integrity::{CHECK_SLICE, CheckSource, CheckTicket};
 pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
 pub use receive::{ReceiveMark, ReceiveResult};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
+pub(crate) use salvage::Salvaged;
+pub use salvage::{Loss, Remains};
 pub use sim_backend::{Fault, SimBackend};
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, Membership, NodeId, Revision,
@@ -105,9 +121,11 @@ pub use validate::{check, check_compare, check_op, check_range, check_txn};
 
 use self::caches::Caches;
 use self::gc::{GcProgress, Pins};
+use self::integrity::Ledger;
 use self::layer::PendingLayers;
 use self::orphans::OrphanRows;
 use self::partial_apply::PartialApply;
+use self::receive::ReceiveCheck;
 use self::sorted::SortSpace;
 use self::state::{AppliedState, Meta, NEVER_COMPACTED, StoreState};
 use self::view::View;
@@ -146,11 +164,15 @@ enum Job {
 /// One board's copy of the replicated state: keys with their history, leases, members and alarms.
 pub struct Store {
     backend: Arc<dyn Backend>,
+    /// The digests of the database. All writes go through it.
+    ledger: Arc<Ledger>,
     options: Options,
     /// Layers of changes that are not in the database yet.
     pending: PendingLayers,
     /// The state after the last applied entry. `None`: never initialised.
     state: Option<StoreState>,
+    /// The `members` table as of `state`. A member needs it even if its database is damaged.
+    member_rows: BTreeMap<NodeId, Bytes>,
     /// The progress of the next entry, if it is partly applied on top of `state`.
     partial_apply: Option<PartialApply>,
     /// Caches of the current rows. They match `state` unless an entry is partly applied.
@@ -174,21 +196,39 @@ pub struct Store {
     usage: Usage,
     /// Set while the store is catching up, which means receiving a copy of another board's store.
     receive_mark: Option<ReceiveMark>,
+    receive_check: Option<ReceiveCheck>,
+    /// How often a transfer has discarded all records since the store was opened.
+    wipes: u64,
+    is_damaged: bool,
     /// Applying an entry failed, so the pending data may hold part of it.
     poisoned: bool,
 }
 
 impl Store {
     /// Opens the store. Fails on an I/O error, on corruption, or if the database has an
-    /// incompatible format, page size or word size.
+    /// incompatible format, page size or word size. Only a check finds damage to keys and leases.
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
-        let usage = backend.usage()?;
-        let mut store = Store {
+        let mut store = Store::unloaded(backend, options);
+        store.ledger.load(&*store.backend)?;
+        store.load()?;
+
+        // Initialising a database that has only lost its state would pass it off as a new store.
+        if !store.is_initialised() {
+            store.check_now()?;
+        }
+        store.rewrite_if_copy_on_write()?;
+        Ok(store)
+    }
+
+    fn unloaded(backend: Arc<dyn Backend>, options: Options) -> Store {
+        Store {
             sort_space: SortSpace::new(backend.clone()),
             backend,
+            ledger: Arc::default(),
             options,
             pending: PendingLayers::default(),
             state: None,
+            member_rows: BTreeMap::new(),
             partial_apply: None,
             caches: RefCell::default(),
             hot_keys: HotKeys::new(options.bugs),
@@ -198,18 +238,19 @@ impl Store {
             removed: NEVER_COMPACTED,
             pins: Pins::default(),
             job: None,
-            usage,
+            usage: Usage::default(),
             receive_mark: None,
+            receive_check: None,
+            wipes: 0,
+            is_damaged: false,
             poisoned: false,
-        };
-
-        store.load()?;
-        Ok(store)
+        }
     }
 
     /// Loads the database's state, and drops all pending changes.
     fn load(&mut self) -> Result<(), StoreError> {
-        let Meta { as_of, progress, mark } = Meta::load(&*self.backend)?;
+        let Meta { as_of, progress, mark, .. } = Meta::read(&*self.backend.read()?)?;
+        self.member_rows = self.read_member_rows()?;
         self.flushed.clone_from(&as_of);
         self.gc_progress = progress;
         self.receive_mark = mark;
@@ -254,9 +295,8 @@ impl Store {
 
         let state = StoreState::new(cluster, membership);
         let as_of = AppliedState { state, partial_apply: None };
-        let usage = self.backend.usage()?;
-        self.backend.write(&mut |txn| {
-            state::put_layout(txn, &usage)?;
+        self.write(&mut |txn| {
+            state::put_layout(txn)?;
             for (id, row) in members {
                 txn.put(Table::Members, &format::member_key(*id), row)?;
             }
@@ -264,6 +304,10 @@ impl Store {
         })?;
 
         self.load()
+    }
+
+    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        self.ledger.write(self.database()?, work)
     }
 
     fn state(&self) -> &StoreState {
@@ -323,7 +367,7 @@ impl Store {
 
     /// Returns whether any changes are not yet in the database.
     pub fn has_pending(&self) -> bool {
-        self.applied() != self.flushed() || self.pending.bytes() > 0
+        !self.is_damaged && (self.applied() != self.flushed() || self.pending.bytes() > 0)
     }
 
     /// Returns whether the pending limit is reached. If so, apply no more entries until a flush has
@@ -340,7 +384,7 @@ impl Store {
     /// has at least `bytes` of unused pages for a transaction. On `Full`, the caller must propose
     /// the `NoSpace` alarm before it acknowledges anything else.
     pub fn reserve_space_for(&self, bytes: u64) -> Result<(), StoreError> {
-        match self.backend.reserve_space() {
+        match self.reserve_space() {
             Err(full @ StoreError::Full { .. }) => {
                 let usage = self.backend.usage()?;
                 let unused_bytes = usage.file_bytes.saturating_sub(usage.used_bytes);
@@ -353,6 +397,11 @@ impl Store {
     /// Returns whether a `Full` error is due to the database's maximum size instead of the disk.
     pub fn is_at_capacity(&self) -> Result<bool, StoreError> {
         self.backend.is_at_capacity()
+    }
+
+    /// Like `reserve_space_for`, but ignores unused pages. A damaged store needs no space.
+    pub fn reserve_space(&self) -> Result<(), StoreError> {
+        if self.is_damaged { Ok(()) } else { self.backend.reserve_space() }
     }
 
     /// The size of the database after the last flush, without pending changes.
@@ -378,8 +427,11 @@ impl Store {
         self.pins.revisions.remove(&id);
     }
 
-    /// A store that is catching up serves no reads.
+    /// A store that is damaged or catching up serves no reads.
     fn check_ready(&self) -> Result<(), Error> {
+        if self.is_damaged {
+            return Err(Error::Corrupt);
+        }
         if self.receive_mark.is_some() {
             return Err(Error::NotReady);
         }

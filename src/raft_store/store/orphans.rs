@@ -23,10 +23,15 @@
 //! A *transfer* is a copy of another board's store, and `receive_mark` is set while one is being
 //! received. Rows beyond the recorded state are then the received data, and must be kept.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use solder_base::types::KeyRev;
 
+use super::integrity::{Digest, Ledger};
 use super::{
-    Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions,
+    Backend, Inspection, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format,
+    versions,
 };
 
 /// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their
@@ -59,10 +64,13 @@ impl OrphanRows {
     pub(super) fn remove(
         &self,
         backend: &dyn Backend,
+        ledger: &Ledger,
         between: &mut dyn FnMut(),
     ) -> Result<(), StoreError> {
         while !self.is_empty(backend)? {
-            backend.write(&mut |txn| remove_batch(txn, &self.first_key(), self.batch_records))?;
+            ledger.write(backend, &mut |txn| {
+                remove_batch(txn, &self.first_key(), self.batch_records)
+            })?;
             between();
         }
         Ok(())
@@ -98,7 +106,7 @@ impl Store {
     /// being received.
     pub(super) fn remove_orphans(&mut self) -> Result<(), StoreError> {
         if let Some(orphans) = self.orphan_rows() {
-            orphans.remove(&*self.backend, &mut || {})?;
+            orphans.remove(self.database()?, &self.ledger, &mut || {})?;
         }
         self.orphans = None;
         Ok(())
@@ -106,7 +114,7 @@ impl Store {
 
     /// Describes where orphans would be: after the last flushed change. It does not check that any
     /// exist. Returns `None` if the store is not initialised or is receiving a transfer.
-    fn orphan_rows(&self) -> Option<OrphanRows> {
+    pub(super) fn orphan_rows(&self) -> Option<OrphanRows> {
         if self.receive_mark.is_some() {
             return None;
         }
@@ -118,7 +126,7 @@ impl Store {
 
     /// Opens a snapshot of the database as of its recorded state, without the hidden rows.
     pub(super) fn db_snapshot(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        read(&*self.backend, self.orphans)
+        read(self.database()?, self.orphans)
     }
 }
 
@@ -134,10 +142,49 @@ fn remove_batch(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Resul
     }
 
     for (prefix, rev) in batch {
+        // The caller would otherwise try forever to delete this record.
+        if txn.get(Table::Revs, &format::rev_key(rev))?.is_none() {
+            return Err(StoreError::corrupt(format!(
+                "a search misses the record of revision {rev}"
+            )));
+        }
         versions::remove(txn, &prefix, &[rev])?;
         txn.delete(Table::Revs, &format::rev_key(rev))?;
     }
     Ok(())
+}
+
+/// Returns what the changes after `last_change` add to the digests of `revs` and `keys`.
+pub(super) fn digests(
+    inspection: &dyn Inspection,
+    last_change: KeyRev,
+) -> Result<[(Table, Digest); 2], StoreError> {
+    let mut revs = Digest::default();
+    let mut prefixes = BTreeSet::new();
+    inspection.for_each(Table::Revs, &format::rev_key(last_change.next()), &mut |key, value| {
+        let record = format::decode_record(format::decode_rev(key)?, value)?;
+        prefixes.insert(format::key_prefix(record.key));
+        revs += Digest::of_row(key, value);
+        Ok(())
+    })?;
+
+    let mut keys = Digest::default();
+    for prefix in prefixes {
+        inspection.visit(Table::Keys, &prefix, &mut |key, value| {
+            if !key.starts_with(&prefix) {
+                return Ok(ControlFlow::Break(()));
+            }
+            keys += Digest::of_row(key, value);
+
+            // The key's later rows are older, so they have no orphans if this row existed before.
+            let Some(before) = versions::row_as_of(key, value, last_change)? else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            keys -= Digest::of_row(key, &before);
+            Ok(ControlFlow::Break(()))
+        })?;
+    }
+    Ok([(Table::Revs, revs), (Table::Keys, keys)])
 }
 
 /// A view of the database without the hidden rows.

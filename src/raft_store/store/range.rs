@@ -18,7 +18,7 @@ use solder_base::types::{
 use super::slice_reader::SliceReader;
 use super::sorted::SortState;
 use super::walk::Bounds;
-use super::{ReadError, RecordBuffer, RevRecord, Store, check_range};
+use super::{ReadError, RecordBuffer, RevRecord, Store, check_range, format};
 
 /// The size limits of one slice. A slice always makes progress by at least one row, however large
 /// that row is.
@@ -219,7 +219,7 @@ impl Store {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let Some(found) = view.live_at(key, at)? else { return Ok(None) };
-        let record = view.record_of(&found)?;
+        let record = view.record_under(&format::key_prefix(key), &found)?;
         Ok(Some(record.into()))
     }
 

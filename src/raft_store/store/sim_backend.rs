@@ -1,5 +1,5 @@
 //! An in-memory database for tests. It keeps what was committed and loses everything else. Tests
-//! can make it report a full disk or an I/O error.
+//! can make it report a full disk or an I/O error, and can damage it.
 //!
 //! A handle is cheap to clone, and all clones are one database. To simulate a crash, drop the store
 //! and open another one with a handle: commits are atomic, so exactly the committed data is left.
@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
-use std::sync::{Arc, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use fastrand::Rng;
 
 use super::{
-    Backend, CopyCheck, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage,
+    Backend, CheckSource, CopyCheck, Inspection, Row, RowVisitor, Rows, Snapshot, StoreError,
+    Table, Transaction, TxnBody, Usage,
 };
 
 const PAGE_BYTES: u32 = 4096;
@@ -29,13 +32,25 @@ pub struct SimBackend {
     inner: Arc<RwLock<Inner>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Inner {
     tables: Tables,
     fault: Option<Fault>,
+    is_unreadable: bool,
+    has_set_aside: bool,
 }
 
-type Tables = [BTreeMap<Vec<u8>, Vec<u8>>; Table::ALL.len()];
+impl Inner {
+    fn check_readable(&self) -> Result<(), StoreError> {
+        if self.is_unreadable { Err(StoreError::corrupt("injected fault")) } else { Ok(()) }
+    }
+
+    fn check_writable(&self) -> Result<(), StoreError> {
+        self.fault.map_or(Ok(()), |fault| Err(fault.error()))
+    }
+}
+
+type Tables = [BTreeMap<Vec<u8>, Vec<u8>>; Table::COUNT];
 
 impl SimBackend {
     pub fn new() -> SimBackend {
@@ -44,23 +59,74 @@ impl SimBackend {
 
     /// Another database with the current content of this one.
     pub fn copy(&self) -> SimBackend {
-        let tables = self.inner.read().expect("not poisoned").tables.clone();
-        SimBackend { inner: Arc::new(RwLock::new(Inner { tables, fault: None })) }
+        let inner = Inner { fault: None, ..self.lock().clone() };
+        SimBackend { inner: Arc::new(RwLock::new(inner)) }
     }
 
     /// Makes every commit fail in this way, until it is set again.
     pub fn set_fault(&self, fault: Option<Fault>) {
-        self.inner.write().expect("not poisoned").fault = fault;
+        self.lock().fault = fault;
+    }
+
+    /// Flips one bit in the key or the value of a random row. Like the other kinds of damage, it
+    /// returns whether it has changed anything.
+    pub fn flip_bit(&self, table: Table, rng: &mut Rng) -> bool {
+        let rows = &mut self.lock().tables[table as usize];
+        let Some(key) = rng.choice(rows.keys()).cloned() else { return false };
+        let mut bytes = [key.clone(), rows.remove(&key).expect("it was just chosen")].concat();
+
+        let index = rng.usize(..bytes.len());
+        bytes[index] ^= 1 << rng.u8(..8);
+        let value = bytes.split_off(key.len());
+        rows.insert(bytes, value);
+        true
+    }
+
+    /// Drops up to `count` adjacent rows, as a damaged page does.
+    pub fn drop_rows(&self, table: Table, count: usize, rng: &mut Rng) -> bool {
+        let rows = &mut self.lock().tables[table as usize];
+        let Some(first) = rng.choice(rows.keys()).cloned() else { return false };
+
+        let rest = rows.split_off(&first);
+        rows.extend(rest.into_iter().skip(count));
+        count > 0
+    }
+
+    /// Reverts a table to its rows in `earlier`, a `copy` of this database.
+    pub fn revert_table(&self, table: Table, earlier: &SimBackend) -> bool {
+        let stale = earlier.lock().tables[table as usize].clone();
+        let rows = &mut self.lock().tables[table as usize];
+        std::mem::replace(rows, stale) != *rows
+    }
+
+    /// Makes reads and writes fail with `Corrupt`, until the database is replaced.
+    pub fn make_unreadable(&self) {
+        self.lock().is_unreadable = true;
+    }
+
+    fn lock(&self) -> RwLockWriteGuard<'_, Inner> {
+        self.inner.write().expect("not poisoned")
+    }
+
+    fn read_txn(&self) -> Result<SimReadTxn<'_>, StoreError> {
+        let inner = self.inner.read().expect("not poisoned");
+        inner.check_readable()?;
+        Ok(SimReadTxn { inner })
     }
 }
 
 impl Backend for SimBackend {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        Ok(Box::new(SimReadTxn { inner: self.inner.read().expect("not poisoned") }))
+        Ok(Box::new(self.read_txn()?))
+    }
+
+    fn inspect(&self, _: CheckSource) -> Result<Box<dyn Inspection + '_>, StoreError> {
+        Ok(Box::new(self.read_txn()?))
     }
 
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
-        let mut inner = self.inner.write().expect("not poisoned");
+        let mut inner = self.lock();
+        inner.check_readable()?;
         let fault = inner.fault;
         let mut txn = SimWriteTxn { tables: &mut inner.tables, undo: Vec::new() };
         let done = work(&mut txn).and_then(|()| fault.map_or(Ok(()), |fault| Err(fault.error())));
@@ -79,7 +145,7 @@ impl Backend for SimBackend {
 
     fn usage(&self) -> Result<Usage, StoreError> {
         let inner = self.inner.read().expect("not poisoned");
-        let rows = inner.tables.iter().flatten();
+        let rows = inner.tables[..Table::ALL.len()].iter().flatten();
         let used_bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum();
         Ok(Usage {
             page_bytes: PAGE_BYTES,
@@ -90,12 +156,62 @@ impl Backend for SimBackend {
         })
     }
 
-    fn make_copy(&self) -> Result<(), StoreError> {
-        self.inner.read().expect("not poisoned").fault.map_or(Ok(()), |fault| Err(fault.error()))
+    fn make_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
+        let txn = self.read_txn()?;
+        txn.inner.check_writable()?;
+        check(&txn)
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
-        check(&*self.read()?)
+        check(&self.read_txn()?)
+    }
+
+    fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        let mut tables = Tables::default();
+        fill(&mut SimWriteTxn { tables: &mut tables, undo: Vec::new() })?;
+
+        let mut inner = self.lock();
+        inner.check_writable()?;
+        inner.has_set_aside |= inner.tables != Tables::default();
+        inner.is_unreadable = false;
+        inner.tables = tables;
+        Ok(())
+    }
+
+    fn has_set_aside(&self) -> bool {
+        self.lock().has_set_aside
+    }
+
+    fn discard_set_aside(&self) -> Result<(), StoreError> {
+        self.lock().has_set_aside = false;
+        Ok(())
+    }
+
+    fn erase(&self) -> Result<(), StoreError> {
+        self.make_unreadable();
+        self.lock().tables = Tables::default();
+        Ok(())
+    }
+}
+
+impl Inspection for SimReadTxn<'_> {
+    fn check_file(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<(), StoreError> {
+        for row in self.scan(table, from)? {
+            let (key, value) = row?;
+            if visitor(key, value)?.is_break() {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -199,6 +315,10 @@ snapshot!(SimReadTxn);
 snapshot!(SimWriteTxn);
 
 impl Transaction for SimWriteTxn<'_> {
+    fn page_bytes(&self) -> Result<u32, StoreError> {
+        Ok(PAGE_BYTES)
+    }
+
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.set(table, key, Some(value));
         Ok(())

@@ -249,7 +249,7 @@ impl<'a> SliceReader<'a> {
             return self.emit(prefix, found);
         };
 
-        let row = self.view.record_of(found)?;
+        let row = self.view.record_under(prefix, found)?;
         builder.push(&mut caches.rows, prefix, &row);
         self.push(&row);
         Ok(())
@@ -301,7 +301,7 @@ impl<'a> SliceReader<'a> {
             let key = format::decode_prefix(prefix)?;
             self.push(&found.without_value(&key));
         } else {
-            let row = self.view.record_of(found)?;
+            let row = self.view.record_under(prefix, found)?;
             self.push(&row);
         }
         Ok(())

@@ -12,6 +12,10 @@
 //! - `progress`: how far garbage collection has deleted compacted records.
 //! - `receive`: the progress of an incoming copy of another board's store, only until that copy is
 //!   complete.
+//! - `gap`: the newest gap in that copy's history, if it has one (see `receive_gaps`).
+//!
+//! Each row ends with a *stamp*, one byte that its checksum covers. Versions before 0.4 ignore the
+//! stamp and write none, which shows that they have not updated the digests (`integrity::seal`).
 
 use std::collections::BTreeSet;
 
@@ -22,7 +26,7 @@ use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, Node
 use super::format::{decode_meta, encode_meta};
 use super::gc::GcProgress;
 use super::partial_apply::PartialApply;
-use super::{Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usage};
+use super::{Inspection, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usage};
 
 /// The on-disk format version. Increment it when the encoding of any row changes.
 ///
@@ -31,10 +35,13 @@ use super::{Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usag
 const FORMAT: u16 = 2;
 
 const LAYOUT_ROW: &str = "layout";
-const STATE_ROW: &str = "state";
+pub(super) const STATE_ROW: &str = "state";
 const PARTIAL_APPLY_ROW: &str = "unfinished";
 const GC_PROGRESS_ROW: &str = "progress";
 const RECEIVE_MARK_ROW: &str = "receive";
+const GAP_ROW: &str = "gap";
+
+const STAMP: u8 = 1;
 
 /// The compacted revision of a store that was never compacted, as in etcd.
 pub(super) const NEVER_COMPACTED: Revision = Revision(-1);
@@ -78,7 +85,7 @@ impl StoreState {
 
 /// The state that the database, or a batch of changes waiting to be flushed, represents: the state
 /// after some entry, plus the progress of the next entry if that is partly applied.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AppliedState {
     pub(super) state: StoreState,
     pub(super) partial_apply: Option<PartialApply>,
@@ -113,29 +120,75 @@ struct Layout {
     word_bits: u32,
 }
 
-/// The whole content of `meta`.
+/// Returns the value of a row of `meta`.
+type MetaLookup<'a> = dyn Fn(&[u8]) -> Result<Option<Vec<u8>>, StoreError> + 'a;
+
+/// The rows of `meta` that all versions know.
+#[derive(Default)]
 pub(super) struct Meta {
+    layout: Option<Layout>,
     /// `None` if the store was never initialised.
     pub(super) as_of: Option<AppliedState>,
     pub(super) progress: GcProgress,
     pub(super) mark: Option<ReceiveMark>,
+    pub(super) has_stamped_row: bool,
+    pub(super) has_unstamped_row: bool,
 }
 
 impl Meta {
-    pub(super) fn load(backend: &dyn Backend) -> Result<Meta, StoreError> {
-        let usage = backend.usage()?;
-        let snapshot = backend.read()?;
-        if let Some(layout) = get::<Layout>(&*snapshot, LAYOUT_ROW)? {
-            layout.check(&usage)?;
+    pub(super) fn read(snapshot: &dyn Snapshot) -> Result<Meta, StoreError> {
+        Meta::decode(None, &|name| Ok(snapshot.get(Table::Meta, name)?.map(<[u8]>::to_vec)))
+    }
+
+    /// With `usage`, first checks that this version of Solder and this board can use the rows.
+    pub(super) fn decode(usage: Option<&Usage>, rows: &MetaLookup<'_>) -> Result<Meta, StoreError> {
+        let mut meta = Meta::default();
+        meta.layout = meta.decode_row(rows, LAYOUT_ROW)?;
+        if let Some((layout, usage)) = meta.layout.zip(usage) {
+            layout.check(usage)?;
         }
 
-        let partial_apply = get(&*snapshot, PARTIAL_APPLY_ROW)?;
-        let state = get(&*snapshot, STATE_ROW)?;
-        Ok(Meta {
-            as_of: state.map(|state| AppliedState { state, partial_apply }),
-            progress: get(&*snapshot, GC_PROGRESS_ROW)?.unwrap_or_default(),
-            mark: get(&*snapshot, RECEIVE_MARK_ROW)?,
-        })
+        let partial_apply = meta.decode_row(rows, PARTIAL_APPLY_ROW)?;
+        let state = meta.decode_row(rows, STATE_ROW)?;
+        meta.as_of = state.map(|state| AppliedState { state, partial_apply });
+        meta.progress = meta.decode_row(rows, GC_PROGRESS_ROW)?.unwrap_or_default();
+        meta.mark = meta.decode_row(rows, RECEIVE_MARK_ROW)?;
+
+        if meta.as_of.is_none() && (meta.has_stamped_row || meta.has_unstamped_row) {
+            return Err(StoreError::corrupt("the row \"state\" is missing"));
+        }
+        Ok(meta)
+    }
+
+    fn decode_row<T: DeserializeOwned>(
+        &mut self,
+        rows: &MetaLookup<'_>,
+        name: &str,
+    ) -> Result<Option<T>, StoreError> {
+        let Some(bytes) = rows(name.as_bytes())? else { return Ok(None) };
+        let (value, stamp) = decode_meta(name, &bytes)?;
+        self.has_stamped_row |= !stamp.is_empty();
+        self.has_unstamped_row |= stamp.is_empty();
+        Ok(Some(value))
+    }
+
+    /// Rewrites the rows if an older version has written any of them.
+    pub(super) fn stamp(&self, txn: &mut dyn Transaction) -> Result<(), StoreError> {
+        let Some(as_of) = self.as_of.as_ref().filter(|_| self.has_unstamped_row) else {
+            return Ok(());
+        };
+
+        if let Some(layout) = &self.layout {
+            put(txn, LAYOUT_ROW, layout)?;
+        }
+        put_as_of(txn, as_of)?;
+        put_progress(txn, &self.progress)?;
+        put_mark(txn, self.mark.as_ref())
+    }
+
+    /// The position after which changes are orphans. There are none during a transfer.
+    pub(super) fn orphans_after(&self) -> Option<KeyRev> {
+        self.as_of.as_ref().filter(|_| self.mark.is_none()).map(AppliedState::last_change)
     }
 }
 
@@ -166,23 +219,22 @@ impl Layout {
 }
 
 /// The last entry in a database.
-pub(super) fn applied(snapshot: &dyn Snapshot) -> Result<Option<EntryId>, StoreError> {
-    let state = get::<StoreState>(snapshot, STATE_ROW)?;
-    Ok(state.map(|state| state.applied))
+pub(super) fn applied(inspection: &dyn Inspection) -> Result<Option<EntryId>, StoreError> {
+    let meta = Meta::decode(None, &|name| inspection.get(Table::Meta, name))?;
+    Ok(meta.as_of.map(|as_of| as_of.state.applied))
 }
 
 fn get<T: DeserializeOwned>(snapshot: &dyn Snapshot, name: &str) -> Result<Option<T>, StoreError> {
     let row = snapshot.get(Table::Meta, name.as_bytes())?;
-    row.map(|bytes| decode_meta(name, bytes)).transpose()
+    row.map(|bytes| Ok(decode_meta(name, bytes)?.0)).transpose()
 }
 
 fn put<T: Serialize>(txn: &mut dyn Transaction, name: &str, value: &T) -> Result<(), StoreError> {
-    txn.put(Table::Meta, name.as_bytes(), &encode_meta(name, value))
+    txn.put(Table::Meta, name.as_bytes(), &encode_meta(name, &(value, STAMP)))
 }
 
-pub(super) fn put_layout(txn: &mut dyn Transaction, usage: &Usage) -> Result<(), StoreError> {
-    let layout =
-        Layout { format: FORMAT, page_bytes: usage.page_bytes, word_bits: usage.word_bits };
+pub(super) fn put_layout(txn: &mut dyn Transaction) -> Result<(), StoreError> {
+    let layout = Layout { format: FORMAT, page_bytes: txn.page_bytes()?, word_bits: usize::BITS };
     put(txn, LAYOUT_ROW, &layout)
 }
 
@@ -221,5 +273,16 @@ pub(super) fn put_mark(
     match mark {
         Some(mark) => put(txn, RECEIVE_MARK_ROW, mark),
         None => txn.delete(Table::Meta, RECEIVE_MARK_ROW.as_bytes()),
+    }
+}
+
+pub(super) fn gap(snapshot: &dyn Snapshot) -> Result<Option<Revision>, StoreError> {
+    get(snapshot, GAP_ROW)
+}
+
+pub(super) fn put_gap(txn: &mut dyn Transaction, gap: Option<Revision>) -> Result<(), StoreError> {
+    match gap {
+        Some(gap) => put(txn, GAP_ROW, &gap),
+        None => txn.delete(Table::Meta, GAP_ROW.as_bytes()),
     }
 }

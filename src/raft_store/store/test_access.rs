@@ -14,12 +14,6 @@ impl Store {
         }
     }
 
-    /// Reserves disk space for the pending data. Unlike `reserve_space_for`, it ignores unused
-    /// pages.
-    pub fn reserve_space(&self) -> Result<(), StoreError> {
-        self.backend.reserve_space()
-    }
-
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, StoreError> {
         self.view(&*self.db_snapshot()?).lease(id)
     }

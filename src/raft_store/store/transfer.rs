@@ -130,7 +130,7 @@ impl Store {
         Some(self.transfer_base())
     }
 
-    pub(super) fn transfer_base(&self) -> TransferBase {
+    pub(crate) fn transfer_base(&self) -> TransferBase {
         TransferBase {
             done: self.gc_progress.done,
             reach: self.gc_progress.reach,
@@ -155,7 +155,22 @@ impl Store {
 
     /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is
     /// any.
+    ///
+    /// The slice is verified, so the receiver never gets a gap. Unless the store `was_checked`,
+    /// that takes a whole check.
     pub fn transfer_slice(
+        &self,
+        after: KeyRev,
+        bytes_max: u64,
+    ) -> Result<TransferSlice, StoreError> {
+        self.check_once()?;
+        let slice = self.read_transfer_slice(after, bytes_max)?;
+        let last = if slice.done { KeyRev::end_of(self.revision()) } else { slice.next };
+        self.ledger.verify_records(self.database()?, after, last)?;
+        Ok(slice)
+    }
+
+    fn read_transfer_slice(
         &self,
         after: KeyRev,
         bytes_max: u64,

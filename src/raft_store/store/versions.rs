@@ -256,7 +256,11 @@ pub(super) fn remove(
 
         let row_rev = format::decode_version_rev(key, prefix.len())?;
         let revs_in_row = revs.iter().take_while(|&&rev| rev >= row_rev).count();
-        let remaining = encode_without(row_rev, versions, &revs[..revs_in_row])?;
+        if revs_in_row == 0 {
+            return Err(bad_row());
+        }
+        let remaining =
+            encode_without(row_rev, versions, |rev| revs[..revs_in_row].contains(&rev))?;
 
         let key = key.to_vec();
         match remaining {
@@ -268,17 +272,30 @@ pub(super) fn remove(
     Ok(())
 }
 
-/// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
+/// Returns a row of `keys` as it was before the versions after `last` were added, if it existed.
+pub(super) fn row_as_of(
+    key: &[u8],
+    versions: &[u8],
+    last: KeyRev,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let (_, row_rev) = format::split_version_key(key)?;
+    if Versions::parse(row_rev, versions)?.newest().rev <= last {
+        return Ok(Some(versions.to_vec()));
+    }
+    encode_without(row_rev, versions, |rev| rev > last)
+}
+
+/// Re-encodes a row without some versions. Returns `None` if no versions are left.
 fn encode_without(
     row_rev: KeyRev,
     versions: &[u8],
-    revs: &[KeyRev],
+    is_removed: impl Fn(KeyRev) -> bool,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let mut bytes = Vec::new();
     let mut last_kept = None;
     for found in Versions::parse(row_rev, versions)? {
         let found = found?;
-        if revs.contains(&found.rev) {
+        if is_removed(found.rev) {
             continue;
         }
 

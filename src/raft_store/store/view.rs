@@ -189,7 +189,18 @@ impl<'a> View<'a> {
 
     /// The record that belongs to a row of `keys`.
     pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
-        self.indexed_record(found.rev)
+        let record = self.indexed_record(found.rev)?;
+        if KeyVersion::from_record(&record) == *found { Ok(record) } else { Err(mismatch(found)) }
+    }
+
+    /// Like `record_of`, but also checks that the record has the key of the row.
+    pub(super) fn record_under(
+        &self,
+        prefix: &[u8],
+        found: &KeyVersion,
+    ) -> Result<RecordRef<'a>, StoreError> {
+        let record = self.record_of(found)?;
+        if format::is_prefix_of(prefix, record.key) { Ok(record) } else { Err(mismatch(found)) }
     }
 
     /// The record at a position that was read from `keys`, so it must exist.
@@ -227,6 +238,10 @@ impl<'a> View<'a> {
         }
         Ok(keys)
     }
+}
+
+fn mismatch(found: &KeyVersion) -> StoreError {
+    StoreError::corrupt(format!("the tables keys and revs disagree about revision {}", found.rev))
 }
 
 impl KeyVersion {

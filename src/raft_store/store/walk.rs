@@ -173,6 +173,10 @@ impl<'a> KeyWalk<'a> {
             }
 
             if !self.last_prefix.is_empty() && row.starts_with(&self.last_prefix) {
+                // No seek would get past such a row.
+                if row[self.last_prefix.len()..] >= format::AFTER_REVISIONS[..] {
+                    return Err(StoreError::corrupt("a row of table keys has no valid revision"));
+                }
                 self.skip_row(&row[..self.last_prefix.len()], Skip::TooOld);
                 continue;
             }

@@ -10,14 +10,15 @@ use std::sync::Arc;
 use fastrand::Rng;
 use sha2::{Digest, Sha256};
 use solder_base::types::{
-    AlarmKind, Bugs, ClusterId, LeaseId, Membership, MembershipChange, NodeId, Revision, Term,
+    AlarmKind, Bugs, ClusterId, Entry, EntryId, HardState, Index, LeaseId, Membership,
+    MembershipChange, NodeId, Revision, Term,
 };
 use solder_raft_store::snapshot::{
     BlockReader, RestoreOptions, RestoreReport, SnapshotCursor, SnapshotError, SnapshotScope,
     SnapshotSummary, next_chunk, restore, verify,
 };
 use solder_raft_store::store::{Backend, LmdbOptions, Options, SimBackend, Store};
-use solder_raft_store::wal;
+use solder_raft_store::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
 
 use crate::store::commands::{
@@ -39,7 +40,7 @@ pub(super) const SAMPLE_LEASE: LeaseId = LeaseId(7);
 pub(super) const SAMPLE_LEARNER: NodeId = NodeId(1 << 63);
 pub(super) const ALARM_MEMBER: NodeId = NodeId(u64::MAX);
 
-pub(super) const LMDB_OPTIONS: LmdbOptions =
+pub(crate) const LMDB_OPTIONS: LmdbOptions =
     LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 30, headroom_bytes: 64 << 10 };
 
 /// Flushes are small, so that garbage collection needs many of them.
@@ -109,7 +110,7 @@ pub(super) fn clear_sample_alarm(fixture: &mut StoreFixture) {
 }
 
 /// Returns the contents of a snapshot file of the store's current state.
-pub(super) fn snapshot_bytes(store: &Store) -> Vec<u8> {
+pub(crate) fn snapshot_bytes(store: &Store) -> Vec<u8> {
     snapshot_bytes_in_chunks(store, 1 << 20)
 }
 
@@ -125,7 +126,7 @@ pub(super) fn snapshot_bytes_in_chunks(store: &Store, chunk_bytes: usize) -> Vec
 }
 
 /// Turns a snapshot stream into a snapshot file, which ends with the stream's SHA-256.
-pub(super) fn with_sha256(mut stream: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_sha256(mut stream: Vec<u8>) -> Vec<u8> {
     let digest = Sha256::digest(&stream);
     stream.extend(digest);
     stream
@@ -153,6 +154,23 @@ pub(super) fn wal_options(cluster: ClusterId, member: NodeId) -> wal::Options {
     let segment_bytes = wal::Options::SEGMENT_BYTES_MIN;
     // `Bugs` lets a test switch on a deliberate bug. The default switches on none.
     wal::Options { segment_bytes, cluster, member, bugs: Bugs::default() }
+}
+
+/// Creates a WAL that holds `entries`, which follow the entry `start`.
+pub(crate) fn write_wal(dir: &Path, cluster: ClusterId, start: EntryId, entries: Vec<Entry>) {
+    // The WAL is new, so there is nothing to recover. `members` goes into its segment header.
+    // `OLD_MEMBER` is the member that owns the sample store.
+    let members = Membership::from_voters([OLD_MEMBER]);
+    let checkpoint = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
+    let options = wal_options(cluster, OLD_MEMBER);
+    let disk = WalDirectory::open(dir).unwrap();
+    let (mut wal, _) = Wal::open(disk, options, checkpoint, Rng::with_seed(1)).unwrap();
+
+    let hard_state = HardState { term: start.term, vote: Some(OLD_MEMBER) };
+    let mut records = vec![Record::HardState(hard_state), Record::LogStart(start)];
+    records.extend(entries.into_iter().map(Record::Entry));
+    wal.write(&records, &members).unwrap();
+    wal.sync().unwrap();
 }
 
 /// Opens the store in a data directory.

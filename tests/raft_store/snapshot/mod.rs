@@ -3,11 +3,12 @@
 //! A snapshot holds one state of the store, whatever happens while it is saved. Restoring it
 //! recreates that state as a new cluster, and a damaged snapshot is rejected.
 
-mod fixture;
+pub(crate) mod fixture;
 
 mod format;
 mod offline;
 mod restore;
 mod restore_dir;
 mod restore_wal;
+mod salvage;
 mod save;

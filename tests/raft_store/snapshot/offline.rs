@@ -10,21 +10,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use fastrand::Rng;
-use solder_base::types::{
-    ClusterId, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId,
-};
+use solder_base::types::{ClusterId, EntryId, MembershipChange, NodeId};
 use solder_raft_store::snapshot::{SnapshotError, SnapshotScope, SnapshotSummary, save_offline};
 use solder_raft_store::store::{StoreError, TransferBase};
-use solder_raft_store::wal::{Record, StoreCheckpoint, Wal, WalDirectory};
 use tempfile::TempDir;
 use test_support::golden;
 
 use super::fixture::{
-    LMDB_OPTIONS, OLD_CLUSTER, OLD_MEMBER, SAMPLE_LEASE, SnapshotFile, apply_sample_entries,
-    clear_sample_alarm, empty_store_on, open_store, snapshot_bytes, wal_options,
+    LMDB_OPTIONS, OLD_CLUSTER, SAMPLE_LEASE, SnapshotFile, apply_sample_entries,
+    clear_sample_alarm, empty_store_on, open_store, snapshot_bytes, write_wal,
 };
 use crate::store::commands::{command_payload, membership_payload, put_with_lease};
 use crate::store::fixture::{open_lmdb, redact_dir, temp_dir};
@@ -173,21 +169,4 @@ impl CrashedServer {
         }
         files
     }
-}
-
-/// Creates a WAL that holds `entries`, which follow the entry `start`.
-fn write_wal(dir: &Path, cluster: ClusterId, start: EntryId, entries: Vec<Entry>) {
-    // The WAL is new, so there is nothing to recover. `members` goes into its segment header.
-    // `OLD_MEMBER` is the member that owns the sample store.
-    let members = Membership::from_voters([OLD_MEMBER]);
-    let checkpoint = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
-    let options = wal_options(cluster, OLD_MEMBER);
-    let disk = WalDirectory::open(dir).unwrap();
-    let (mut wal, _) = Wal::open(disk, options, checkpoint, Rng::with_seed(1)).unwrap();
-
-    let hard_state = HardState { term: start.term, vote: Some(OLD_MEMBER) };
-    let mut records = vec![Record::HardState(hard_state), Record::LogStart(start)];
-    records.extend(entries.into_iter().map(Record::Entry));
-    wal.write(&records, &members).unwrap();
-    wal.sync().unwrap();
 }

@@ -31,7 +31,7 @@ use super::commands::{
     checkpoint_lease, command_payload, compact, delete, delete_range, grant_lease,
     membership_payload, put, put_with_lease, revoke_lease, touch,
 };
-use super::fixture::{LATEST, StoreFixture, TableRow, sim_with_rows};
+use super::fixture::{LATEST, StoreFixture, TableRow, remove_digests, sim_with_rows};
 
 /// The first 6000 seeds run by default, and all of them with `--include-ignored`.
 const SEEDS: Range<u64> = 0..18_000;
@@ -42,7 +42,10 @@ const LEASE: LeaseId = LeaseId(7);
 #[test]
 #[ignore = "slow"]
 fn corrupt_rows_do_not_cause_a_panic() {
-    let valid_rows = sample_store().rows();
+    // With digests, less damage would get past opening the store.
+    let sample = sample_store();
+    remove_digests(&*sample.backend);
+    let valid_rows = sample.rows();
 
     for seed in random::seeds(SEEDS) {
         let mut rng = Rng::with_seed(seed);

@@ -39,6 +39,17 @@ pub(crate) struct TableRow {
     pub(crate) value: Vec<u8>,
 }
 
+impl TableRow {
+    /// Makes this the row that versions before 0.4 write. Their rows of `meta` lack the last byte.
+    pub(crate) fn remove_stamp(&mut self) {
+        if self.table == Table::Meta {
+            assert_eq!(self.value.pop(), Some(1));
+            let crc = crc32fast::hash(&[&self.key, &self.value[4..]].concat());
+            self.value[..4].copy_from_slice(&crc.to_le_bytes());
+        }
+    }
+}
+
 /// A store and its database, without Raft or threads. The fixture wraps commands in log entries and
 /// runs the store's background jobs on request.
 ///
@@ -217,6 +228,23 @@ pub(crate) fn sim_with_rows(rows: &[TableRow]) -> SimBackend {
     };
     sim.write(&mut insert_rows).unwrap();
     sim
+}
+
+/// Makes this a database that only versions before 0.4 have written to.
+pub(crate) fn remove_digests(backend: &dyn Backend) {
+    let mut remove = |txn: &mut dyn Transaction| {
+        if txn.get(Table::Root, b"seal")?.is_none() {
+            return Ok(());
+        }
+        for name in ["layout", "state", "unfinished", "progress", "receive"] {
+            let Some(value) = txn.get(Table::Meta, name.as_bytes())? else { continue };
+            let mut row = TableRow { table: Table::Meta, key: name.into(), value: value.to_vec() };
+            row.remove_stamp();
+            txn.put(row.table, &row.key, &row.value)?;
+        }
+        txn.delete(Table::Root, b"seal")
+    };
+    backend.write(&mut remove).unwrap();
 }
 
 /// Runs a flush job, and calls `power_fails` between its transactions. If that returns true, the

@@ -34,7 +34,8 @@ use super::commands::{
     raise_alarm, revoke_lease, touch,
 };
 use super::fixture::{
-    StoreFixture, TableRow, from_hex, hash_at, open_lmdb, sim_with_rows, temp_dir, to_hex,
+    StoreFixture, TableRow, from_hex, hash_at, open_lmdb, remove_digests, sim_with_rows, temp_dir,
+    to_hex,
 };
 
 const FORMAT_1_DUMP: &str = "tests/data/0.1.0/store.golden";
@@ -189,6 +190,8 @@ fn apply_sample_and_dump(backend: Arc<dyn Backend>) -> String {
         writeln!(dump, "{line}").unwrap();
     }
 
+    // Released versions ignore the digests and their stamps.
+    remove_digests(&*fixture.backend);
     for TableRow { table, key, value } in fixture.rows() {
         // This row holds the machine's word size and page size.
         let is_layout = table == Table::Meta && key == b"layout";

@@ -175,7 +175,7 @@ fn other_users_cannot_read_the_database() {
     // Defragmentation replaces the file with this copy.
     fixture.put("key", "value");
     fixture.flush();
-    fixture.backend.make_copy().unwrap();
+    fixture.backend.make_copy(&mut |_| Ok(())).unwrap();
     assert_eq!(permissions(&dir.join("data.mdb.copy")), 0o600);
     drop(fixture);
 

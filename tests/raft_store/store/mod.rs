@@ -8,12 +8,15 @@ pub(crate) mod fixture;
 
 mod apply;
 mod corruption;
+mod damaged_files;
 mod defragment;
 mod format;
 mod gc;
+mod integrity;
 mod interrupted_flush;
 mod lmdb;
 mod lmdb_space;
 mod model;
 mod partial_apply;
+mod repair;
 mod scripts;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use solder_raft_store::store::{
-    Backend, CopyCheck, Lmdb, LmdbOptions, SimBackend, Snapshot, StoreError, TxnBody, Usage,
+    Backend, CheckSource, CopyCheck, Inspection, Lmdb, LmdbOptions, SimBackend, Snapshot,
+    StoreError, TxnBody, Usage,
 };
 use tempfile::TempDir;
 
@@ -93,6 +94,10 @@ impl<B: Backend> Backend for FaultyBackend<B> {
         self.inner.read()
     }
 
+    fn inspect(&self, source: CheckSource) -> Result<Box<dyn Inspection + '_>, StoreError> {
+        self.inner.inspect(source)
+    }
+
     /// Fails only after the body has run, so that the transaction has changes to abort.
     fn write(&self, body: &mut TxnBody<'_>) -> Result<(), StoreError> {
         self.inner.write(&mut |txn| {
@@ -112,12 +117,29 @@ impl<B: Backend> Backend for FaultyBackend<B> {
 
     /// Writes a copy without unused pages next to the database, which needs free space.
     /// `adopt_copy` then only replaces the database with that copy.
-    fn make_copy(&self) -> Result<(), StoreError> {
+    fn make_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         self.check_space()?;
-        self.inner.make_copy()
+        self.inner.make_copy(check)
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         self.inner.adopt_copy(check)
+    }
+
+    fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        self.check_space()?;
+        self.inner.replace(fill)
+    }
+
+    fn has_set_aside(&self) -> bool {
+        self.inner.has_set_aside()
+    }
+
+    fn discard_set_aside(&self) -> Result<(), StoreError> {
+        self.inner.discard_set_aside()
+    }
+
+    fn erase(&self) -> Result<(), StoreError> {
+        self.inner.erase()
     }
 }

@@ -1,8 +1,9 @@
 //! Defragments the LMDB file by replacing it with a copy that holds only the pages in use.
 //!
 //! ```text
-//!   make    data.mdb --pages in use--> data.mdb.copy, synced; nothing else writes meanwhile
-//!   adopt   close; check the copy; rename; sync the directory; open
+//!   make    data.mdb --pages in use--> data.mdb.copy, synced and checked; nothing
+//!           else writes meanwhile
+//!   adopt   check that the copy is current; close; rename; sync the directory; open
 //! ```
 //!
 //! A crash before the rename leaves the old file, and the next start deletes the copy. A crash
@@ -12,19 +13,17 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use heed::{CompactionOption, EnvFlags};
+use heed::CompactionOption;
 use rustix::fs::OFlags;
 use solder_base::system::{if_exists, rename_durably};
 
+use super::header::HEADER_PAGES;
+use super::inspection::CopyInspection;
 use super::{
-    Backend as _, CopyCheck, Lmdb, OpenEnv, ReadTxn, StoreError, Usage, data_path, db_error,
-    io_error,
+    Backend as _, CopyCheck, Lmdb, OpenEnv, StoreError, Usage, data_path, db_error, io_error,
 };
 
-/// An LMDB file starts with two meta pages, which `Usage::used_bytes` does not include.
-const META_PAGES: u64 = 2;
-
-fn copy_path(dir: &Path) -> PathBuf {
+pub(super) fn copy_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.copy")
 }
 
@@ -36,11 +35,11 @@ pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Writes the copy. Returns `Full` if the disk has no space for it.
-pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
+/// Writes and checks the copy. Returns `Full` if the disk has no space for it.
+pub(super) fn make(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
     let Usage { used_bytes, page_bytes, .. } = lmdb.usage()?;
-    let needed_bytes = used_bytes + META_PAGES * u64::from(page_bytes);
-    let free_bytes = lmdb.free_bytes(&lmdb.lock_shared())?;
+    let needed_bytes = used_bytes + HEADER_PAGES * u64::from(page_bytes);
+    let free_bytes = lmdb.free_bytes(&*lmdb.lock_shared()?)?;
     if free_bytes < needed_bytes {
         let dir = lmdb.dir.display();
         let what = format!(
@@ -52,7 +51,7 @@ pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
 
     let path = copy_path(&lmdb.dir);
     let mut file = create(&path)?;
-    let result = write(lmdb, &mut file, &path);
+    let result = write(lmdb, &mut file, &path).and_then(|()| check(&CopyInspection::open(path)?));
     if result.is_err() {
         // Delete a partial copy, so that it does not waste disk space.
         remove(&lmdb.dir)?;
@@ -73,7 +72,7 @@ fn create(path: &Path) -> Result<File, StoreError> {
 fn write(lmdb: &Lmdb, file: &mut File, path: &Path) -> Result<(), StoreError> {
     // LMDB reads one snapshot during the whole copy. The guard keeps its pages from being reused.
     let guard = lmdb.txn_gate.read();
-    let copied = lmdb.lock_shared().env.copy_to_file(file, CompactionOption::Enabled);
+    let copied = lmdb.lock_shared()?.env.copy_to_file(file, CompactionOption::Enabled);
     drop(guard);
     copied.map_err(|error| db_error(&lmdb.dir, error))?;
 
@@ -81,25 +80,18 @@ fn write(lmdb: &Lmdb, file: &mut File, path: &Path) -> Result<(), StoreError> {
 }
 
 /// Replaces the database with the copy, if the copy passes `check`. After an error, the database
-/// stays closed.
+/// may stay closed.
 pub(super) fn adopt(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
+    let path = copy_path(&lmdb.dir);
+    check(&CopyInspection::open(path.clone())?)?;
+
     let mut exclusive = lmdb.lock_exclusive();
     // The old file must be closed first: a small board does not have enough address space for both.
     *exclusive = None;
 
-    let path = copy_path(&lmdb.dir);
-    verify_copy(&path, check)?;
     rename_durably(&path, &data_path(&lmdb.dir))
         .map_err(|error| io_error(&path, "cannot replace the database", error))?;
 
     *exclusive = Some(OpenEnv::new(&lmdb.dir, &lmdb.options)?);
     Ok(())
-}
-
-fn verify_copy(path: &Path, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
-    let metadata = fs::metadata(path).map_err(|error| io_error(path, "cannot be read", error))?;
-    let open = OpenEnv::open_path(path, metadata.len(), EnvFlags::NO_SUB_DIR)?;
-
-    let txn = open.reader().map_err(|error| db_error(path, error))?;
-    check(&ReadTxn { txn, tables: open.tables, dir: path, _guard: None, _open: None })
 }

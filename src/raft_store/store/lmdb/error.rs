@@ -41,18 +41,25 @@ pub(super) fn db_error(path: &Path, error: heed::Error) -> StoreError {
     match error {
         heed::Error::Mdb(MdbError::MapFull) => map_full(path),
         heed::Error::Io(error) if is_full(&error) => disk_full(path),
-        heed::Error::Mdb(MdbError::Invalid | MdbError::VersionMismatch) => StoreError::Foreign {
-            what: format!(
-                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created \
-                 with another word size (32 or 64 bits) or LMDB version. Clear the data directory \
-                 and join the cluster again, or restore a snapshot"
-            ),
-        },
         heed::Error::EnvAlreadyOpened => StoreError::InUse { path: dir.to_string().into() },
         heed::Error::Io(error) => StoreError::Io { what: dir.to_string(), error },
-        error @ heed::Error::Mdb(MdbError::PageNotFound | MdbError::Corrupted) => {
-            StoreError::Corrupt { what: format!("{dir}: {error}") }
-        }
+        // `Header::read` has ruled out a foreign file, and no other process writes to this file.
+        error @ heed::Error::Mdb(
+            MdbError::PageNotFound
+            | MdbError::Corrupted
+            | MdbError::Invalid
+            | MdbError::VersionMismatch
+            | MdbError::Incompatible
+            | MdbError::BadTxn
+            | MdbError::BadDbi
+            | MdbError::BadValSize
+            | MdbError::CursorFull
+            | MdbError::PageFull
+            | MdbError::MapResized
+            | MdbError::KeyExist
+            | MdbError::NotFound
+            | MdbError::Problem,
+        ) => StoreError::Corrupt { what: format!("{dir}: {error}") },
         error => {
             StoreError::Io { what: dir.to_string(), error: io::Error::other(error.to_string()) }
         }

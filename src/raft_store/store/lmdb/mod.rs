@@ -1,10 +1,11 @@
 //! The LMDB backend. Every commit is fully synced.
 //!
 //! ```text
-//!   DIR/data.mdb        LMDB's pages
-//!   DIR/data.mdb.copy   the copy while defragmenting (`copy`); removed if found
-//!   DIR/temporary       a temporary file, until it is unlinked right after its creation
-//!   DIR/LOCK            held (flock) while the store is open
+//!   DIR/data.mdb           LMDB's pages
+//!   DIR/data.mdb.copy      a file that will replace it (`copy`, `replace`); removed if found
+//!   DIR/data.mdb.damaged   the file that a repair has set aside (`replace`)
+//!   DIR/temporary          a temporary file, until it is unlinked right after its creation
+//!   DIR/LOCK               held (flock) while the store is open
 //! ```
 //!
 //! LMDB reads the file through a memory *map*, whose size limits the size of the database.
@@ -25,9 +26,17 @@
 #![allow(unsafe_code)]
 
 mod copy;
+mod damaged_file;
 mod dir_lock;
 mod env;
 mod error;
+mod header;
+mod inspection;
+mod page;
+mod page_file;
+mod page_usage;
+mod replace;
+mod tree_reader;
 mod txn;
 mod txn_gate;
 
@@ -43,13 +52,19 @@ use heed::MdbError;
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use solder_base::system::{disable_copy_on_write, is_copy_on_write, restrict_to_owner};
+use solder_base::types::limits;
 
+pub(super) use self::damaged_file::{DamagedFile, Location, RootPage};
 use self::dir_lock::{find_lock, take_lock};
 use self::env::{OpenEnv, Tables, data_path, map_size};
 use self::error::{db_error, disk_full, io_error, is_eio, is_map_full, map_full};
+use self::inspection::LiveInspection;
 use self::txn::{ReadTxn, TxnError, WriteTxn};
 use self::txn_gate::TxnGate;
-use super::{Backend, CopyCheck, FileLock, Snapshot, StoreError, TxnBody, Usage};
+use super::{
+    Backend, CheckSource, CopyCheck, FileLock, Inspection, Snapshot, StoreError, Table, TxnBody,
+    Usage,
+};
 
 /// How the database is opened.
 #[derive(Clone, Debug)]
@@ -75,13 +90,15 @@ impl Default for LmdbOptions {
 /// every start.
 const MAP_BYTES_MAX: u64 = if usize::BITS == 32 { 1 << 30 } else { 1 << 46 };
 
-/// `Lmdb::open` only stays `None` if replacing or reopening the file has failed, and that failure
-/// is fatal.
-const STILL_OPEN: &str = "the database is open";
+/// No row is longer than the largest command, with a record's other fields.
+const VALUE_BYTES_MAX: usize = limits::LARGE_COMMAND_BYTES_MAX + 4096;
+
+const NOT_POISONED: &str = "the lock is not poisoned";
 
 /// An LMDB database in a directory, which stays locked until this is dropped.
 pub struct Lmdb {
     /// Read-locked while a transaction is open. Write-locked to resize the map or replace the file.
+    /// `None`: the file is damaged, or reopening it has failed.
     open: RwLock<Option<OpenEnv>>,
     txn_gate: TxnGate,
     options: LmdbOptions,
@@ -101,13 +118,29 @@ impl Deref for EnvGuard<'_> {
     type Target = OpenEnv;
 
     fn deref(&self) -> &OpenEnv {
-        self.0.as_ref().expect(STILL_OPEN)
+        self.0.as_ref().expect("`lock_shared` has checked it")
     }
 }
 
 impl Lmdb {
     /// Opens the database in a directory, which is created if it does not exist.
     pub fn open(dir: &Path, options: &LmdbOptions) -> Result<Lmdb, StoreError> {
+        let lmdb = Lmdb::lock_only(dir, options)?;
+        let path = data_path(dir);
+
+        if path.try_exists().map_err(|error| io_error(&path, "cannot be read", error))? {
+            *lmdb.lock_exclusive() = Some(OpenEnv::new(dir, &lmdb.options)?);
+        } else if lmdb.has_set_aside() {
+            return Err(StoreError::corrupt(format!("{} is missing", path.display())));
+        } else {
+            replace::install(&lmdb, &mut |_| Ok(()))?;
+        }
+        Ok(lmdb)
+    }
+
+    /// Locks the directory without reading its database, for `Store::damaged`. Reads and writes
+    /// fail until the database is replaced.
+    pub fn lock_only(dir: &Path, options: &LmdbOptions) -> Result<Lmdb, StoreError> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -126,57 +159,28 @@ impl Lmdb {
 
         let map_bytes_max = options.map_bytes_max.min(MAP_BYTES_MAX);
         let options = LmdbOptions { map_bytes_max, ..options.clone() };
-        let open = OpenEnv::new(dir, &options)?;
         let is_read_only = false;
-        let lmdb = Lmdb::new(dir, open, options, is_read_only, Some(lock));
-
-        if is_copy_on_write(&data_path(dir)) {
-            lmdb.rewrite_without_cow()?;
-        }
-        Ok(lmdb)
+        Ok(Lmdb::new(dir, None, options, is_read_only, Some(lock)))
     }
 
-    /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space
-    /// for both files, the next start tries again.
-    fn rewrite_without_cow(&self) -> Result<(), StoreError> {
-        let result = copy::make(self).and_then(|()| copy::adopt(self, &mut |_| Ok(())));
-        match result {
-            Err(StoreError::Full { what }) => {
-                log::warn!(
-                    "{what}. Until then, deletes fail on a full disk, because btrfs copies the \
-                     database on each write"
-                );
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
-    /// Opens the database read-only. This works on a read-only file system. Returns `None` if the
-    /// database was never fully created.
-    pub fn open_read_only(dir: &Path) -> Result<Option<Lmdb>, StoreError> {
+    /// Opens the database read-only. This works on a read-only file system.
+    pub fn open_read_only(dir: &Path) -> Result<Lmdb, StoreError> {
         let lock = find_lock(dir)?;
-        let file =
-            fs::metadata(data_path(dir)).map_err(|error| io_error(dir, "cannot be read", error))?;
-        if file.len() == 0 {
-            return Ok(None);
-        }
-
-        let Some(open) = OpenEnv::read_only(dir, file.len())? else { return Ok(None) };
+        let open = OpenEnv::read_only(dir)?;
         let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
         let is_read_only = true;
-        Ok(Some(Lmdb::new(dir, open, options, is_read_only, lock)))
+        Ok(Lmdb::new(dir, Some(open), options, is_read_only, lock))
     }
 
     fn new(
         dir: &Path,
-        open: OpenEnv,
+        open: Option<OpenEnv>,
         options: LmdbOptions,
         is_read_only: bool,
         lock: Option<FileLock>,
     ) -> Self {
         Lmdb {
-            open: RwLock::new(Some(open)),
+            open: RwLock::new(open),
             txn_gate: TxnGate::default(),
             options,
             is_read_only,
@@ -186,19 +190,38 @@ impl Lmdb {
         }
     }
 
-    fn lock_shared(&self) -> EnvGuard<'_> {
-        EnvGuard(self.open.read().expect("the lock is not poisoned"))
+    fn lock_shared(&self) -> Result<EnvGuard<'_>, StoreError> {
+        let open = self.open.read().expect(NOT_POISONED);
+        if open.is_none() {
+            let error = io::Error::other("the database is closed");
+            return Err(io_error(&self.dir, "cannot be used", error));
+        }
+        Ok(EnvGuard(open))
+    }
+
+    fn read_txn(&self) -> Result<ReadTxn<'_>, StoreError> {
+        let open = self.lock_shared()?;
+        let guard = self.txn_gate.read();
+        let oldest = open.header().commit;
+        let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
+
+        // A commit becomes visible just before its header is recorded.
+        let newest = open.header().commit + 1;
+        if !(oldest..=newest).contains(&(txn.id() as u64)) {
+            return Err(open.file().damage("its header changed"));
+        }
+        Ok(ReadTxn { txn, tables: open.tables, dir: &self.dir, _guard: guard, open })
     }
 
     /// Waits until no transaction is open, and prevents new ones.
     fn lock_exclusive(&self) -> RwLockWriteGuard<'_, Option<OpenEnv>> {
-        self.open.write().expect("the lock is not poisoned")
+        self.open.write().expect(NOT_POISONED)
     }
 
     /// Runs `work` in one write transaction and commits it. A commit that fails with EIO on a
     /// nearly full disk is reported as `Full`, which the caller may retry.
     fn try_write(&self, work: &mut TxnBody<'_>) -> Result<(), TxnError> {
-        let open = self.lock_shared();
+        let open = self.lock_shared()?;
         // If no more space can be allocated, the transaction may still find enough in free pages.
         match self.allocate(&open) {
             Ok(()) | Err(StoreError::Full { .. }) => {}
@@ -206,6 +229,7 @@ impl Lmdb {
         }
 
         let _guard = self.txn_gate.write();
+        open.header().check_unchanged(&open.file())?;
         let txn = open.env.write_txn().map_err(|error| db_error(&self.dir, error))?;
         let mut writing =
             WriteTxn { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
@@ -213,7 +237,7 @@ impl Lmdb {
         work(&mut writing).map_err(|error| TxnError { error, map_is_full: writing.map_is_full })?;
 
         match writing.txn.commit() {
-            Ok(()) => Ok(()),
+            Ok(()) => Ok(open.on_commit()?),
             // Retrying is safe even if it was a sync that failed. All earlier commits are already
             // synced, and the retry rewrites everything in this transaction.
             Err(heed::Error::Io(error)) if is_eio(&error) && self.is_disk_full(&open)? => {
@@ -233,7 +257,7 @@ impl Lmdb {
             return Ok(());
         }
 
-        let used_pages = open.env.info().last_page_number as u64 + 1;
+        let used_pages = open.header().last_page + 1;
         let used_bytes = used_pages * u64::from(open.page_bytes);
         let wanted_bytes = used_bytes + headroom_bytes;
 
@@ -275,16 +299,11 @@ impl Lmdb {
 
     /// Doubles the map. Returns false if it is already at its maximum size.
     fn grow(&self) -> Result<bool, StoreError> {
-        let map_bytes = self.lock_shared().env.info().map_size as u64;
-        self.grow_to(map_bytes.saturating_mul(2).min(self.options.map_bytes_max))
-    }
-
-    /// Returns false if the map has at least this size already.
-    fn grow_to(&self, wanted_bytes: u64) -> Result<bool, StoreError> {
         let exclusive = self.lock_exclusive();
-        let open = exclusive.as_ref().expect(STILL_OPEN);
+        let Some(open) = exclusive.as_ref() else { return Ok(false) };
 
         let map_bytes = open.env.info().map_size as u64;
+        let wanted_bytes = map_bytes.saturating_mul(2).min(self.options.map_bytes_max);
         let larger = map_size(wanted_bytes, open.page_bytes)?;
         if larger as u64 <= map_bytes {
             return Ok(false);
@@ -303,7 +322,7 @@ impl Lmdb {
     /// rows again.
     fn reopen_after_panic(&self) -> Result<(), StoreError> {
         let has_panicked =
-            matches!(self.lock_shared().reader(), Err(heed::Error::Mdb(MdbError::Panic)));
+            matches!(self.lock_shared()?.reader(), Err(heed::Error::Mdb(MdbError::Panic)));
         if !has_panicked {
             return Ok(());
         }
@@ -318,17 +337,11 @@ impl Lmdb {
 
 impl Backend for Lmdb {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        let open = self.lock_shared();
-        let guard = self.txn_gate.read();
-        let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
+        Ok(Box::new(self.read_txn()?))
+    }
 
-        Ok(Box::new(ReadTxn {
-            txn,
-            tables: open.tables,
-            dir: &self.dir,
-            _guard: Some(guard),
-            _open: Some(open),
-        }))
+    fn inspect(&self, source: CheckSource) -> Result<Box<dyn Inspection + '_>, StoreError> {
+        Ok(Box::new(LiveInspection::new(self, source)?))
     }
 
     fn is_read_only(&self) -> bool {
@@ -361,21 +374,13 @@ impl Backend for Lmdb {
     /// Fails with `Full` unless both the disk and the largest allowed map have space for the
     /// headroom.
     fn reserve_space(&self) -> Result<(), StoreError> {
-        self.allocate(&self.lock_shared())?;
+        self.allocate(&*self.lock_shared()?)?;
 
         if self.map_has_headroom()? { Ok(()) } else { Err(map_full(&self.dir)) }
     }
 
     fn is_at_capacity(&self) -> Result<bool, StoreError> {
         Ok(self.has_overflowed.load(Ordering::Relaxed) || !self.map_has_headroom()?)
-    }
-
-    fn extend_for_clearing(&self) -> Result<(), StoreError> {
-        // LMDB writes a list of the freed pages, with up to 8 bytes for each 4 KiB, and may have to
-        // rewrite that list within the commit. 1 MiB covers the few other pages.
-        let file_bytes = self.usage()?.file_bytes;
-        self.grow_to(file_bytes + file_bytes / 128 + (1 << 20))?;
-        Ok(())
     }
 
     fn temporary_file(&self) -> io::Result<File> {
@@ -390,34 +395,55 @@ impl Backend for Lmdb {
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
-        let open = self.lock_shared();
-        let _guard = self.txn_gate.read();
-        let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
+        let txn = self.read_txn()?;
+        let open = &txn.open;
 
-        let mut used_bytes = open.env.unnamed_database_stat().non_free_page_size() as u64;
-        for table in &open.tables {
-            let stat = table.stat(&txn).map_err(|error| db_error(&self.dir, error))?;
-            used_bytes += stat.non_free_page_size() as u64;
+        let mut pages = open.header().main.pages;
+        for table in Table::ALL {
+            pages = pages.saturating_add(txn.pages(table)?);
         }
+        let used_bytes = pages.saturating_mul(open.page_bytes.into());
 
-        let file = open
-            .data
-            .metadata()
-            .map_err(|error| io_error(&self.dir, "cannot be inspected", error))?;
+        // A wrong size would raise the `NoSpace` alarm for the whole cluster.
+        let file_bytes = open.file().bytes()?;
+        if used_bytes > file_bytes {
+            return Err(open.file().damage("its tables are larger than the file"));
+        }
         Ok(Usage {
             page_bytes: open.page_bytes,
             word_bits: usize::BITS,
-            file_bytes: file.len(),
+            file_bytes,
             used_bytes,
             capacity_bytes: self.options.map_bytes_max,
         })
     }
 
-    fn make_copy(&self) -> Result<(), StoreError> {
-        copy::make(self)
+    fn is_copy_on_write(&self) -> bool {
+        is_copy_on_write(&data_path(&self.dir))
+    }
+
+    fn make_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
+        copy::make(self, check)
     }
 
     fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         copy::adopt(self, check)
+    }
+
+    fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
+        replace::install(self, fill)
+    }
+
+    fn has_set_aside(&self) -> bool {
+        replace::set_aside_path(&self.dir).exists()
+    }
+
+    fn discard_set_aside(&self) -> Result<(), StoreError> {
+        replace::discard_set_aside(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
+    }
+
+    fn erase(&self) -> Result<(), StoreError> {
+        *self.lock_exclusive() = None;
+        replace::erase(&self.dir).map_err(|error| db_error(&self.dir, error.into()))
     }
 }

@@ -3,28 +3,35 @@
 //! The *map* is the memory map of the database file, and limits its size. A full map and a full
 //! disk both become `StoreError::Full`, so `map_is_full` tells the caller when a larger map would
 //! help.
+//!
+//! Reads reject rows that are out of order or impossibly long. That costs little, and keeps the
+//! callers' loops from running forever on a damaged page.
 
 use std::ops::Bound;
 use std::path::Path;
+use std::{iter, mem};
 
 use heed::{RoTxn, RwTxn, WithoutTls};
 
 use super::error::{db_error, is_map_full};
 use super::txn_gate::ReadGuard;
-use super::{EnvGuard, Tables};
+use super::{EnvGuard, Tables, VALUE_BYTES_MAX};
 use crate::store::{Row, Rows, Snapshot, StoreError, Table, Transaction};
+
+/// The longest key that LMDB accepts with 4 KiB pages. All row keys are shorter.
+const KEY_BYTES_MAX: usize = 1982;
 
 /// A read transaction, together with the guards that keep its pages valid.
 pub(super) struct ReadTxn<'a> {
-    /// Holds its own reference to the environment, so it does not borrow from `_open`.
+    /// Holds its own reference to the environment, so it does not borrow from `open`.
     pub(super) txn: RoTxn<'static, WithoutTls>,
     pub(super) tables: Tables,
     pub(super) dir: &'a Path,
     /// Keeps writers from reusing the pages that `txn` reads. Declared after `txn`, so that it is
-    /// dropped after it. `None` for a defragmented copy, which only one thread has open.
-    pub(super) _guard: Option<ReadGuard<'a>>,
+    /// dropped after it.
+    pub(super) _guard: ReadGuard<'a>,
     /// Keeps the environment from being resized or closed.
-    pub(super) _open: Option<EnvGuard<'a>>,
+    pub(super) open: EnvGuard<'a>,
 }
 
 /// A write transaction. Dropping it without a commit aborts it.
@@ -60,15 +67,30 @@ impl From<StoreError> for TxnError {
     }
 }
 
+/// Converts the result of a read. `is_in_order` says whether an intact table can return that key.
+fn checked<'r>(
+    dir: &Path,
+    row: heed::Result<Option<Row<'r>>>,
+    is_in_order: impl FnOnce(&'r [u8]) -> bool,
+) -> Result<Option<Row<'r>>, StoreError> {
+    let row = row.map_err(|error| db_error(dir, error))?;
+    if let Some((key, value)) = row
+        && (key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX || !is_in_order(key))
+    {
+        return Err(StoreError::corrupt(format!("{}: a page has an invalid row", dir.display())));
+    }
+    Ok(row)
+}
+
 /// Implements `Snapshot` for the type `$txn`. `ReadTxn` and `WriteTxn` read in the same way,
 /// through their fields `txn`, `tables` and `dir`, but the types of those fields differ.
 macro_rules! impl_snapshot {
     ($txn:ident) => {
         impl Snapshot for $txn<'_> {
             fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-                self.tables[table as usize]
-                    .get(&self.txn, key)
-                    .map_err(|error| db_error(self.dir, error))
+                let value = self.tables[table as usize].get(&self.txn, key);
+                let row = value.map(|value| value.map(|value| (&[][..], value)));
+                Ok(checked(self.dir, row, |_| true)?.map(|(_, value)| value))
             }
 
             fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
@@ -78,19 +100,20 @@ macro_rules! impl_snapshot {
                 } else {
                     table.get_greater_than_or_equal_to(&self.txn, key)
                 };
-                row.map_err(|error| db_error(self.dir, error))
+                checked(self.dir, row, |found| found >= key)
             }
 
             fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
                 let row = self.tables[table as usize].get_lower_than(&self.txn, key);
-                row.map_err(|error| db_error(self.dir, error))
+                checked(self.dir, row, |found| found < key)
             }
 
             fn pages(&self, table: Table) -> Result<u64, StoreError> {
                 let stat = self.tables[table as usize]
                     .stat(&self.txn)
                     .map_err(|error| db_error(self.dir, error))?;
-                Ok((stat.branch_pages + stat.leaf_pages + stat.overflow_pages) as u64)
+                let tree_pages = stat.branch_pages.saturating_add(stat.leaf_pages);
+                Ok(tree_pages.saturating_add(stat.overflow_pages) as u64)
             }
 
             fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
@@ -99,8 +122,16 @@ macro_rules! impl_snapshot {
                 let bounds = (from, Bound::Unbounded);
 
                 let rows = self.tables[table as usize].range(&self.txn, &bounds);
-                let rows = rows.map_err(|error| db_error(self.dir, error))?;
-                Ok(Box::new(rows.map(move |row| row.map_err(|error| db_error(self.dir, error)))))
+                let mut rows = rows.map_err(|error| db_error(self.dir, error))?;
+                let first = checked(self.dir, rows.next().transpose(), |found| found >= key)?;
+                let Some(first) = first else { return Ok(Box::new(iter::empty())) };
+
+                let mut last = first.0;
+                let rest = rows.filter_map(move |row| {
+                    let is_in_order = |found| mem::replace(&mut last, found) < found;
+                    checked(self.dir, row.map(Some), is_in_order).transpose()
+                });
+                Ok(Box::new(iter::once(Ok(first)).chain(rest)))
             }
         }
     };
@@ -110,6 +141,11 @@ impl_snapshot!(ReadTxn);
 impl_snapshot!(WriteTxn);
 
 impl Transaction for WriteTxn<'_> {
+    fn page_bytes(&self) -> Result<u32, StoreError> {
+        let stat = self.tables[Table::Meta as usize].stat(&self.txn);
+        Ok(stat.map_err(|error| db_error(self.dir, error))?.page_size)
+    }
+
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let result = self.tables[table as usize].put(&mut self.txn, key, value);
         self.check(result)

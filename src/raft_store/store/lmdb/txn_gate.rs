@@ -25,11 +25,11 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard};
 
+use super::NOT_POISONED;
+
 /// The number of snapshot generations that can be open: the last commit, the one before, and the
 /// one in progress.
 const GENERATIONS: usize = 3;
-
-const NOT_POISONED: &str = "the lock is not poisoned";
 
 /// Coordinates read and write transactions in place of LMDB's own locks.
 #[derive(Default)]
@@ -95,6 +95,11 @@ impl TxnGate {
         drop(state);
 
         WriteGuard { gate: self, _exclusive: exclusive }
+    }
+
+    /// Delays new write transactions. Returns `None` if a write transaction is open.
+    pub(super) fn try_pause_writes(&self) -> Option<MutexGuard<'_, ()>> {
+        self.writer.try_lock().ok()
     }
 
     fn state(&self) -> MutexGuard<'_, GateState> {

@@ -10,12 +10,14 @@ use std::sync::Arc;
 
 use solder_base::types::{Bugs, Index};
 use solder_raft_store::store::{
-    Backend, Fault, LmdbOptions, Options, SimBackend, Store, StoreError,
+    Backend, Fault, LmdbOptions, Options, SimBackend, SliceLimits, Store, StoreError,
 };
 use tempfile::TempDir;
 
 use super::generator::Generator;
-use crate::store::fixture::{ALL_SYNCED, StoreFixture, open_lmdb, run_until_power_loss, temp_dir};
+use crate::store::fixture::{
+    ALL_SYNCED, StoreFixture, open_lmdb, remove_digests, run_until_power_loss, temp_dir,
+};
 
 #[derive(Clone, Copy)]
 pub(super) enum BackendKind {
@@ -115,7 +117,11 @@ impl FaultyStore {
 
         let fault = generator.one_in(8).then_some(Fault::Full);
         self.disk.set_fault(fault);
-        let mut power_fails = || generator.one_in(24);
+        let mut power_fails = || {
+            // A check that spans any writes must never report damage.
+            store.continue_check(store.join_check(), SliceLimits { rows: 3, bytes: 500 }).unwrap();
+            generator.one_in(24)
+        };
         if power_fails() {
             return Power::Lost;
         }
@@ -178,6 +184,10 @@ impl FaultyStore {
     pub(super) fn crash(&mut self) {
         self.crashes += 1;
         self.disk.set_fault(None);
+        // Some restarts are upgrades, after which the first check computes the digests.
+        if self.crashes % 4 == 3 {
+            remove_digests(&*self.fixture.backend);
+        }
 
         // LMDB cannot be open twice, so first replace the old store with a placeholder.
         let options = self.fixture.options;

@@ -1,0 +1,103 @@
+//! Saves the readable part of a damaged data directory as a snapshot, without changing it.
+//!
+//! The data first goes into a temporary store, in `FILE.salvage` next to the snapshot. All entries
+//! of the WAL are applied to it, committed or not, as `--force-new-cluster` would do.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use solder_base::system::with_suffix;
+use solder_base::types::Entry;
+
+use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
+use crate::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
+use crate::wal::{self, StoreCheckpoint, WalDirectory};
+
+/// Salvaged data that is not saved yet.
+pub struct Salvage {
+    salvaged: Salvaged,
+    out: PathBuf,
+    _scratch: ScratchDir,
+}
+
+impl Salvage {
+    /// Reads the data directory `dir`, for a snapshot in the new file `out`. With `keep_doubtful`,
+    /// it includes the keys that may have been changed or deleted.
+    pub fn read(dir: &Path, out: &Path, keep_doubtful: bool) -> Result<Salvage, SnapshotError> {
+        if out.exists() {
+            return Err(SnapshotError::Exists { path: out.to_owned() });
+        }
+        let remains = open_remains(dir)?;
+        let (outline, _) = remains.outline();
+        let entries = read_wal(&dir.join("wal"), &outline);
+
+        let scratch = ScratchDir::create(with_suffix(out, ".salvage"))?;
+        let backend = Arc::new(Lmdb::open(&scratch.0, &LmdbOptions::default())?);
+        let salvaged = Salvaged::build(&remains, entries.as_deref(), backend, keep_doubtful)?;
+        Ok(Salvage { salvaged, out: out.to_owned(), _scratch: scratch })
+    }
+
+    /// Empty if the snapshot has everything.
+    pub fn losses(&self) -> &[Loss] {
+        &self.salvaged.losses
+    }
+
+    pub fn save(&self, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
+        offline::save_store(&self.salvaged.store, &self.out, scope)
+    }
+}
+
+/// Opens the database, or the database from before an unfinished repair.
+fn open_remains(dir: &Path) -> Result<Remains, SnapshotError> {
+    let db = dir.join("db");
+    let what = match Remains::open(&db) {
+        Ok(remains) if !remains.is_catching_up() => return Ok(remains),
+        Ok(_) => "the store is catching up: save the snapshot from another member",
+        Err(StoreError::Corrupt { .. }) => "no part of the store can be salvaged. Restore a backup",
+        Err(StoreError::Io { error, .. }) if error.kind() == ErrorKind::NotFound => {
+            "no store found. Check that this is a data directory"
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    let set_aside = Remains::open_set_aside(&db).ok().filter(|remains| !remains.is_catching_up());
+    set_aside.ok_or(SnapshotError::NoStore { path: dir.to_owned(), what })
+}
+
+/// Returns the entries after the database's last entry, or `None` if the WAL does not have them.
+fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Vec<Entry>> {
+    let mut disk = WalDirectory::open_read_only(dir).ok()?;
+    let applied = store.applied.index;
+    let checkpoint = StoreCheckpoint { applied, catching_up: false, members: &store.membership };
+    let (header, recovered) = wal::peek(&mut disk, checkpoint).ok()??;
+    if header.cluster != store.cluster || recovered.start.index > applied {
+        return None;
+    }
+
+    // A WAL from before the store caught up has nothing to add.
+    Some(if recovered.start == store.applied { recovered.entries } else { Vec::new() })
+}
+
+/// A new directory, which is removed on drop.
+struct ScratchDir(PathBuf);
+
+impl ScratchDir {
+    fn create(path: PathBuf) -> Result<ScratchDir, SnapshotError> {
+        match fs::create_dir(&path) {
+            Ok(()) => Ok(ScratchDir(path)),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                Err(SnapshotError::Exists { path })
+            }
+            Err(error) => Err(SnapshotError::io(&path, "cannot be created", error)),
+        }
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        // If this fails, the next attempt names the directory.
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}

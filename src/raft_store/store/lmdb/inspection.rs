@@ -1,0 +1,105 @@
+//! The `Inspection`s of an LMDB file, which never call LMDB.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::error::io_error;
+use super::header::Header;
+use super::page_file::{PageFile, open_direct};
+use super::page_usage::PageUsage;
+use super::tree_reader::TreeReader;
+use super::txn_gate::{ReadGuard, TxnGate};
+use super::{EnvGuard, Lmdb, NOT_POISONED};
+use crate::store::{CheckSource, Inspection, RowVisitor, StoreError, Table};
+
+/// Inspects the last commit of an open database.
+pub(super) struct LiveInspection<'a> {
+    header: Header,
+    direct: Option<File>,
+    gate: &'a TxnGate,
+    _guard: ReadGuard<'a>,
+    open: EnvGuard<'a>,
+}
+
+impl<'a> LiveInspection<'a> {
+    pub(super) fn new(lmdb: &'a Lmdb, source: CheckSource) -> Result<Self, StoreError> {
+        let open = lmdb.lock_shared()?;
+        let guard = lmdb.txn_gate.read();
+        let direct = if source == CheckSource::Disk { open_direct(&open.path) } else { None };
+        let header = open.header();
+        Ok(LiveInspection { header, direct, gate: &lmdb.txn_gate, _guard: guard, open })
+    }
+
+    fn file(&self) -> PageFile<'_> {
+        PageFile { direct: self.direct.as_ref(), ..self.open.file() }
+    }
+
+    /// Reads the list of free pages only once for each commit, because it can be long.
+    fn usage(&self) -> Result<Arc<PageUsage>, StoreError> {
+        let mut usage = self.open.page_usage.lock().expect(NOT_POISONED);
+        if usage.commit != self.header.commit {
+            *usage = Arc::new(PageUsage::read(&self.file(), &self.header)?);
+        }
+        Ok(usage.clone())
+    }
+}
+
+impl Inspection for LiveInspection<'_> {
+    fn check_file(&self) -> Result<(), StoreError> {
+        // A transaction in progress has checked the headers, and may be overwriting one of them.
+        if let Some(_paused) = self.gate.try_pause_writes() {
+            self.open.header().check_unchanged(&self.file())?;
+        }
+        PageUsage::read(&self.file(), &self.header).map(drop)
+    }
+
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<(), StoreError> {
+        let usage = self.usage()?;
+        let reader = TreeReader { file: &self.file(), header: &self.header, usage: Some(&usage) };
+        reader.visit(Some(table), &usage.trees[&table], from, visitor)
+    }
+}
+
+/// Inspects a defragmented copy, as it is on the disk.
+pub(super) struct CopyInspection {
+    path: PathBuf,
+    cached: File,
+    direct: Option<File>,
+}
+
+impl CopyInspection {
+    pub(super) fn open(path: PathBuf) -> Result<CopyInspection, StoreError> {
+        let cached = File::open(&path).map_err(|error| io_error(&path, "cannot be read", error))?;
+        Ok(CopyInspection { direct: open_direct(&path), cached, path })
+    }
+
+    fn file(&self) -> PageFile<'_> {
+        PageFile { path: &self.path, cached: &self.cached, direct: self.direct.as_ref() }
+    }
+}
+
+impl Inspection for CopyInspection {
+    fn check_file(&self) -> Result<(), StoreError> {
+        PageUsage::read(&self.file(), &Header::read(&self.file())?).map(drop)
+    }
+
+    fn visit(
+        &self,
+        table: Table,
+        from: &[u8],
+        visitor: &mut RowVisitor<'_>,
+    ) -> Result<(), StoreError> {
+        let file = self.file();
+        let header = Header::read(&file)?;
+        let usage = PageUsage::read(&file, &header)?;
+
+        let reader = TreeReader { file: &file, header: &header, usage: Some(&usage) };
+        reader.visit(Some(table), &usage.trees[&table], from, visitor)
+    }
+}

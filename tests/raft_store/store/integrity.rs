@@ -1,0 +1,238 @@
+//! Tests that a check finds damage, and tells damage from the writes of an older version.
+//!
+//! `model` runs checks during all kinds of writes, and `damaged_files` damages LMDB's pages.
+
+use std::sync::Arc;
+use std::thread;
+
+use fastrand::Rng;
+use solder_base::types::{ClusterId, LeaseId, NodeId, Revision};
+use solder_raft_store::store::{
+    Backend, CheckSource, Fault, LmdbOptions, Options, SimBackend, SliceLimits, StoreError, Table,
+    TransferBase,
+};
+use tempfile::TempDir;
+use test_support::random;
+
+use super::commands::{add_user, compact, delete, grant_lease, put_with_lease};
+use super::fixture::{
+    ALL_SYNCED, LATEST, LIMITS, StoreFixture, open_lmdb, remove_digests, run_until_power_loss,
+    sim_with_rows, to_hex,
+};
+
+const SMALL_SLICE: SliceLimits = SliceLimits { rows: 7, bytes: 1 << 20 };
+
+#[test]
+fn finds_changed_missing_and_stale_rows_even_after_they_are_overwritten() {
+    let earlier = sample();
+    let current = earlier.copy();
+    write_round(&mut open(&current).unwrap(), 2).flush();
+
+    for seed in random::seeds(0..150) {
+        let mut rng = Rng::with_seed(seed);
+        let sim = current.copy();
+        let table = rng.choice([&Table::ALL[..], &[Table::Root]].concat()).unwrap();
+        assert!(match rng.u8(..3) {
+            0 => sim.flip_bit(table, &mut rng),
+            1 => sim.drop_rows(table, 2, &mut rng),
+            _ => sim.revert_table(table, &earlier),
+        });
+
+        assert_corrupt(open(&sim).and_then(|mut fixture| {
+            fixture.compact_all();
+            fixture.try_flush()?;
+            fixture.store.check_now()
+        }));
+    }
+}
+
+#[test]
+fn a_damaged_store_gives_no_hash_and_founds_no_cluster() {
+    let sim = sample();
+    sim.drop_rows(Table::LeaseKeys, 1, &mut Rng::with_seed(1));
+
+    let store = open(&sim).unwrap().store;
+    assert!(store.hash(&mut store.hash_at(LATEST).unwrap(), LIMITS).is_err());
+    assert_corrupt(open(&sim).unwrap().store.force_new_cluster(ClusterId(2), NodeId(1), 0));
+}
+
+#[test]
+fn no_write_of_an_older_version_looks_like_damage() {
+    let steps: [fn(&mut StoreFixture); 5] = [
+        // Opening the store removes orphans.
+        |_| {},
+        |fixture| write_round(fixture, 3).flush(),
+        interrupt_flush,
+        |fixture| assert!(fixture.try_flush_once().unwrap(), "GC has work"),
+        |fixture| _ = fixture.store.receive_begin(TransferBase::default()).unwrap(),
+    ];
+    let sim = sample();
+    let mut fixture = open(&sim).unwrap();
+    fixture.compact_all();
+    fixture.try_flush_once().unwrap();
+    let without_orphans = sim.copy();
+    interrupt_flush(&mut fixture);
+
+    for before in [without_orphans, sim] {
+        for step in steps {
+            let upgraded = as_older_version(&before, step);
+            upgraded.set_fault(Some(Fault::Full));
+            let mut fixture = open(&upgraded).unwrap();
+            fixture.store.check_now().unwrap();
+
+            upgraded.set_fault(None);
+            fixture.flush();
+            check(&upgraded).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_meta_table_from_before_the_upgrade_is_damage() {
+    let old = sample();
+    remove_digests(&old);
+    let sim = old.copy();
+    write_round(&mut open(&sim).unwrap(), 2).flush();
+
+    sim.revert_table(Table::Meta, &old);
+
+    assert_corrupt(open(&sim));
+}
+
+#[test]
+fn the_first_check_compares_the_tables() {
+    let old = sample();
+    remove_digests(&old);
+
+    for seed in random::seeds(0..150) {
+        let mut rng = Rng::with_seed(seed);
+        let sim = old.copy();
+        let table = rng.choice([Table::Keys, Table::Revs, Table::LeaseKeys]).unwrap();
+        assert!(if rng.bool() {
+            sim.flip_bit(table, &mut rng)
+        } else {
+            sim.drop_rows(table, 1, &mut rng)
+        });
+
+        assert_corrupt(check(&sim));
+    }
+}
+
+#[test]
+fn the_first_digests_are_stored_once() {
+    let sim = sample();
+    remove_digests(&sim);
+    let mut fixture = open(&sim).unwrap();
+    assert!(!fixture.store.flush_due());
+
+    fixture.store.check_now().unwrap();
+    assert!(fixture.store.flush_due());
+    fixture.flush();
+    fixture.store.check_now().unwrap();
+    assert!(!fixture.store.flush_due());
+
+    // Only a digest can reveal this.
+    sim.drop_rows(Table::Members, 1, &mut Rng::with_seed(1));
+    assert_corrupt(open(&sim));
+}
+
+/// Another hash function would make every stored database look damaged.
+#[test]
+fn stored_digests_keep_their_encoding() {
+    let sim = SimBackend::new();
+    let mut fixture = StoreFixture::on_sim(&sim, Options::default());
+    fixture.put("a key", "and its value");
+    fixture.flush();
+
+    // After the checksum come the sequence number, and the digests of `keys` and `revs`.
+    let snapshot = sim.read().unwrap();
+    let seal = snapshot.get(Table::Root, b"seal").unwrap().unwrap();
+    assert_eq!(to_hex(&seal[4..29]), "SEALHEX");
+}
+
+#[test]
+fn checks_pass_while_another_thread_flushes() {
+    // Unlike `temp_dir`, this is usually on a disk that supports direct reads.
+    let dir = TempDir::new().unwrap();
+    let options = LmdbOptions { map_bytes: 1 << 16, headroom_bytes: 0, ..LmdbOptions::default() };
+    let mut fixture = StoreFixture::open(open_lmdb(dir.path(), &options), small_flushes());
+
+    for round in 1..=random::rounds(2, 4) as i64 {
+        write_round(&mut fixture, round);
+        let source = if round % 2 == 0 { CheckSource::Disk } else { CheckSource::Cache };
+        while let Some(job) = fixture.store.start_flush(ALL_SYNCED) {
+            let backend = fixture.backend.clone();
+            let flush = thread::spawn(move || job.run(&*backend));
+            while !flush.is_finished() {
+                let ticket = fixture.store.begin_check(source);
+                fixture.store.continue_check(ticket, SMALL_SLICE).unwrap();
+            }
+            fixture.store.finish_flush(flush.join().unwrap()).unwrap();
+        }
+    }
+    fixture.store.check_now().unwrap();
+}
+
+/// Returns the database after an older version has run `step`. Such a version leaves the seal
+/// alone, and writes no stamps.
+fn as_older_version(before: &SimBackend, step: fn(&mut StoreFixture)) -> SimBackend {
+    let mut fixture = open(&before.copy()).unwrap();
+    let old_rows = fixture.rows();
+    step(&mut fixture);
+
+    let mut rows = fixture.rows();
+    for row in rows.iter_mut().filter(|row| !old_rows.contains(row)) {
+        row.remove_stamp();
+    }
+    let after = sim_with_rows(&rows);
+    after.revert_table(Table::Root, before);
+    after
+}
+
+/// Leaves orphans in `revs` and `keys`.
+fn interrupt_flush(fixture: &mut StoreFixture) {
+    let key_rows = fixture.count_rows(Table::Keys);
+    for number in 0..900 {
+        fixture.put(format!("key-{}", number % 300), "orphan");
+    }
+
+    let job = fixture.store.start_flush(ALL_SYNCED).unwrap();
+    let has_written_keys = || fixture.count_rows(Table::Keys) > key_rows;
+    assert!(run_until_power_loss(&job, &*fixture.backend, has_written_keys).is_none());
+}
+
+/// Changes every table.
+pub(super) fn write_round(fixture: &mut StoreFixture, round: i64) -> &mut StoreFixture {
+    fixture.apply_ok(&grant_lease(LeaseId(round), 60));
+    fixture.apply_ok(&add_user(&format!("user{round}")));
+    for number in 0..60 {
+        fixture.apply_ok(&put_with_lease(format!("key-{}", number % 20), [1; 200], LeaseId(round)));
+    }
+    fixture.apply_ok(&delete("key-3"));
+    fixture.apply_ok(&compact(Revision(fixture.store.revision().0 - 50)));
+    fixture
+}
+
+pub(super) fn sample() -> SimBackend {
+    let sim = SimBackend::new();
+    write_round(&mut StoreFixture::on_sim(&sim, Options::default()), 1).flush();
+    sim
+}
+
+fn small_flushes() -> Options {
+    Options { flush_pages_max: 6, ..Options::default() }
+}
+
+pub(super) fn open(sim: &SimBackend) -> Result<StoreFixture, StoreError> {
+    StoreFixture::try_open(Arc::new(sim.clone()), small_flushes())
+}
+
+fn check(sim: &SimBackend) -> Result<(), StoreError> {
+    open(sim)?.store.check_now()
+}
+
+#[track_caller]
+pub(super) fn assert_corrupt<T>(result: Result<T, StoreError>) {
+    let error = result.err();
+    assert!(matches!(error, Some(StoreError::Corrupt { .. })), "{error:?}");
+}
