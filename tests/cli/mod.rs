@@ -39,6 +39,7 @@ mod recovery;
 mod rejected_member;
 mod reload;
 mod render;
+mod salvage;
 mod secrets;
 mod service_config;
 mod services;

@@ -114,6 +114,7 @@ fn convert(
 
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
+        store.check_now()?;
         let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
         store.force_new_cluster(cluster, identity.member, revision_bump)?;
@@ -222,6 +223,9 @@ fn begin_conversion(
         ensure_ca(dir, &store, identity.member)?;
         return Ok(None);
     }
+
+    // A conversion that has begun cannot be cancelled.
+    store.check_now()?;
 
     let last = entries.last().map_or(store.applied(), |entry| entry.id);
     log::warn!(

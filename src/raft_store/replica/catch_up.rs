@@ -14,6 +14,7 @@
 //!                                             Store: one synced transaction with the new cursor
 //!        <-------------- Want { after } ------
 //!        ...
+//!   Check: the whole store again
 //!        -- Slice { after, records, tail } -->
 //!                                             Verify: the whole store. If that takes several
 //!        <-------------- Want { after } ------  slices, fetch what the leader has applied since

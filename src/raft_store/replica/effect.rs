@@ -62,10 +62,11 @@ pub enum TransferJob {
     /// Sender: stop removing compacted records, for this peer, and report the store's state.
     /// The store is checked first, unless it `was_checked_recently`.
     Open { peer: NodeId, session: TransferSession, was_checked_recently: bool },
-    /// Sender: continue the check that `Open` has begun.
+    /// Sender: continue the check that `Open` or `Read` has begun.
     Check { peer: NodeId, session: TransferSession, ticket: CheckTicket },
-    /// Sender: read what comes after the cursor, and from now on keep only that.
-    Read { peer: NodeId, session: TransferSession, after: KeyRev },
+    /// Sender: read what comes after the cursor, and from now on keep only that. The store is
+    /// checked before the last chunk, unless it `was_checked_recently`.
+    Read { peer: NodeId, session: TransferSession, after: KeyRev, was_checked_recently: bool },
     /// Sender: the transfer is over, so keep nothing for it any more.
     Close { peer: NodeId },
     /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content

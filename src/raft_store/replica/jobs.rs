@@ -83,8 +83,15 @@ pub fn transfer(
         TransferJob::Check { peer, session, ticket } => {
             check_sender(store, peer, session, ticket, limits)?
         }
-        TransferJob::Read { peer, session, after } => {
+        TransferJob::Read { peer, session, after, was_checked_recently } => {
             let chunk = read_chunk(store, peer, after, chunk_bytes)?;
+            let is_last = chunk.as_ref().is_some_and(|chunk| chunk.tail.is_some());
+
+            // The records are verified, but a damaged index may have misled recent commands.
+            let ticket = store.join_check();
+            if is_last && !was_checked_recently && !store.continue_check(ticket, limits)? {
+                return Ok(Some(TransferDone::Checking { peer, session, ticket }));
+            }
             TransferDone::Read { peer, session, piece: chunk.map(Box::new) }
         }
         TransferJob::Close { peer } => {

@@ -9,6 +9,7 @@
 //!                                                 ^---- Want, or no response ---'
 //! ```
 //!
+//! The store is checked before the offer and before the last chunk, which may take many jobs.
 //! The store does its work as a `TransferJob`, and the result returns through `on_job_done`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,8 @@ use super::{
 use crate::raft::Node;
 use crate::store::TransferBase;
 
-/// A check of the store also serves later transfers, for this many times as long as it took. A
-/// leader with many learners to catch up then spends about a tenth of its time on checks.
+/// A check of the store also serves later steps and transfers, for this many times as long as it
+/// took. A leader with many learners to catch up then spends about a tenth of its time on checks.
 const CHECK_REUSE_FACTOR: u64 = 10;
 
 /// The leader's side: the members that it brings up to date.
@@ -36,7 +37,7 @@ pub(super) struct TransferSender {
     transfers_max: usize,
     resend_ticks: u64,
     give_up_ticks: u64,
-    /// For how long new transfers can rely on the last check.
+    /// For how long transfers can rely on the last check.
     check_valid_ticks: u64,
     rng: fastrand::Rng,
 }
@@ -49,13 +50,15 @@ struct OutgoingTransfer {
     stuck_ticks: u64,
     /// Ticks since anything was sent, or requested from the store.
     silent_ticks: u64,
+    /// The check before the last chunk has passed. A busy store has more chunks by then.
+    has_final_check: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendState {
     /// The store was asked for its state.
     Opening,
-    /// The store is being checked, which needs several slices.
+    /// The store is being checked before the offer.
     Checking,
     /// The offer was sent.
     Offered { base: TransferBase },
@@ -63,6 +66,8 @@ enum SendState {
     Reading(KeyRev),
     /// The chunk after the cursor was sent, or the store had nothing to send yet.
     Sent(KeyRev),
+    /// The store is being checked before the last chunk, which follows the cursor.
+    Rechecking(KeyRev),
 }
 
 impl TransferSender {
@@ -100,6 +105,7 @@ impl TransferSender {
             stage: SendState::Opening,
             stuck_ticks: 0,
             silent_ticks: 0,
+            has_final_check: false,
         };
         self.transfers.insert(peer, transfer);
         let was_checked_recently = self.check_valid_ticks > 0;
@@ -141,15 +147,15 @@ impl TransferSender {
         let session = transfer.session;
 
         match transfer.stage {
-            SendState::Opening | SendState::Checking | SendState::Reading(_) => {}
+            SendState::Opening
+            | SendState::Checking
+            | SendState::Reading(_)
+            | SendState::Rechecking(_) => {}
             SendState::Offered { base } => {
                 transfer.silent_ticks = 0;
                 effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
             }
-            SendState::Sent(after) => {
-                let job = transfer.start_read(peer, after);
-                effects.push(job);
-            }
+            SendState::Sent(after) => self.start_read(peer, after, effects),
         }
     }
 
@@ -168,8 +174,7 @@ impl TransferSender {
                 node.learn_committed(committed);
                 if !transfer.has_reached(after) {
                     transfer.stuck_ticks = 0;
-                    let job = transfer.start_read(from, after);
-                    effects.push(job);
+                    self.start_read(from, after, effects);
                 }
             }
             TransferMessage::Decline { committed } => {
@@ -193,13 +198,17 @@ impl TransferSender {
         match *done {
             TransferDone::Checking { peer, session, ticket } => {
                 if let Some(transfer) = self.current(peer, session) {
-                    transfer.stage = SendState::Checking;
+                    transfer.stage = match transfer.stage {
+                        SendState::Opening => SendState::Checking,
+                        SendState::Reading(after) => SendState::Rechecking(after),
+                        stage => stage,
+                    };
                     transfer.stuck_ticks = 0;
                     effects.push(Effect::Transfer(TransferJob::Check { peer, session, ticket }));
                 }
             }
             TransferDone::Opened { peer, session, base } => {
-                self.offer(peer, session, base, effects)
+                self.on_store_ready(peer, session, base, effects)
             }
             TransferDone::Read { peer, session, ref piece } => {
                 self.on_chunk_read(peer, session, piece.as_deref(), node, effects);
@@ -215,7 +224,8 @@ impl TransferSender {
         }
     }
 
-    fn offer(
+    /// Sends the offer, or continues with the last chunk.
+    fn on_store_ready(
         &mut self,
         peer: NodeId,
         session: TransferSession,
@@ -224,11 +234,33 @@ impl TransferSender {
     ) {
         let Some(transfer) = self.current(peer, session) else { return };
         let check_ticks =
-            if transfer.stage == SendState::Checking { transfer.silent_ticks } else { 0 };
-        transfer.stage = SendState::Offered { base };
+            if transfer.stage == SendState::Opening { 0 } else { transfer.silent_ticks };
 
+        match transfer.stage {
+            SendState::Opening | SendState::Checking => {
+                transfer.stage = SendState::Offered { base };
+                effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
+            }
+            SendState::Rechecking(after) => {
+                transfer.has_final_check = true;
+                self.start_read(peer, after, effects);
+            }
+            // A late `Want` has interrupted the check.
+            SendState::Offered { .. } | SendState::Reading(_) | SendState::Sent(_) => return,
+        }
         self.check_valid_ticks = self.check_valid_ticks.max(CHECK_REUSE_FACTOR * check_ticks);
-        effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
+    }
+
+    /// Asks the store for the chunk after the cursor.
+    fn start_read(&mut self, peer: NodeId, after: KeyRev, effects: &mut Vec<Effect>) {
+        let Some(transfer) = self.transfers.get_mut(&peer) else { return };
+        transfer.stage = SendState::Reading(after);
+        transfer.silent_ticks = 0;
+
+        let was_checked_recently = transfer.has_final_check || self.check_valid_ticks > 0;
+        let job =
+            TransferJob::Read { peer, session: transfer.session, after, was_checked_recently };
+        effects.push(Effect::Transfer(job));
     }
 
     /// Sends the chunk that the store has read. If it had none yet, `resend` asks it again later.
@@ -285,15 +317,10 @@ impl OutgoingTransfer {
     /// Returns whether the receiver has already asked for this cursor, or for a later one.
     fn has_reached(&self, after: KeyRev) -> bool {
         match self.stage {
-            SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
+            SendState::Reading(cursor)
+            | SendState::Sent(cursor)
+            | SendState::Rechecking(cursor) => cursor >= after,
             SendState::Opening | SendState::Checking | SendState::Offered { .. } => false,
         }
-    }
-
-    /// Enters the `Reading` stage, and returns the job that reads the chunk after the cursor.
-    fn start_read(&mut self, peer: NodeId, after: KeyRev) -> Effect {
-        self.stage = SendState::Reading(after);
-        self.silent_ticks = 0;
-        Effect::Transfer(TransferJob::Read { peer, session: self.session, after })
     }
 }

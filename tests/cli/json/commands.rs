@@ -136,6 +136,7 @@ const ADMIN_STEPS: &[Step] = &[
     Client("snapshot save snapshot.db"),
     Local("snapshot status snapshot.db"),
     Local("snapshot restore snapshot.db --data-dir restored"),
+    Local("snapshot salvage salvaged.db --data-dir restored"),
     Local("defrag --data-dir restored"),
     Local("restore backup.db --accesses none"),
 ];

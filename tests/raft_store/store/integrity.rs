@@ -147,7 +147,7 @@ fn stored_digests_keep_their_encoding() {
     // After the checksum come the sequence number, and the digests of `keys` and `revs`.
     let snapshot = sim.read().unwrap();
     let seal = snapshot.get(Table::Root, b"seal").unwrap().unwrap();
-    assert_eq!(to_hex(&seal[4..29]), "SEALHEX");
+    assert_eq!(to_hex(&seal[4..29]), "020101e78a96b0bfafb2fafe010101dec1d884baabfff81401");
 }
 
 #[test]
@@ -192,8 +192,8 @@ fn as_older_version(before: &SimBackend, step: fn(&mut StoreFixture)) -> SimBack
 /// Leaves orphans in `revs` and `keys`.
 fn interrupt_flush(fixture: &mut StoreFixture) {
     let key_rows = fixture.count_rows(Table::Keys);
-    for number in 0..900 {
-        fixture.put(format!("key-{}", number % 300), "orphan");
+    for number in 0..1800 {
+        fixture.put(format!("key-{}", number % 600), "orphan");
     }
 
     let job = fixture.store.start_flush(ALL_SYNCED).unwrap();

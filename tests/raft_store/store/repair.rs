@@ -60,7 +60,7 @@ fn a_damaged_sender_fails_before_the_receiver_changes() {
     sim.drop_rows(Table::Keys, 1, &mut Rng::with_seed(1));
     let mut receiver = StoreFixture::new().store;
 
-    assert_corrupt(copy(&mut sender, &mut receiver, |_| {}));
+    assert_corrupt(copy(&mut sender, &mut receiver, CHUNK_BYTES, |_| {}));
 
     assert_eq!(receiver.receive_mark(), None);
 }
@@ -74,7 +74,12 @@ fn a_copy_resumes_without_a_gap_after_its_sender_is_damaged() {
         let mut receiver = StoreFixture::new();
 
         let damage = |_: &mut _| assert!(sim.drop_rows(Table::Revs, 1, &mut rng));
-        assert_corrupt(copy(&mut open(&sim).unwrap().store, &mut receiver.store, damage));
+        assert_corrupt(copy(
+            &mut open(&sim).unwrap().store,
+            &mut receiver.store,
+            CHUNK_BYTES,
+            damage,
+        ));
 
         receiver.crash();
         assert_copies(&mut open(&intact).unwrap().store, &mut receiver.store);
@@ -89,7 +94,7 @@ fn a_receiver_finds_damage_in_the_records_that_it_has_kept() {
     sim.drop_rows(Table::Revs, 1, &mut Rng::with_seed(1));
     let mut receiver = open(&sim).unwrap().store;
 
-    assert_corrupt(copy(&mut sender.store, &mut receiver, |_| {}));
+    assert_corrupt(copy(&mut sender.store, &mut receiver, CHUNK_BYTES, |_| {}));
     assert!(receiver.receive_mark().is_some());
 
     receiver.mark_damaged();
@@ -109,7 +114,7 @@ fn a_receiver_rejects_the_gap_of_an_older_sender() {
         let skip = |chunk: &mut TransferChunk| {
             chunk.slice.records.retain(|record| record.key != key.into() || record.version > 1);
         };
-        let done = copy(&mut sender.store, &mut receiver.store, skip).unwrap();
+        let done = copy(&mut sender.store, &mut receiver.store, CHUNK_BYTES, skip).unwrap();
 
         assert!(matches!(done, TransferDone::Rejected { .. }), "{done:?}");
         assert_eq!(receiver.store.receive_mark().unwrap().cursor, KeyRev::default());
@@ -198,32 +203,41 @@ fn begin_repair(dir: &Path) {
 
 #[track_caller]
 fn assert_copies(sender: &mut Store, receiver: &mut Store) {
-    let done = copy(sender, receiver, |_| {}).unwrap();
+    let done = copy(sender, receiver, CHUNK_BYTES, |_| {}).unwrap();
     assert!(matches!(done, TransferDone::Finished { .. }), "{done:?}");
     assert!(snapshot_bytes(receiver) == snapshot_bytes(sender));
 }
 
 /// Runs the jobs of one transfer, and returns the last result.
-fn copy(
+pub(super) fn copy(
     sender: &mut Store,
     receiver: &mut Store,
+    chunk_bytes: u64,
     mut on_chunk: impl FnMut(&mut TransferChunk),
 ) -> Result<TransferDone, StoreError> {
     let peer = NodeId(2);
     let session = TransferSession(1);
-    let run = |store: &mut Store, job| jobs::transfer(store, job, CHUNK_BYTES).map(Option::unwrap);
+    let run = |store: &mut Store, job| jobs::transfer(store, job, chunk_bytes).map(Option::unwrap);
 
     let mut done = run(sender, TransferJob::Open { peer, session, was_checked_recently: false })?;
+    // The cursor of the last `Read`.
+    let mut cursor = None;
+    let mut was_checked_recently = false;
     for _ in 0..1000 {
         done = match done {
             TransferDone::Checking { ticket, .. } => {
                 run(sender, TransferJob::Check { peer, session, ticket })?
             }
-            TransferDone::Opened { base, .. } => {
-                run(receiver, TransferJob::Begin { session, base })?
-            }
+            TransferDone::Opened { base, .. } => match cursor {
+                None => run(receiver, TransferJob::Begin { session, base })?,
+                Some(after) => {
+                    was_checked_recently = true;
+                    run(sender, TransferJob::Read { peer, session, after, was_checked_recently })?
+                }
+            },
             TransferDone::Begun { after, .. } | TransferDone::Stored { after, .. } => {
-                run(sender, TransferJob::Read { peer, session, after })?
+                cursor = Some(after);
+                run(sender, TransferJob::Read { peer, session, after, was_checked_recently })?
             }
             TransferDone::Read { piece: Some(mut piece), .. } => {
                 on_chunk(&mut piece);

@@ -71,6 +71,7 @@ impl Transfers {
                     log::info!("{}", describe_sending(*peer, progress, newest));
                 }
             }
+            TransferJob::Check { .. } | TransferJob::Verify { .. } => {}
             TransferJob::Close { peer } => self.finish_sending(*peer),
             TransferJob::Begin { .. } | TransferJob::BeginFresh { .. } => {
                 log::info!("copying the cluster's data from the leader");
@@ -128,6 +129,7 @@ impl Transfers {
             done,
             TransferDone::Begun { .. }
                 | TransferDone::Stored { .. }
+                | TransferDone::Verifying { .. }
                 | TransferDone::Finished { .. }
         );
         if is_incoming && self.blocked.is_some() {
@@ -135,6 +137,14 @@ impl Transfers {
             log::info!("there is free space again, so catching up continues");
         }
 
+        if matches!(done, TransferDone::Rejected { .. }) {
+            log::warn!(
+                "the copied store has a gap in its history, so this member will copy it again. If \
+                 this repeats, the leader's store may be damaged. Choose another leader with \
+                 `solder move-leader`. If all boards have the gap, remove the history with \
+                 `solder compaction`"
+            );
+        }
         if matches!(done, TransferDone::Finished { .. }) {
             self.finish_receiving();
         }

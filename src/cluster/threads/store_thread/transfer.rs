@@ -133,7 +133,11 @@ fn incoming_session(job: &TransferJob) -> Option<TransferSession> {
     match *job {
         TransferJob::Begin { session, .. }
         | TransferJob::BeginFresh { session, .. }
-        | TransferJob::Store { session, .. } => Some(session),
-        TransferJob::Open { .. } | TransferJob::Read { .. } | TransferJob::Close { .. } => None,
+        | TransferJob::Store { session, .. }
+        | TransferJob::Verify { session } => Some(session),
+        TransferJob::Open { .. }
+        | TransferJob::Check { .. }
+        | TransferJob::Read { .. }
+        | TransferJob::Close { .. } => None,
     }
 }

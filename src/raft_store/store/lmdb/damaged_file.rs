@@ -87,7 +87,10 @@ impl DamagedFile {
                 None => root.values.extend(self.locate(number, &node)),
             }
         }
-        (root.trees.len() > 1).then_some(root)
+
+        // The first commit of a file only creates the tables.
+        let has_rows = root.trees.values().any(|tree| tree.root.is_some());
+        (has_rows && root.trees.len() > 1).then_some(root)
     }
 
     /// Visits the rows in a table's well-formed pages. Returns whether no row seems to be missing.

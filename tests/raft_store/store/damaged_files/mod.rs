@@ -46,6 +46,9 @@ fn damage_never_leaves_the_store() {
         let verdicts = run_in_children(&sample, seed);
         for (&kind, &verdict) in &verdicts {
             let is_allowed = match (kind, verdict) {
+                (Use::Backup | Use::Transfer | Use::Defragment, Verdict::Right) => {
+                    verdicts[&Use::Check] == Verdict::Right
+                }
                 (_, Verdict::Right) => true,
                 _ if verdicts[&Use::Check] == Verdict::Right && kind != Use::Salvage => false,
                 (Use::Read, _) | (_, Verdict::Reported) => true,

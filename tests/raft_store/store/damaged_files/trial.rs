@@ -11,8 +11,7 @@ use solder_base::types::{
 };
 use solder_raft_store::snapshot::{self, Salvage, SnapshotCursor, SnapshotScope, next_chunk};
 use solder_raft_store::store::{
-    Lmdb, Loss, Options, RangeCursor, ReadError, ReceiveResult, RevRecord, Store, StoreError,
-    TransferId,
+    Lmdb, Loss, Options, RangeCursor, ReadError, RevRecord, Store, StoreError,
 };
 use tempfile::TempDir;
 
@@ -20,6 +19,7 @@ use super::sample::{self, Damage, KEYS, LMDB_OPTIONS, Sample};
 use crate::snapshot::fixture::{with_sha256, write_wal};
 use crate::store::commands::{command_payload, put};
 use crate::store::fixture::{LIMITS, StoreFixture};
+use crate::store::repair::copy;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Use {
@@ -202,20 +202,15 @@ fn backup(store: &Store, before_slice: &dyn Fn(u32)) -> Result<Vec<u8>, ReadErro
     Ok(stream)
 }
 
-/// Returns the receiver. Only the sender may fail.
+/// Returns the receiver.
 fn transfer(sender: &mut Store, before_slice: &dyn Fn(u32)) -> Result<Store, StoreError> {
     let mut receiver = StoreFixture::new().store;
-    let mut cursor = receiver.receive_begin(sender.pin_transfer(TransferId(1)).unwrap()).unwrap();
-    for number in 0.. {
-        before_slice(number);
-        let slice = sender.transfer_slice(cursor, 32 << 10)?;
-        cursor = receiver.receive_slice(&slice).unwrap();
-        if slice.done {
-            break;
-        }
-    }
-
-    assert_eq!(receiver.receive_finish(&sender.transfer_tail()?).unwrap(), ReceiveResult::Done);
+    let mut slice = 0;
+    before_slice(slice);
+    copy(sender, &mut receiver, 32 << 10, |_| {
+        slice += 1;
+        before_slice(slice);
+    })?;
     Ok(receiver)
 }
 

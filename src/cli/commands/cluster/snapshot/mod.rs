@@ -1,10 +1,12 @@
 //! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data
-//! directory from it. `status` and `restore` also read the snapshots of etcd.
+//! directory from it. `status` and `restore` also read the snapshots of etcd. `snapshot
+//! salvage` saves what is left of a damaged data directory.
 //!
 //! With `--with-authority`, the cluster's CA and its key are saved in, or restored from,
 //! `FILE.authority` (`ca_copy`).
 
 pub(crate) mod ca_copy;
+mod salvage;
 mod save;
 
 use std::path::{Path, PathBuf};
@@ -18,6 +20,7 @@ use solder_config::{ConfigError, ConflictError, Settings};
 use solder_daemon::member_options;
 use solder_raft_store::snapshot::{self, SnapshotError};
 
+use self::salvage::SnapshotSalvageArgs;
 pub(crate) use self::save::SnapshotSaveArgs;
 use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
@@ -47,6 +50,11 @@ pub(crate) enum SnapshotCommand {
     /// invitations are lost, unless you pass --with-authority. The command also reads the
     /// environment variables of 'solder serve'.
     Restore(Box<SnapshotRestoreArgs>),
+    /// Save the readable data of a damaged board
+    ///
+    /// Use this if no other board has the data. The command does not change the data directory. It
+    /// lists what is lost or doubtful, and in that case saves the snapshot only with --give-up.
+    Salvage(SnapshotSalvageArgs),
 }
 
 #[derive(Args)]
@@ -132,6 +140,7 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
         SnapshotCommand::Save(args) => save::run(&args, session).await,
         SnapshotCommand::Status { file } => status(&file, session),
         SnapshotCommand::Restore(args) => restore(&args, session),
+        SnapshotCommand::Salvage(args) => salvage::run(&args, session),
     }
 }
 
