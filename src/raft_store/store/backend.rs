@@ -95,6 +95,17 @@ pub trait Transaction: Snapshot {
 
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError>;
 
+    /// Like `put`, for a caller that knows the row's `_old` value. It saves the digests a lookup.
+    fn update(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        _old: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<(), StoreError> {
+        self.put(table, key, value)
+    }
+
     /// Deletes a row. It is not an error if the row does not exist.
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError>;
 

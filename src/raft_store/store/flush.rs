@@ -184,6 +184,8 @@ impl<'a> LayerWriter<'a> {
         rows: &mut impl Iterator<Item = (Table, LayerRow<'a>)>,
     ) -> Result<(), StoreError> {
         let mut versions = VersionWriter::default();
+        // Records are appended, unless the flush is being repeated.
+        let mut is_appending = false;
         let mut bytes = 0;
         while bytes < self.bytes_max {
             let Some((table, (key, value))) = rows.next() else { break };
@@ -191,6 +193,11 @@ impl<'a> LayerWriter<'a> {
                 (Table::Keys, Some(version)) => {
                     versions.add(txn, key, version)?;
                     bytes += self.key_weight_bytes;
+                }
+                (Table::Revs, Some(record)) if is_appending || txn.seek(table, key)?.is_none() => {
+                    is_appending = true;
+                    txn.update(table, key, None, record)?;
+                    bytes += (key.len() + record.len()) as u64;
                 }
                 _ => {
                     write_row(txn, table, (key, value))?;

@@ -161,7 +161,8 @@ struct PackedRow {
     /// The revision in `key`.
     row_rev: KeyRev,
     versions: Vec<u8>,
-    is_changed: bool,
+    /// The row in the table, if it exists.
+    stored: Option<Vec<u8>>,
 }
 
 impl VersionWriter {
@@ -193,7 +194,7 @@ impl VersionWriter {
                 key: key.to_vec(),
                 row_rev: rev,
                 versions: version.to_vec(),
-                is_changed: true,
+                stored: None,
             });
         }
         Ok(())
@@ -202,7 +203,9 @@ impl VersionWriter {
     /// Writes the last row.
     pub(super) fn finish(&mut self, txn: &mut dyn Transaction) -> Result<(), StoreError> {
         match self.row.take() {
-            Some(row) if row.is_changed => txn.put(Table::Keys, &row.key, &row.versions),
+            Some(row) if row.stored.as_ref() != Some(&row.versions) => {
+                txn.update(Table::Keys, &row.key, row.stored.as_deref(), &row.versions)
+            }
             _ => Ok(()),
         }
     }
@@ -217,7 +220,7 @@ impl PackedRow {
             key: key.to_vec(),
             row_rev: format::decode_version_rev(key, prefix.len())?,
             versions: versions.to_vec(),
-            is_changed: false,
+            stored: Some(versions.to_vec()),
         }))
     }
 
@@ -238,7 +241,6 @@ impl PackedRow {
         }
 
         self.versions = versions;
-        self.is_changed = true;
         Ok(true)
     }
 }
@@ -521,7 +523,7 @@ mod tests {
             key: Vec::new(),
             row_rev: first,
             versions: format::encode_version(&version(1)),
-            is_changed: false,
+            stored: None,
         };
         let single_version_bytes = row.versions.len();
 

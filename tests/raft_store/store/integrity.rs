@@ -2,11 +2,12 @@
 //!
 //! `model` runs checks during all kinds of writes, and `damaged_files` damages LMDB's pages.
 
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
-use std::thread;
+use std::{fs, thread};
 
 use fastrand::Rng;
-use solder_base::types::{ClusterId, LeaseId, NodeId, Revision};
+use solder_base::types::{ClusterId, KeyRev, LeaseId, NodeId, Revision};
 use solder_raft_store::store::{
     Backend, CheckSource, Fault, LmdbOptions, Options, SimBackend, SliceLimits, StoreError, Table,
     TransferBase,
@@ -17,7 +18,7 @@ use test_support::random;
 use super::commands::{add_user, compact, delete, grant_lease, put_with_lease};
 use super::fixture::{
     ALL_SYNCED, LATEST, LIMITS, StoreFixture, open_lmdb, remove_digests, run_until_power_loss,
-    sim_with_rows, to_hex,
+    sim_with_rows, temp_dir, to_hex,
 };
 
 const SMALL_SLICE: SliceLimits = SliceLimits { rows: 7, bytes: 1 << 20 };
@@ -173,6 +174,26 @@ fn checks_pass_while_another_thread_flushes() {
     fixture.store.check_now().unwrap();
 }
 
+/// The page that lists the tables is read when the file is opened, but can change later.
+#[test]
+fn finds_a_changed_root_of_an_open_table() {
+    const ROOT_OFFSET: usize = b"revs".len() + 8 + 4 * size_of::<usize>();
+    let dir = temp_dir();
+    let mut fixture = StoreFixture::on_lmdb(dir.path(), &LmdbOptions::default());
+    write_round(&mut fixture, 1).flush();
+    fixture.store.check_now().unwrap();
+
+    let path = dir.path().join("data.mdb");
+    let bytes = fs::read(&path).unwrap();
+    let file = fs::File::options().write(true).open(path).unwrap();
+    for at in (0..bytes.len()).filter(|&at| bytes[at..].starts_with(b"revs")) {
+        // This root means that the table is empty.
+        file.write_all_at(&usize::MAX.to_ne_bytes(), (at + ROOT_OFFSET) as u64).unwrap();
+    }
+
+    assert_corrupt(fixture.store.transfer_slice(KeyRev::default(), 1 << 20));
+}
+
 /// Returns the database after an older version has run `step`. Such a version leaves the seal
 /// alone, and writes no stamps.
 fn as_older_version(before: &SimBackend, step: fn(&mut StoreFixture)) -> SimBackend {
@@ -189,15 +210,15 @@ fn as_older_version(before: &SimBackend, step: fn(&mut StoreFixture)) -> SimBack
     after
 }
 
-/// Leaves orphans in `revs` and `keys`.
+/// Leaves orphans in `revs` and `keys`, also in rows that existed before.
 fn interrupt_flush(fixture: &mut StoreFixture) {
     let key_rows = fixture.count_rows(Table::Keys);
-    for number in 0..1800 {
-        fixture.put(format!("key-{}", number % 600), "orphan");
+    for number in (0..1800).rev() {
+        fixture.put(format!("key-{number}"), "orphan");
     }
 
     let job = fixture.store.start_flush(ALL_SYNCED).unwrap();
-    let has_written_keys = || fixture.count_rows(Table::Keys) > key_rows;
+    let has_written_keys = || fixture.count_rows(Table::Keys) > key_rows + 1300;
     assert!(run_until_power_loss(&job, &*fixture.backend, has_written_keys).is_none());
 }
 

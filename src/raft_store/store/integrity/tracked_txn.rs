@@ -15,6 +15,16 @@ pub(super) enum Change {
 }
 
 impl Change {
+    fn row(table: Table, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> Change {
+        let mut delta = new.map(|new| Digest::of_row(key, new)).unwrap_or_default();
+        if let Some(old) = old {
+            delta -= Digest::of_row(key, old);
+        }
+
+        let bytes = new.map_or(0, |new| key.len() + new.len());
+        Change::Row { table, key: key.into(), delta, bytes }
+    }
+
     pub(super) fn apply_to(&self, digests: &mut TableDigests) {
         match *self {
             Change::Row { table, delta, .. } => {
@@ -32,31 +42,29 @@ pub(super) struct TrackedTxn<'a> {
     pub(super) changes: Vec<Change>,
 }
 
-impl TrackedTxn<'_> {
-    fn track(&mut self, table: Table, key: &[u8], new: Option<&[u8]>) -> Result<(), StoreError> {
-        let mut delta = new.map(|new| Digest::of_row(key, new)).unwrap_or_default();
-        if let Some(old) = self.inner.get(table, key)? {
-            delta -= Digest::of_row(key, old);
-        }
-
-        let bytes = new.map_or(0, |new| key.len() + new.len());
-        self.changes.push(Change::Row { table, key: key.into(), delta, bytes });
-        Ok(())
-    }
-}
-
 impl Transaction for TrackedTxn<'_> {
     fn page_bytes(&self) -> Result<u32, StoreError> {
         self.inner.page_bytes()
     }
 
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.track(table, key, Some(value))?;
+        self.changes.push(Change::row(table, key, self.inner.get(table, key)?, Some(value)));
+        self.inner.put(table, key, value)
+    }
+
+    fn update(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        old: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<(), StoreError> {
+        self.changes.push(Change::row(table, key, old, Some(value)));
         self.inner.put(table, key, value)
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        self.track(table, key, None)?;
+        self.changes.push(Change::row(table, key, self.inner.get(table, key)?, None));
         self.inner.delete(table, key)
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::error::io_error;
 use super::header::Header;
 use super::page_file::{PageFile, open_direct};
-use super::page_usage::PageUsage;
+use super::page_usage::{PageUsage, read_trees};
 use super::tree_reader::TreeReader;
 use super::txn_gate::{ReadGuard, TxnGate};
 use super::{EnvGuard, Lmdb, NOT_POISONED};
@@ -51,7 +51,11 @@ impl Inspection for LiveInspection<'_> {
         if let Some(_paused) = self.gate.try_pause_writes() {
             self.open.header().check_unchanged(&self.file())?;
         }
-        PageUsage::read(&self.file(), &self.header).map(drop)
+
+        if PageUsage::read(&self.file(), &self.header)? != *self.usage()? {
+            return Err(self.file().damage("its list of tables or free pages changed"));
+        }
+        Ok(())
     }
 
     fn visit(
@@ -62,6 +66,11 @@ impl Inspection for LiveInspection<'_> {
     ) -> Result<(), StoreError> {
         let usage = self.usage()?;
         let reader = TreeReader { file: &self.file(), header: &self.header, usage: Some(&usage) };
+
+        // LMDB looks the table up in each transaction, and must find the tree that is visited here.
+        if table != Table::Root && read_trees(&reader)? != usage.trees {
+            return Err(self.file().damage("its list of tables changed"));
+        }
         reader.visit(Some(table), &usage.trees[&table], from, visitor)
     }
 }

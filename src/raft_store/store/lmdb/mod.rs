@@ -206,8 +206,8 @@ impl Lmdb {
         let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
 
         // A commit becomes visible just before its header is recorded.
-        let newest = open.header().commit + 1;
-        if !(oldest..=newest).contains(&(txn.id() as u64)) {
+        let commit = txn.id() as u64;
+        if commit != oldest && !(oldest..=open.header().commit + 1).contains(&commit) {
             return Err(open.file().damage("its header changed"));
         }
         Ok(ReadTxn { txn, tables: open.tables, dir: &self.dir, _guard: guard, open })

@@ -17,6 +17,7 @@ use super::page_file::PageFile;
 use super::tree_reader::TreeReader;
 use crate::store::{StoreError, Table};
 
+#[derive(PartialEq, Eq)]
 pub(super) struct PageUsage {
     pub(super) commit: u64,
     /// Has every table.
@@ -65,7 +66,7 @@ impl PageUsage {
     }
 }
 
-fn read_trees(reader: &TreeReader<'_>) -> Result<BTreeMap<Table, Tree>, StoreError> {
+pub(super) fn read_trees(reader: &TreeReader<'_>) -> Result<BTreeMap<Table, Tree>, StoreError> {
     let main = reader.header.main;
     let mut trees = BTreeMap::from([(Table::Root, main)]);
     reader.visit(Some(Table::Root), &main, &[], &mut |name, value| {

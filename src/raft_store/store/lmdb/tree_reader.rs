@@ -51,9 +51,13 @@ impl TreeReader<'_> {
         from: &[u8],
         visitor: &mut RowVisitor<'_>,
     ) -> Result<(), StoreError> {
-        let flags = if table.is_some() { 0 } else { INTEGER_KEYS };
+        // The tree of free pages also holds the flags with which the file was created.
+        let has_valid_flags = match table {
+            Some(_) => tree.flags == 0,
+            None => tree.flags & TREE_FLAGS == INTEGER_KEYS,
+        };
         let depths = if tree.root.is_some() { 1..=DEPTH_MAX } else { 0..=0 };
-        if tree.flags & TREE_FLAGS != flags || !depths.contains(&tree.depth) {
+        if !has_valid_flags || !depths.contains(&tree.depth) {
             return Err(self.file.damage("the description of a table is invalid"));
         }
 

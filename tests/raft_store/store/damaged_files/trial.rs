@@ -17,7 +17,6 @@ use tempfile::TempDir;
 
 use super::sample::{self, Damage, KEYS, LMDB_OPTIONS, Sample};
 use crate::snapshot::fixture::{with_sha256, write_wal};
-use crate::store::commands::{command_payload, put};
 use crate::store::fixture::{LIMITS, StoreFixture};
 use crate::store::repair::copy;
 
@@ -185,7 +184,7 @@ fn survives_writes(fixture: &mut StoreFixture) -> Result<bool, ReadError> {
     fixture.store.check_now()?;
 
     for number in (0..KEYS).step_by(5) {
-        fixture.apply_payload(command_payload(&put(sample::key(number), [0; 500])));
+        fixture.put(sample::key(number), [0; 500]);
     }
     fixture.compact_all();
     Ok(fixture.try_flush().is_ok() && fixture.store.check_now().is_ok())
