@@ -1,59 +1,65 @@
-//! Members compare a hash of their data after each compaction. A member whose data differs raises
-//! the CORRUPT alarm and stops serving.
+//! Members compare a hash of their data after each compaction. That finds a member whose store is
+//! wrong but passes its own check, as after a bit flip in RAM.
 //!
-//! The tests damage a stopped member by deleting a row of its LMDB database directly.
+//! `storage/damage` tests the damage that a member finds by itself.
 
-use std::time::Duration;
+use std::fs;
+use std::sync::Arc;
 
 use serde_json::json;
-use solder_raft_store::store::{Backend, Lmdb, LmdbOptions, Table};
+use solder_base::types::{Command, Entry, EntryId, Index, NodeId, Payload, ProposalId, PutRequest};
+use solder_raft_store::store::{Lmdb, LmdbOptions, Options, Store};
 use test_support::client::b64;
-use test_support::http::{Connection, Request, Stream};
-use test_support::{Cluster, assert_fields, wait};
+use test_support::{Cluster, require, wait};
 
 use crate::cluster::helpers::errors::CORRUPT;
-use crate::cluster::helpers::requests::{
-    ApiResponse, elements, get, next_message, open_watch, post,
-};
-use crate::cluster::helpers::{wait_for_local_value, wait_until_listening};
+use crate::cluster::helpers::requests::post;
+use crate::cluster::helpers::{local_value, wait_for_local_value};
 
 const HEALTHY: usize = 0;
-const DAMAGED: usize = 1;
-/// A compaction makes the members compare their hashes. This revision is after the damaged one.
-const COMPACTION_REVISION: i64 = 10;
-const LEASE_ID: &str = "7";
+const DIVERGED: usize = 1;
 
-/// Starts three members with 20 keys. `DAMAGED` lacks the first revision, which no checksum
-/// reveals.
-fn cluster_with_undetected_damage() -> Cluster {
-    let mut cluster = Cluster::with_voters(3);
-    cluster.move_leader_to(HEALTHY);
-    for number in 0..20 {
-        cluster.put(HEALTHY, &format!("k{number}"), "1");
-    }
-    wait_for_local_value(&cluster, DAMAGED, "k19", "1");
+/// Starts a cluster in which `key` is "right", except that `DIVERGED` has applied "wrong".
+fn start_diverged_cluster(voters: usize) -> Cluster {
+    require::solder();
+    let mut cluster = Cluster::with_voters(voters);
+    let database = cluster.data_dir(DIVERGED).join("db/data.mdb");
+    cluster.stop(DIVERGED);
+    let before_put = fs::read(&database).unwrap();
 
-    cluster.stop(DAMAGED);
-    delete_first_revision(&cluster, DAMAGED);
-    cluster.spawn(DAMAGED);
-    cluster.wait_until_serving(DAMAGED);
+    cluster.start_all();
+    cluster.put(HEALTHY, "key", "right");
+    wait_for_local_value(&cluster, DIVERGED, "key", "right");
+    cluster.stop(DIVERGED);
+
+    let last = Store::open(open_database(&cluster), Options::default()).unwrap().applied();
+    fs::write(&database, before_put).unwrap();
+    apply_wrong_put(open_database(&cluster), last);
+
+    cluster.start_all();
+    wait_for_local_value(&cluster, DIVERGED, "key", "wrong");
     cluster
 }
 
-fn delete_first_revision(cluster: &Cluster, member: usize) {
-    let dir = cluster.data_dir(member).join("db");
-    let database = Lmdb::open(&dir, &LmdbOptions::default()).unwrap();
-    let first_key = {
-        let snapshot = database.read().unwrap();
-        let mut rows = snapshot.scan(Table::Revs, &[]).unwrap();
-        let (key, _) = rows.next().unwrap().unwrap();
-        key.to_vec()
-    };
-    database.write(&mut |txn| txn.delete(Table::Revs, &first_key)).unwrap();
+fn open_database(cluster: &Cluster) -> Arc<Lmdb> {
+    // A process that another test is starting may briefly hold a copy of the lock.
+    let dir = cluster.data_dir(DIVERGED).join("db");
+    Arc::new(wait::until_ok(wait::TIMEOUT, || Lmdb::open(&dir, &LmdbOptions::default())))
 }
 
-fn local_read(cluster: &Cluster, member: usize) -> ApiResponse {
-    post(cluster.address(member), "/v3/kv/range", &json!({"key": b64(b"k1"), "serializable": true}))
+/// Brings the store to the entry `last`, with empty entries and the wrong put.
+fn apply_wrong_put(database: Arc<Lmdb>, last: EntryId) {
+    let mut store = Store::open(database.clone(), Options::default()).unwrap();
+    for index in store.applied().index.0 + 1..last.index.0 {
+        let id = EntryId { index: Index(index), ..last };
+        store.apply_fully(&Entry { id, payload: Payload::Empty }).unwrap();
+    }
+
+    let put = PutRequest { key: "key".into(), value: "wrong".into(), ..PutRequest::default() };
+    let id = ProposalId { origin: NodeId(1), number: 1 };
+    let payload = Payload::Command { id, data: Command::Put(put).encode() };
+    store.apply_fully(&Entry { id: last, payload }).unwrap();
+    store.start_flush(last.index).unwrap().run(&*database).unwrap();
 }
 
 fn compact(cluster: &Cluster, member: usize, revision: i64) {
@@ -63,69 +69,33 @@ fn compact(cluster: &Cluster, member: usize, revision: i64) {
 
 #[test]
 #[ignore = "slow"]
-fn corrupt_member_raises_an_alarm_and_rejects_requests() {
-    let mut cluster = cluster_with_undetected_damage();
-    let lease = json!({"ID": LEASE_ID});
-    cluster.call(DAMAGED, "/v3/lease/grant", &json!({"ID": LEASE_ID, "TTL": "600"}));
+fn member_that_differs_from_the_majority_is_repaired_and_keeps_its_old_database() {
+    let cluster = start_diverged_cluster(3);
+    cluster.move_leader_to(DIVERGED);
 
-    compact(&cluster, HEALTHY, COMPACTION_REVISION);
+    compact(&cluster, HEALTHY, cluster.wait_for_status(HEALTHY).revision);
 
-    wait::until("the corruption is detected", || local_read(&cluster, DAMAGED).status != 200);
-    assert_eq!(local_read(&cluster, DAMAGED).error(), CORRUPT);
-    local_read(&cluster, HEALTHY).ok();
-    for path in ["/v3/lease/keepalive", "/v3/lease/timetolive"] {
-        assert_eq!(post(cluster.address(DAMAGED), path, &lease).error(), CORRUPT, "{path}");
-        post(cluster.address(HEALTHY), path, &lease).ok();
-    }
-
-    // The member rejects requests immediately, but its alarm must first be committed.
-    let list_alarms = || cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({}));
-    wait::until("the alarm is raised", || !elements(&list_alarms()["alarms"]).is_empty());
-    let alarm = json!({"alarm": "CORRUPT", "memberID": cluster.id(DAMAGED).to_string()});
-    assert_eq!(list_alarms()["alarms"], json!([alarm]));
-    assert_eq!(get(cluster.address(DAMAGED), "/health").status, 503);
-
-    // After a restart, the member rejects requests again once it has replayed its WAL.
-    cluster.kill(DAMAGED);
-    cluster.spawn(DAMAGED);
-    wait_until_listening(&cluster, DAMAGED);
-    wait::until("reads are rejected again", || local_read(&cluster, DAMAGED).error() == CORRUPT);
+    cluster.server(DIVERGED).wait_for_condition("storage-repaired");
+    wait_for_local_value(&cluster, DIVERGED, "key", "right");
+    cluster.put(DIVERGED, "later", "1");
+    assert_eq!(cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({})).get("alarms"), None);
+    assert!(cluster.data_dir(DIVERGED).join("db/data.mdb.damaged").exists());
 }
 
 #[test]
 #[ignore = "slow"]
-fn corrupt_member_ends_its_watches() {
-    let cluster = cluster_with_undetected_damage();
-    let create = json!({"key": b64(b"watched")});
-    let mut watch = open_watch(cluster.address(DAMAGED), &create);
-    let mut healthy_watch = open_watch(cluster.address(HEALTHY), &create);
-    // This is Solder's REST form of a watch, which sends server-sent events.
-    let connection = Connection::open(cluster.address(DAMAGED)).unwrap();
-    let mut event_stream = Stream::open(connection, &Request::get("/kv/watched?watch")).unwrap();
-    assert_eq!(event_stream.status(), 200);
-    // Consume the stream's initial message, so that the next message is the error.
-    assert!(event_stream.message().unwrap().is_some());
+fn without_a_majority_writes_stop_and_both_versions_remain() {
+    let cluster = start_diverged_cluster(2);
 
-    compact(&cluster, HEALTHY, COMPACTION_REVISION);
+    compact(&cluster, HEALTHY, cluster.wait_for_status(HEALTHY).revision);
 
-    let error = json!({"code": CORRUPT.grpc_code, "message": CORRUPT.message});
-    assert_fields(&next_message(&mut watch)["error"], &error);
-    assert_eq!(watch.message().unwrap(), None);
-
-    // Server-sent events report the error as a comment.
-    let comment = format!(": {}", CORRUPT.message);
-    assert_eq!(event_stream.message().unwrap(), Some(comment.into_bytes()));
-    assert_eq!(event_stream.message().unwrap(), None);
-
-    let new_watch = post(cluster.address(DAMAGED), "/v3/watch", &json!({"create_request": create}));
-    assert_eq!(new_watch.status, 500);
-
-    // At the healthy member, the watch stays open without a message, so a read times out.
-    wait::until("the alarm is raised", || {
-        cluster.call(HEALTHY, "/v3/maintenance/alarm", &json!({}))["alarms"].is_array()
-    });
-    healthy_watch.set_timeout(Duration::from_millis(300)).unwrap();
-    assert!(healthy_watch.message().is_err());
+    let put = json!({"key": b64(b"later")});
+    for (member, value) in [(HEALTHY, "right"), (DIVERGED, "wrong")] {
+        wait::until("writes are rejected", || {
+            post(cluster.address(member), "/v3/kv/put", &put).error() == CORRUPT
+        });
+        assert_eq!(local_value(&cluster, member, "key").as_deref(), Some(value));
+    }
 }
 
 #[test]

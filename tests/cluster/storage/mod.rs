@@ -1,6 +1,7 @@
-//! Tests of one member with real files: crashes, full disks, large operations and the WAL tools.
+//! Tests with real files: crashes, damage, full disks, large operations and the WAL tools.
 
 mod crash;
+mod damage;
 pub(crate) mod history;
 mod large_deletes;
 mod wal_files;

@@ -1,0 +1,89 @@
+//! A single board has no peer to copy from. It must keep its files, and give advice that works.
+
+use test_support::{Cli, Server, Service, assert_contains, require, wait};
+
+use super::card::Card;
+use super::fixture::{
+    DAMAGED, NOTE, NOTE_KEY, SETTINGS_PREFIX, check_in_service, check_store, conditions,
+    flush_settings, put_settings, read_local, settings,
+};
+
+/// Returns the arguments of the command in backticks that begins with `solder NAME`.
+#[track_caller]
+fn advised_command<'a>(advice: &'a str, name: &str) -> &'a str {
+    let spans = advice.split('`').map(|span| span.trim_start_matches("sudo "));
+    let mut commands = spans.filter_map(|span| span.strip_prefix("solder "));
+    let command = commands.find(|command| command.starts_with(name));
+    command.unwrap_or_else(|| panic!("`solder {name}` is not in: {advice}"))
+}
+
+/// Runs a salvage command, and confirms the loss if the command asks for that.
+#[track_caller]
+fn salvage(cli: &Cli, command: &str) {
+    let output = cli.run(command);
+    if !output.is_success() {
+        assert_contains(&output.stderr, "--give-up");
+        cli.ok(format!("{command} --give-up"));
+    }
+}
+
+fn wait_for_advice(board: &Service) -> String {
+    let condition = wait::until_ok(wait::TIMEOUT, || {
+        conditions(board.address(), &[DAMAGED]).unwrap_or_default().pop().ok_or("no damage")
+    });
+    condition["fix"].as_str().unwrap().to_owned()
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_advice_for_a_damaged_database_loses_only_the_damaged_key() {
+    let board = Service::start();
+    let card = Card(board.path("data"));
+    let cli = board.cli().current_dir(board.dir());
+    put_settings(board.address());
+    flush_settings(board.address(), &card);
+    cli.ok("put alarm only-in-the-wal");
+
+    card.flip_in_database(NOTE);
+    assert!(check_store(board.address()).is_err());
+    wait_for_advice(&board);
+    let damaged = card.image();
+
+    board.systemctl("restart");
+    let advice = wait_for_advice(&board);
+    cli.fails("put alarm off");
+    cli.fails("backup backup.db");
+    board.systemctl("stop");
+    salvage(&cli, advised_command(&advice, "snapshot salvage"));
+    assert!(card.image() == damaged, "the files have changed");
+
+    cli.ok(advised_command(&advice, "restore"));
+    wait::until_ok(wait::TIMEOUT, || check_in_service(board.address()));
+    let mut keys = read_local(board.address(), SETTINGS_PREFIX).unwrap();
+    keys.entry(NOTE_KEY.to_owned()).or_insert_with(|| NOTE.to_owned());
+    assert_eq!(keys, settings());
+    assert_eq!(cli.ok("get alarm --print-value-only"), "only-in-the-wal\n");
+    cli.ok("put alarm off");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
+    require::solder();
+    let mut server = Server::new().started();
+    let card = Card(server.data_dir());
+    put_settings(server.address());
+    server.cli().ok("put alarm only-in-the-wal");
+    server.kill();
+    card.flip_in_wal("only-in-the-wal");
+    let damaged = card.image();
+
+    let error = server.try_start().unwrap_err();
+    assert!(card.image() == damaged, "the files have changed");
+
+    let command = advised_command(&error, "wal salvage").replace(" DIR", " data");
+    salvage(&server.cli().current_dir(server.dir()), &command);
+    server.start();
+    server.cli().ok("put alarm off");
+    assert_eq!(read_local(server.address(), SETTINGS_PREFIX).unwrap(), settings());
+}

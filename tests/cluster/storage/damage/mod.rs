@@ -1,0 +1,15 @@
+//! Boards whose SD card damages the database or the WAL, and that repair themselves.
+//!
+//! Each test stores the same *settings*, damages files, and expects all settings back. The tests
+//! observe only what an owner can: responses, conditions, metrics, relays and files.
+
+mod alone;
+mod card;
+mod daily_check;
+mod database;
+mod devices;
+mod fixture;
+mod invited;
+mod random_trials;
+mod released;
+mod wal;

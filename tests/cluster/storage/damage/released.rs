@@ -1,0 +1,51 @@
+//! Starts from a data directory of version 0.3.0, whose database has no digests.
+//! `tests/data/README.md` lists its contents.
+
+#![cfg(all(target_pointer_width = "64", target_endian = "little"))]
+
+use test_support::{Cli, Server, repo_path, require};
+
+use super::card::Card;
+use super::fixture::{DAMAGED, assert_never_damaged, check_store};
+
+/// What `solder endpoint hashkv` of version 0.3.0 reports for the sample.
+const RELEASED_HASH: u32 = 2_588_532_491;
+
+fn unpack_sample() -> Server {
+    require::solder();
+    if rustix::param::page_size() != 4096 {
+        require::missing_kernel_feature("4 KiB pages");
+    }
+
+    let server = Server::new().args("--name=kitchen");
+    let archive = repo_path("tests/data/0.3.0/data.tar.gz");
+    Cli::new().program("tar").current_dir(server.dir()).ok(["-xzf", archive.to_str().unwrap()]);
+    server
+}
+
+#[test]
+#[ignore = "needs 4 KiB pages"]
+fn released_data_is_complete_and_passes_the_check() {
+    let mut server = unpack_sample();
+
+    for _ in 0..2 {
+        server.start();
+        let cli = server.cli();
+        assert_eq!(cli.ok("get app/ --prefix --print-value-only"), "40\nyes\nyes\n");
+        assert_eq!(cli.ok("role list"), "reader\n");
+        assert_eq!(check_store(server.address()).unwrap()["hash"], RELEASED_HASH);
+        assert_never_damaged(server.address());
+        server.terminate();
+    }
+}
+
+#[test]
+#[ignore = "needs 4 KiB pages"]
+fn the_first_check_finds_damage_from_before_the_upgrade() {
+    let mut server = unpack_sample();
+    Card(server.data_dir()).flip_in_database(&"x".repeat(10_000));
+
+    server.spawn();
+
+    server.wait_for_condition(DAMAGED);
+}
