@@ -10,6 +10,12 @@ dependency_archive() {
     echo "$cache_home/solder-dependencies/${key:0:16}.tar"
 }
 
+# at_fixed_path COMMAND...: runs a command with the checkout mounted at /srv. The compiler flags of a package contain
+# the checkout's path, so its dependencies would not be valid in another checkout.
+at_fixed_path() {
+    unshare --mount bash -c 'mount --rbind . /srv && cd /srv && exec "$@"' bash "$@"
+}
+
 restore_dependencies() {
     local archive
     archive=$(dependency_archive)
@@ -25,7 +31,7 @@ save_dependencies() {
     mkdir -p "${archive%/*}"
 
     # The files in `deps` that have no extension are the binary and the test programs.
-    find target/{debug,release-lto,lint,arm} -type f \
+    find target/{debug,release-lto,lint,arm,*-linux-*} -type f \
         \( -path '*/.fingerprint/*' -o -path '*/build/*' -o -path '*/deps/*.*' \) \
         ! -path '*solder*' ! -path '*test?support*' -print0 |
         tar --format=posix --null -T - -cf "$archive.partial" && mv "$archive.partial" "$archive"

@@ -192,7 +192,7 @@ part_archive() {
 # Packages
 
 part_package_build() {
-    export SOLDER_PACKAGE_DIR=$PWD/target/ci-packages DPKG_DEB_COMPRESSOR_LEVEL=0
+    export SOLDER_PACKAGE_DIR=target/ci-packages DPKG_DEB_COMPRESSOR_LEVEL=0
     rm -rf "$SOLDER_PACKAGE_DIR"
     step env SOLDER_BINARY="$release_binary" packaging/build amd64
 
@@ -202,7 +202,7 @@ part_package_build() {
     RUSTFLAGS+=' -C lto=off -C linker-plugin-lto=no -C embed-bitcode=no'
     eval "$(tests/tools/arm-toolchain --env)"
     # Without a host binary, packaging/build would rebuild target/debug/solder while the tests are using that file.
-    step env SOLDER_HOST_BINARY="$release_binary" packaging/build arm64 armhf
+    step at_fixed_path env SOLDER_HOST_BINARY="$release_binary" packaging/build arm64 armhf
 }
 
 part_packages() { step tests/system/packages.sh target/ci-packages; }
