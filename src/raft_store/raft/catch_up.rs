@@ -11,7 +11,7 @@
 //! ```
 //!
 //! During the transfer, the peer votes and answers heartbeats. It applies nothing, rejects Appends,
-//! does not campaign, and serves no reads.
+//! serves no reads, and campaigns only as a last resort (see `damaged_store`).
 //!
 //! The peer keeps its log until the transfer ends, because its votes depend on the log: an entry
 //! may have been committed because this node acknowledged it. At the end, if the log has the entry
@@ -39,14 +39,14 @@ impl Node {
         self.relay.defers_writes = false;
     }
 
-    /// Returns whether a store at index `at` would be ahead of this node. If the node does not know
-    /// its cluster yet, even an empty store is. A restarted leader that has not learned the commit
-    /// index has nothing else to offer, and may need this node's acknowledgement to learn it.
+    /// Returns whether a store at index `at` is of use to this node: it is ahead, or it is level
+    /// and this node has no usable store. An idle leader has nothing else to offer. Nor has a
+    /// restarted leader that needs this node's acknowledgement to learn the commit index.
     pub fn would_advance_to(&self, at: Index) -> bool {
-        at > self.log.applied() || self.members.latest().is_unknown()
+        at > self.log.applied() || (at == self.log.applied() && self.follower.catching_up)
     }
 
-    /// Ends a catch-up. The store is durable at `at`, which must be ahead of this node.
+    /// Ends a catch-up. The store is durable at `at`, which must not be behind this node.
     /// `membership` is the membership as of `at`.
     pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
         let applied = self.log.applied();
@@ -55,6 +55,11 @@ impl Node {
             self.would_advance_to(at.index),
             "a catch-up ends at {at}, {applied} was applied before"
         );
+
+        // A late chunk can reach a member that has campaigned since. Its log may change now.
+        if self.state.is_leader() || self.state.is_candidate() {
+            self.become_follower(self.hard_state.term, None);
+        }
 
         if self.log.contains(at) {
             self.log.skip_to(at);
@@ -72,6 +77,7 @@ impl Node {
         }
 
         self.follower.catching_up = false;
+        self.follower.is_store_damaged = false;
         // If this node had lost acknowledged writes, the transfer may have restored them.
         self.maybe_finish_recovery();
         self.trim_log();

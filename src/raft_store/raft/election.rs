@@ -80,6 +80,7 @@ impl Node {
         }
 
         self.give_up_on_leader();
+        self.election.leaderless_timeouts = self.election.leaderless_timeouts.saturating_add(1);
         self.reset_election_timer();
         if may_campaign {
             self.campaign(Campaign::PreVote);
@@ -141,14 +142,15 @@ impl Node {
 
     /// Returns whether this node may campaign. It must:
     ///
-    /// - have a complete store and trusted storage,
+    /// - have a complete store, or be needed as a caretaker (see `damaged_store`),
+    /// - have trusted storage,
     /// - know of no newer log or commit index that would make it deny its own vote, and
     /// - be a voter, or be blocking the election.
     ///
     /// A voter qualifies until its removal or demotion is known to be committed, because it may
     /// have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
     pub(super) fn may_campaign(&self) -> bool {
-        !self.follower.catching_up
+        (!self.follower.catching_up || self.is_caretaker_needed())
             && self.is_storage_trusted()
             && self.is_log_up_to_date(self.log.last())
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
@@ -288,6 +290,7 @@ impl Node {
         self.leader = Some(self.options.id);
         self.election.elapsed_ticks = 0;
         self.election.rejected_candidates = 0;
+        self.election.leaderless_timeouts = 0;
 
         let term_start = self.log.last().index.next();
         self.state = RoleState::Leader(Box::new(Leader::new(term_start)));

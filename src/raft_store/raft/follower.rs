@@ -54,7 +54,8 @@ impl Node {
         self.request_appends(from);
 
         // An idle leader sends no Append to a member that it believes is up to date.
-        if !is_matched && self.is_storage_trusted() && !self.follower.catching_up {
+        let needs_append = self.is_store_damaged() || (!is_matched && !self.follower.catching_up);
+        if needs_append && self.is_storage_trusted() {
             self.send(from, Message::ProbeRequest { last: self.log.last() });
         }
     }
@@ -68,17 +69,15 @@ impl Node {
             return false;
         }
 
-        let is_confirmed = self.is_leader_confirmed();
-        if !is_confirmed {
-            self.request_confirmation(from);
-        }
-        is_confirmed
+        self.request_confirmation(from);
+        self.is_leader_confirmed()
     }
 
     /// Accepts `from` as the leader of the current term and resets the election timer. Returns
     /// false if the term already has another leader. The caller then ignores the message.
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         self.election.rejected_candidates = 0;
+        self.election.leaderless_timeouts = 0;
 
         match (&self.state, self.leader) {
             (RoleState::Leader(_), _) => return false,

@@ -61,6 +61,6 @@ impl Node {
     }
 
     pub(super) fn is_catch_up_suspended(&self) -> bool {
-        self.space.copy_demand == CopyDemand::Suspended
+        self.space.copy_demand == CopyDemand::Suspended || self.awaits_manual_repair()
     }
 }

@@ -71,7 +71,7 @@ impl Node {
     /// Appends a proposal, unless a leadership transfer, a full disk or a memory limit prevents it.
     pub(super) fn append_proposal(&mut self, payload: Payload) -> Result<(), RejectReason> {
         let RoleState::Leader(leader) = &self.state else { return Err(RejectReason::NotLeader) };
-        if leader.transfer.is_some() {
+        if leader.transfer.is_some() || self.is_caretaker() {
             // Nothing was appended, and there will soon be another leader to ask.
             return Err(RejectReason::LeaderChanged);
         }
@@ -127,6 +127,9 @@ impl Node {
 
         self.tick_transfer();
         self.tick_no_space_transfer();
+        if self.is_caretaker() {
+            self.tick_caretaker();
+        }
 
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.count_tick();

@@ -136,7 +136,13 @@ impl Node {
             }
         }
 
-        self.append_proposal(Payload::Membership { id, change, info })?;
+        let payload = Payload::Membership { id, change, info };
+        if self.promotes_successor(change) {
+            // The memory limits do not apply, because a caretaker's store frees no entries.
+            self.append(payload);
+        } else {
+            self.append_proposal(payload)?;
+        }
         self.sync_peers();
         Ok(())
     }

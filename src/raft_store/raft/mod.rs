@@ -20,6 +20,7 @@
 //! - `reads`, `membership`, `transfer`: linearizable reads; membership changes; leadership
 //!   transfer.
 //! - `catch_up`: peers that need a copy of the store (Raft's snapshot).
+//! - `damaged_store`, `fresh_copy`: members that ask for a copy, as their store is damaged or full.
 //! - `proposals`: detection of duplicate proposals.
 //! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
 //! - `disk_space`: members with a full disk.
@@ -42,6 +43,7 @@
 
 mod catch_up;
 mod codec;
+mod damaged_store;
 mod disk_space;
 mod election;
 mod first_election;
@@ -76,7 +78,7 @@ mod writes;
 
 pub use message::{Envelope, Message, RejectReason};
 pub use node::Node;
-pub use options::{InitialState, Options};
+pub use options::{InitialState, Options, WalLoss};
 pub use progress::ProgressState;
 pub use ready::{Notice, Persist, ReadReady, Ready, Rejection, WriteTicket};
 pub use relay::{RelayMessage, RelayRequest, ReplicationStatus};

@@ -19,7 +19,7 @@ use super::membership::MembershipTracker;
 use super::progress::Progress;
 use super::relay::RelayState;
 use super::requests::{LeaderRequest, is_term_independent};
-use super::rollback::{self, RepeatedProbe, RollbackEvidence, StorageState};
+use super::rollback::{RepeatedProbe, RollbackEvidence, StorageState};
 use super::silent_leader::SilentLeader;
 use super::slow_elections::ElectionBackoff;
 use super::writes::PendingWrites;
@@ -70,6 +70,8 @@ pub(super) struct ElectionTimer {
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard
     /// from.
     pub(super) rejected_candidates: u32,
+    /// How often the timeout has expired since then.
+    pub(super) leaderless_timeouts: u32,
     /// How long a restarted member has waited for the voter with the longest log to campaign (see
     /// `rollback::restart`).
     pub(super) restart_wait_ticks: u32,
@@ -90,6 +92,8 @@ pub(super) struct FollowerState {
     pub(super) repeated_probe: RepeatedProbe,
     /// This member needs or is receiving a copy of the store, and applies no entries meanwhile.
     pub(super) catching_up: bool,
+    /// Implies `catching_up` (see `damaged_store`).
+    pub(super) is_store_damaged: bool,
     /// Recent values of the applied index. They estimate how far other voters lag, and so which
     /// applied entries to keep in memory.
     pub(super) applied_samples: AppliedSamples,
@@ -166,31 +170,36 @@ impl Node {
         assert_valid_options(&options);
 
         // A member that has just joined learns its cluster's membership from a copy of the store.
-        let catching_up = restored.catching_up || restored.membership.is_unknown();
+        let is_new = restored.membership.is_unknown();
+        let is_store_damaged = restored.is_store_damaged;
+        let catching_up = restored.catching_up || is_new || is_store_damaged;
         let members = MembershipTracker::new(restored.membership, &restored.entries);
         let log = RaftLog::new(restored.applied, restored.entries);
 
         let starts = restored.starts;
-        let has_awaited_peers =
-            rollback::awaited_peers(members.latest(), options.id).next().is_some();
+        let has_loss = restored.loss.is_some();
         let storage = StorageState::new(
             restored.hard_state,
+            restored.loss,
             &starts,
-            has_awaited_peers,
-            options.election_ticks,
+            members.latest(),
+            &options,
         );
 
         // A store that was filled by a transfer may have a later term than the log on disk.
-        let hard_state = if log.last().term > restored.hard_state.term {
-            HardState { term: log.last().term, vote: storage.initial_vote() }
+        let term = restored.hard_state.term.max(log.last().term);
+        let hard_state = if has_loss || term > restored.hard_state.term {
+            HardState { term, vote: storage.initial_vote() }
         } else {
             restored.hard_state
         };
+        // Until the first write, the damage itself records the loss.
+        let durable = if has_loss { hard_state } else { restored.hard_state };
 
         let mut node = Node {
             out: Ready::default(),
-            writes: PendingWrites::new(restored.hard_state),
-            follower: FollowerState { catching_up, ..FollowerState::default() },
+            writes: PendingWrites::new(durable),
+            follower: FollowerState { catching_up, is_store_damaged, ..FollowerState::default() },
             space: LocalSpace::default(),
             relay: RelayState::default(),
             election: ElectionTimer {

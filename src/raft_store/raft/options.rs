@@ -45,6 +45,8 @@ pub struct Options {
     /// If a large cluster commits this many entries in each of several consecutive ticks, entries
     /// are relayed only once per tick.
     pub relay_busy_entries: u64,
+    /// Whether a member with a damaged store asks for a copy.
+    pub auto_repair: bool,
     /// Deliberate faults, which show that the tests detect them.
     pub bugs: Bugs,
 }
@@ -65,7 +67,21 @@ pub struct InitialState {
     pub committed: Index,
     /// The process ended while catching up.
     pub catching_up: bool,
+    pub is_store_damaged: bool,
+    /// If set, the node starts rolled back.
+    pub loss: Option<WalLoss>,
     /// This board's process starts so far, ending with the current one. Empty to disable rollback
     /// detection.
     pub starts: StartHistory,
+}
+
+/// What the readable parts of a damaged WAL show about the data that it may have lost.
+#[derive(Clone, Debug, Default)]
+pub struct WalLoss {
+    /// The newest members, which may be newer than the recovered log.
+    pub members: Membership,
+    /// The highest index that is known to be committed.
+    pub committed: Index,
+    /// The end of the WAL is unreadable, so there may have been later terms, votes and members.
+    pub includes_end: bool,
 }

@@ -60,6 +60,11 @@ impl Node {
         self.replicate();
         self.feed_subscribers();
 
+        if self.follower.catching_up {
+            // There is no store to send.
+            self.out.catch_up.clear();
+        }
+
         let persist = self.next_persist();
         let mut out = mem::take(&mut self.out);
         if persist.is_none() {

@@ -3,7 +3,7 @@
 //! `log` explains the indexes. A member is *catching up* while it receives a copy of the store
 //! (Raft's snapshot). Methods marked "Leader:" return false on any other member.
 
-use solder_base::types::{EntryId, Index, Membership, NodeId, Term};
+use solder_base::types::{EntryId, HardState, Index, Membership, NodeId, Term};
 
 use super::node::RoleState;
 use super::{Node, ProgressState};
@@ -56,6 +56,10 @@ impl Node {
 
     pub fn term(&self) -> Term {
         self.hard_state.term
+    }
+
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
     }
 
     pub fn role(&self) -> Role {

@@ -79,7 +79,9 @@ impl Node {
             let can_replicate = peer.stage != ProgressState::CatchUp;
             let is_online = peer.has_responded_within(self.options.election_ticks);
             let last_response = peer.silent_ticks.map(Reverse);
-            (can_replicate && is_online, peer.matched, last_response, Reverse(id))
+            // A voter with a damaged store may have every entry, but is never in this stage.
+            let is_healthy = peer.stage == ProgressState::Replicate && !peer.is_rolled_back;
+            (can_replicate && is_online, is_healthy, peer.matched, last_response, Reverse(id))
         })?;
         Some(best)
     }

@@ -3,12 +3,127 @@
 //! The two are written separately. The store is normally behind the WAL, but is ahead of it after
 //! *catching up*, which means receiving a copy of the leader's store. `Store::receive_mark` is set
 //! while such a copy is incomplete.
+//!
+//! | found at startup | the member starts |
+//! |---|---|
+//! | The store is unreadable, or ends before the WAL begins | with a damaged store and the WAL's log |
+//! | The WAL may have lost entries or a vote | rolled back, with the log before the damage |
+//!
+//! In both cases, the damaged files remain until another member has made contact.
 
-use solder_base::types::{Entry, EntryId, HardState, StartHistory};
+use std::mem;
+use std::sync::Arc;
+
+use solder_base::types::{Bytes, Entry, EntryId, HardState, Membership, NodeId, StartHistory};
 
 use super::jobs;
-use crate::raft::InitialState;
-use crate::store::Store;
+use crate::raft::{InitialState, WalLoss};
+use crate::store::{self, Backend, Store, StoreOutline};
+use crate::wal::{self, Disk, Record, Recovered, StoreCheckpoint, Wal, WalError};
+
+/// The result of opening the store.
+pub enum FoundStore {
+    /// The store is initialised. It may be marked as damaged.
+    Opened(Box<Store>),
+    /// `members` has the rows of the `members` table, as far as the caller knows them.
+    Unreadable { members: Vec<(NodeId, Bytes)> },
+}
+
+pub struct BootOptions {
+    pub wal: wal::Options,
+    pub store: store::Options,
+    pub auto_repair: bool,
+}
+
+/// A member's storage, ready for `Replica::new`.
+pub struct OpenedStorage<D: Disk> {
+    pub store: Store,
+    pub wal: Wal<D>,
+    /// Its `log_start` is already written.
+    pub boot: BootState,
+    /// What was found in the WAL. The entries have moved to `boot`.
+    pub recovered: Recovered,
+    /// The store counts as damaged because it ends before the WAL begins.
+    pub is_store_outdated: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum BootError {
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    #[error(transparent)]
+    Gap(#[from] LogGap),
+}
+
+/// Opens the WAL and reconciles it with the store, whose database is `backend`.
+///
+/// Fails with `WalError::Damaged` if the WAL has lost data that will not be repaired, because
+/// `auto_repair` is off or this member is the only voter.
+pub fn open<D: Disk>(
+    found: FoundStore,
+    backend: Arc<dyn Backend>,
+    disk: D,
+    options: &BootOptions,
+    rng: &mut fastrand::Rng,
+) -> Result<OpenedStorage<D>, BootError> {
+    let store = match found {
+        FoundStore::Opened(store) => *store,
+        FoundStore::Unreadable { members } => {
+            return open_without_store(members, backend, disk, options, rng);
+        }
+    };
+
+    let checkpoint = StoreCheckpoint {
+        applied: store.applied().index,
+        catching_up: store.receive_mark().is_some(),
+        members: store.membership(),
+    };
+    let (wal, recovered) =
+        Wal::open_for_repair(disk, options.wal.clone(), Some(checkpoint), rng.fork())?;
+    finish_opening(store, wal, recovered, options)
+}
+
+fn open_without_store<D: Disk>(
+    members: Vec<(NodeId, Bytes)>,
+    backend: Arc<dyn Backend>,
+    disk: D,
+    options: &BootOptions,
+    rng: &mut fastrand::Rng,
+) -> Result<OpenedStorage<D>, BootError> {
+    let (wal, recovered) = Wal::open_for_repair(disk, options.wal.clone(), None, rng.fork())?;
+    let outline = StoreOutline {
+        cluster: options.wal.cluster,
+        applied: recovered.start,
+        membership: recovered.start_members.clone(),
+        members,
+    };
+    finish_opening(Store::damaged(backend, options.store, outline), wal, recovered, options)
+}
+
+fn finish_opening<D: Disk>(
+    store: Store,
+    mut wal: Wal<D>,
+    mut recovered: Recovered,
+    options: &BootOptions,
+) -> Result<OpenedStorage<D>, BootError> {
+    if let Some(loss) = &recovered.loss
+        && !can_repair_wal(&recovered.members, options)
+    {
+        return Err(WalError::Damaged(loss.clone()).into());
+    }
+
+    let boot = reconcile(&store, RecoveredLog::take_from(&mut recovered))?;
+    if let Some(start) = boot.log_start {
+        wal.write(&[Record::LogStart(start)], store.membership())?;
+        wal.sync()?;
+    }
+    Ok(OpenedStorage { store, wal, boot, recovered, is_store_outdated: false })
+}
+
+/// The only voter commits alone, so no learner is certain to have what it has lost.
+fn can_repair_wal(members: &Membership, options: &BootOptions) -> bool {
+    options.auto_repair && !members.voters.iter().eq([&options.wal.member])
+}
 
 /// The contents of the WAL at startup.
 #[derive(Clone, Debug)]
@@ -20,6 +135,27 @@ pub struct RecoveredLog {
     pub entries: Vec<Entry>,
     /// The newest of them that is known to be committed.
     pub committed: Option<EntryId>,
+    /// Set if entries or a vote may be lost.
+    pub loss: Option<WalLoss>,
+}
+
+impl RecoveredLog {
+    /// Leaves `recovered` without entries.
+    pub fn take_from(recovered: &mut Recovered) -> RecoveredLog {
+        let loss = recovered.loss.is_some().then(|| WalLoss {
+            members: recovered.members.clone(),
+            committed: recovered.committed.unwrap_or_default().index,
+            includes_end: true,
+        });
+        let Recovered { hard_state, start, committed, .. } = *recovered;
+        RecoveredLog {
+            hard_state,
+            start,
+            entries: mem::take(&mut recovered.entries),
+            committed,
+            loss,
+        }
+    }
 }
 
 /// The state with which a member starts.
@@ -27,7 +163,7 @@ pub struct RecoveredLog {
 pub struct BootState {
     pub restored: InitialState,
     /// Set if the log does not have the store's last entry: write this start and sync it before
-    /// anything else.
+    /// anything else. After a loss, the replica's first write has the start instead.
     pub log_start: Option<EntryId>,
     /// The last entry that is known to be committed, by this board or by the members that sent what
     /// it holds.
@@ -51,13 +187,13 @@ pub struct LogGap {
 /// after that entry.
 pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> {
     let applied = store.applied();
-    let catching_up = store.receive_mark().is_some();
+    let catching_up = store.receive_mark().is_some() || store.is_damaged();
     if log.start.index > applied.index {
         return Err(LogGap { applied, log_start: log.start });
     }
 
     let keeps_log = contains_entry(&log, applied);
-    let log_start = if keeps_log { None } else { Some(applied) };
+    let log_start = if keeps_log || log.loss.is_some() { None } else { Some(applied) };
     let mut entries = if keeps_log { log.entries } else { Vec::new() };
     entries.retain(|entry| entry.index() > applied.index);
 
@@ -74,6 +210,8 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
         entries,
         committed: commit_index,
         catching_up,
+        is_store_damaged: store.is_damaged(),
+        loss: log.loss,
         starts: StartHistory::default(),
     };
     Ok(BootState { restored, log_start, committed: jobs::known_committed(store) })
@@ -91,9 +229,7 @@ fn contains_entry(log: &RecoveredLog, id: EntryId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term};
+    use solder_base::types::{Bugs, ClusterId, Index, Payload, Term};
 
     use super::*;
     use crate::store::{Options, SimBackend};
@@ -117,7 +253,7 @@ mod tests {
 
     fn log(start: EntryId, entries: &[Entry]) -> RecoveredLog {
         let hard_state = HardState { term: Term(1), vote: None };
-        RecoveredLog { hard_state, start, entries: entries.to_vec(), committed: None }
+        RecoveredLog { hard_state, start, entries: entries.to_vec(), committed: None, loss: None }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use solder_base::types::limits::{COMMAND_BYTES_MAX, LARGE_COMMAND_BYTES_MAX};
 use solder_base::types::{Bytes, Error, Index, NodeId, Outcome, ProposalId};
 
 use super::pending_proposals::Proposal;
+use super::reads::ReadBatcher;
 use super::requests::RequestKind;
 use super::{Effect, Replica, RequestId, RequestResult};
 use crate::raft::{ReadReady, Role};
@@ -40,6 +41,15 @@ impl Replica {
         effects: &mut Vec<Effect>,
     ) {
         let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
+
+        let is_allowed = match proposal {
+            Proposal::Change(change, _) if self.node.promotes_successor(change) => true,
+            _ => !self.node.is_store_damaged(),
+        };
+        if !is_allowed {
+            self.requests.respond(id, RequestResult::Refused(Error::Corrupt), effects);
+            return;
+        }
 
         if self.can_submit() {
             self.submit(id, proposal);
@@ -175,6 +185,13 @@ impl Replica {
         }
 
         Some(self.requests.add(request, kind, self.node.term(), self.now_tick))
+    }
+
+    /// Answers all requests, because a damaged store serves no reads and reports no outcomes.
+    pub(super) fn fail_requests(&mut self, effects: &mut Vec<Effect>) {
+        self.requests.on_store_damaged(|id| self.pending_proposals.is_queued(id), effects);
+        self.pending_proposals.retain(|_| false);
+        self.reads = ReadBatcher::default();
     }
 
     /// Handles a certain rejection. If there is no leader, the request is retried until it times

@@ -65,9 +65,9 @@ pub enum Event {
     DiskSpace(bool),
     /// This member's store has reached its maximum size, but a copy of the leader's would fit.
     FreshCopyFits,
-    /// Whether this member's data differs from the majority's. If so, it does not relay entries to
-    /// learners.
-    Corrupt(bool),
+    /// The store was marked as damaged, and drops all entries until a transfer has finished. This
+    /// must follow its last `Applied`.
+    StoreDamaged,
 }
 
 impl Event {

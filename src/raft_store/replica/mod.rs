@@ -21,7 +21,7 @@
 //!   is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.
-//! - `boot`: reconciles the WAL and the store after a restart.
+//! - `boot`: opens the WAL, and reconciles it with the store.
 //!
 //! The caller owns all sockets, files, clocks and threads. It passes events in and performs the
 //! effects. Effects of one kind must be performed in order. Effects of different kinds need not

@@ -191,6 +191,18 @@ impl PendingRequests {
         self.finish_matching(is_proposal, &RequestResult::Unknown(Error::Timeout), effects);
     }
 
+    /// Answers all requests. A proposal may still take effect, unless it is queued.
+    pub(super) fn on_store_damaged(
+        &mut self,
+        is_queued: impl Fn(ProposalId) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        let is_submitted =
+            |id, request: &PendingRequest| request.kind == RequestKind::Proposal && !is_queued(id);
+        self.finish_matching(is_submitted, &RequestResult::Unknown(Error::Corrupt), effects);
+        self.finish_matching(|_, _| true, &RequestResult::Refused(Error::Corrupt), effects);
+    }
+
     /// Answers and removes all requests that match.
     fn finish_matching(
         &mut self,

@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{EntryId, NodeId, Term};
+use solder_base::types::{EntryId, HardState, NodeId, Term};
 
 use super::boot::BootState;
 use super::commit_marks::CommitMarks;
@@ -72,6 +72,14 @@ pub struct Replica {
     /// The term of the last entry that was applied since the start.
     pub(super) term_applied: Term,
     free_space: FreeSpace,
+    wal_restart: Option<WalRestart>,
+}
+
+/// What the first write after a loss must begin with, because it replaces the damaged WAL.
+#[derive(Debug)]
+struct WalRestart {
+    hard_state: HardState,
+    log_start: Option<EntryId>,
 }
 
 /// Messages that may be sent only once the WAL has synced `ticket`.
@@ -114,7 +122,10 @@ impl Replica {
         let marks = CommitMarks::new(boot.restored.committed);
         let sender = TransferSender::new(id, &options, rng.fork());
         let receiver = TransferReceiver::new(id, boot.committed);
+        let has_loss = boot.restored.loss.is_some();
+        let log_start = boot.restored.entries.is_empty().then_some(boot.restored.applied);
         let node = Node::new(options.raft, boot.restored, rng);
+        let wal_restart = has_loss.then(|| WalRestart { hard_state: node.hard_state(), log_start });
 
         Replica {
             requests,
@@ -130,6 +141,7 @@ impl Replica {
             now_tick: 0,
             term_applied: Term(0),
             free_space: FreeSpace { in_wal: true, in_store: true },
+            wal_restart,
             node,
         }
     }
@@ -202,7 +214,10 @@ impl Replica {
         if !self.node.is_catching_up() {
             self.requests.release_reads(self.node.applied_index(), &mut effects);
         }
-        if self.node.role() != Role::Leader {
+        if self.node.is_store_damaged() {
+            self.fail_requests(&mut effects);
+        }
+        if self.node.role() != Role::Leader || self.node.is_caretaker() {
             self.sender.stop(&mut effects);
         }
         effects
@@ -242,7 +257,7 @@ impl Replica {
             }
             Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
             Event::FreshCopyFits => self.node.request_fresh_copy(),
-            Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
+            Event::StoreDamaged => self.node.store_damaged(),
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
             Event::Transfer(done) => self.on_transfer_done(done, effects),
         }
@@ -380,19 +395,27 @@ impl Replica {
             if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
 
         self.last_ticket = ticket;
-        Append { ticket, hard_state, log_start, entries, committed }
+        self.with_wal_restart(Append { ticket, hard_state, log_start, entries, committed })
+    }
+
+    fn with_wal_restart(&mut self, mut append: Append) -> Append {
+        if let Some(restart) = self.wal_restart.take() {
+            append.hard_state.get_or_insert(restart.hard_state);
+            append.log_start = append.log_start.or(restart.log_start);
+        }
+        append
     }
 
     /// A write that holds only a commit mark. It reuses the last ticket, so its completion changes
     /// nothing.
-    fn append_mark(&self, committed: EntryId) -> Effect {
-        Effect::Append(Append {
+    fn append_mark(&mut self, committed: EntryId) -> Effect {
+        Effect::Append(self.with_wal_restart(Append {
             ticket: self.last_ticket,
             hard_state: None,
             log_start: None,
             entries: Vec::new(),
             committed: Some(committed),
-        })
+        }))
     }
 
     /// Raft's state, for status reports, the owner of the log, and tests.

@@ -199,6 +199,7 @@ impl Disk {
             committed: applied.index,
             catching_up: self.catching_up,
             starts: self.starts.clone(),
+            ..InitialState::default()
         }
     }
 }

@@ -29,7 +29,7 @@
 //! |---|---|
 //! | its source exits, or it is about to be promoted | one round trip |
 //! | the entries do not continue its log, or do not fit in memory | one round trip |
-//! | its source is corrupt, rolled back or full, or no longer has the entries | one tick |
+//! | its source is damaged, rolled back or full, or no longer has the entries | one tick |
 //! | its source is silent, or has lost contact with the leader | 0.8 election timeouts |
 //! | its source is removed, or does not acknowledge committed entries | one election timeout |
 //! | it lacks entries from before the last check, or cannot reach the leader | one check |
@@ -116,7 +116,6 @@ pub(super) struct RelayState {
     throttle: RelayThrottle,
     /// Where this member gets its own entries.
     subscription: Subscription,
-    is_corrupt: bool,
     /// Relayed entries are written in one batch at the next tick. No member waits for this, since a
     /// quorum has them.
     pub(super) defers_writes: bool,
@@ -133,12 +132,6 @@ impl Node {
     /// Updates `Options::relay_check_ticks` after the length of a tick has changed.
     pub fn set_relay_check_ticks(&mut self, ticks: u32) {
         self.options.relay_check_ticks = ticks;
-    }
-
-    /// Records whether this member's data differs from the majority's. A corrupt member does not
-    /// relay.
-    pub fn set_corrupt(&mut self, is_corrupt: bool) {
-        self.relay.is_corrupt = is_corrupt;
     }
 
     /// Returns whether this peer's version supports relaying and position reports.
@@ -205,8 +198,7 @@ impl Node {
     /// member is catching up while it receives a copy of the store.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
-        let is_healthy =
-            self.is_storage_trusted() && self.space.disk_full.is_none() && !self.relay.is_corrupt;
+        let is_healthy = self.is_storage_trusted() && self.space.disk_full.is_none();
         follows && is_healthy && !self.follower.catching_up
     }
 

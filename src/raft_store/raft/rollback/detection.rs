@@ -36,7 +36,7 @@ pub(super) struct DiskBaseline {
     /// The current start as peers know it. `reset` gives the copy in `starts` a higher number, so
     /// that the lost starts no longer count as missing.
     current_start: ProcessStart,
-    term: Term,
+    pub(super) term: Term,
     /// The end of the log.
     last: EntryId,
 }
@@ -100,7 +100,7 @@ impl Node {
     /// exactly two voters needs no recovery, because the other voter has every committed entry.
     fn on_rollback_detected(&mut self, peer_id: NodeId, term: Term, index: Index) {
         let is_first_proof = !matches!(self.storage, StorageState::RolledBack(_));
-        let keeps_voting = self.is_one_of_two();
+        let keeps_voting = is_first_proof && self.is_one_of_two();
         if is_first_proof {
             self.report_rollback(peer_id, keeps_voting);
         }
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// Tells the user that `peer_id` has revealed a rollback.
-    pub(super) fn report_rollback(&mut self, peer_id: NodeId, keeps_voting: bool) {
+    fn report_rollback(&mut self, peer_id: NodeId, keeps_voting: bool) {
         let last = self.log.last();
         self.out.notices.push(Notice::StorageIsOld { by: peer_id, last, votes: keeps_voting });
     }

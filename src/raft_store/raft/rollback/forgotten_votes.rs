@@ -26,6 +26,17 @@ impl Node {
         Term(term.0.saturating_sub(1))
     }
 
+    /// Returns whether no voter can be campaigning with a vote that this member has forgotten.
+    /// Call it once a quorum of the other voters has confirmed a leader. With five or more voters,
+    /// that quorum may not include the candidate, so each voter's handshake is needed.
+    pub(super) fn knows_all_candidates(&self) -> bool {
+        let membership = self.members.latest();
+        let have_all_confirmed = membership.voters.len() <= membership.quorum_size() + 1;
+        have_all_confirmed
+            || !self.members.is_voter(self.options.id)
+            || self.has_reports_from(&membership.voters)
+    }
+
     /// Ensures that this member casts no new vote in `term` or an earlier term.
     pub(super) fn abstain_through(&mut self, term: Term) {
         // Raft never votes in a past term.

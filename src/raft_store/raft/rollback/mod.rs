@@ -18,7 +18,9 @@
 //! | `Unchecked` to `Trusted` | the handshakes have arrived, or time is up | `unchecked` |
 //! | any to `RolledBack` | a peer remembers something that the disk lacks | `detection` |
 //! | `RolledBack` to `Trusted` | the leader has resent the lost entries | `recovery` |
-//! | `RolledBack` to `Trusted` | there are only two voters | `two_voters` |
+//!
+//! A member whose WAL is damaged sees the loss itself, and starts as `RolledBack`. `two_voters` has
+//! the exceptions for a cluster that has no quorum without the member.
 //!
 //! Some rollbacks go undetected, so `restart` and `forgotten_votes` restrict voting after every
 //! restart.
@@ -40,10 +42,9 @@ pub(super) use self::recovery::RepeatedProbe;
 use self::recovery::RollbackRecovery;
 use self::reports::PeerReports;
 pub(super) use self::reports::set_member;
-use self::unchecked::Unchecked;
-pub(super) use self::unchecked::awaited_peers;
+use self::unchecked::{Unchecked, awaited_peers};
 use super::requests::is_term_independent;
-use super::{Envelope, Message, Node};
+use super::{Envelope, Message, Node, Options, WalLoss};
 
 /// Marks rolled-back storage on disk: the member records a vote for this ID in each of its terms.
 /// That needs no extra WAL record, survives a restart, and is readable by version 0.1.
@@ -67,18 +68,24 @@ impl StorageState {
     /// been lost, and if there are no peers to wait for.
     pub(super) fn new(
         hard_state: HardState,
+        loss: Option<WalLoss>,
         starts: &StartHistory,
-        has_awaited_peers: bool,
-        wait_ticks: u32,
+        members: &Membership,
+        options: &Options,
     ) -> Self {
-        if hard_state.vote == Some(ROLLED_BACK) {
-            return StorageState::RolledBack(RollbackRecovery::default());
+        let was_recovering = hard_state.vote == Some(ROLLED_BACK);
+        if was_recovering || loss.is_some() {
+            let mut loss =
+                loss.unwrap_or_else(|| WalLoss { members: members.clone(), ..WalLoss::default() });
+            // The disk does not record the extent of an earlier loss.
+            loss.includes_end |= was_recovering;
+            return StorageState::RolledBack(RollbackRecovery::after(loss));
         }
-        if !is_restart(starts) || !has_awaited_peers {
+        if !is_restart(starts) || awaited_peers(members, options.id).next().is_none() {
             return StorageState::Trusted;
         }
 
-        StorageState::Unchecked(Unchecked::new(wait_ticks))
+        StorageState::Unchecked(Unchecked::new(options.election_ticks))
     }
 
     /// The initial vote of a new term: `ROLLED_BACK` if the storage is rolled back, otherwise none.
@@ -121,7 +128,8 @@ impl Node {
         let memory =
             if self.options.bugs.has(Bug::RollbackIgnored) { PeerMemory::NONE } else { memory };
         let is_member = self.members.latest().contains(peer_id);
-        if is_member {
+        // A log that has lost entries may not know all members.
+        if is_member || (self.is_rolled_back() && self.evidence.peers.has_capacity()) {
             self.evidence.peers.record(peer_id, &memory);
         }
 
@@ -131,8 +139,8 @@ impl Node {
         }
 
         self.check_for_rollback(peer_id, &memory);
-        self.vote_again_if_one_of_two(peer_id);
-        self.count_handshake(peer_id, &memory, is_member);
+        self.maybe_finish_recovery();
+        self.count_handshake(peer_id);
     }
 
     pub(super) fn tick_storage(&mut self) {
@@ -170,7 +178,12 @@ impl Node {
     pub(super) fn admit_message(&mut self, envelope: &Envelope) -> bool {
         match &mut self.storage {
             StorageState::Trusted => true,
-            StorageState::RolledBack(_) => !is_election_message(&envelope.message),
+            StorageState::RolledBack(_) => {
+                if let Message::VoteRequest { pre, last, .. } = envelope.message {
+                    self.vote_if_partner(envelope.from, envelope.term, pre, last);
+                }
+                !is_election_message(&envelope.message)
+            }
             StorageState::Unchecked(unchecked) => {
                 match envelope.message {
                     Message::VoteRequest { .. } => unchecked.hold_vote_request(envelope),
@@ -190,7 +203,7 @@ fn is_election_message(message: &Message) -> bool {
     )
 }
 
-fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
+pub(super) fn is_sole_voter(membership: &Membership, id: NodeId) -> bool {
     membership.voters.len() == 1 && membership.voters.contains(&id)
 }
 

@@ -18,7 +18,7 @@
 use solder_base::types::{HardState, Index, NodeId, ProposalId, Term};
 
 use super::{ROLLED_BACK, StorageState};
-use crate::raft::{Message, Node, Notice};
+use crate::raft::{Message, Node, Notice, WalLoss};
 
 /// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged
 /// entry was lost (later versions probe further back). After this many identical probes, the member
@@ -28,6 +28,8 @@ const REPEATED_PROBES_MAX: u32 = 4;
 /// The progress of a recovery.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct RollbackRecovery {
+    /// Empty if a peer has revealed the rollback.
+    pub(super) loss: WalLoss,
     /// The latest term in which a peer remembers a vote or acknowledgement of this member.
     promised_term: Term,
     /// The highest index that this member acknowledged in `promised_term`.
@@ -40,6 +42,10 @@ pub(in crate::raft) struct RollbackRecovery {
 }
 
 impl RollbackRecovery {
+    pub(super) fn after(loss: WalLoss) -> RollbackRecovery {
+        RollbackRecovery { loss, ..RollbackRecovery::default() }
+    }
+
     pub(super) fn tick(&mut self) {
         if let Some(request) = &mut self.read_request {
             request.age_ticks = request.age_ticks.saturating_add(1);
@@ -107,7 +113,9 @@ impl Node {
         match &self.storage {
             StorageState::Unchecked(_) => false,
             StorageState::Trusted => true,
-            StorageState::RolledBack(recovery) => recovery.goal.is_some(),
+            StorageState::RolledBack(recovery) => {
+                recovery.goal.is_some() || self.leader.is_some_and(|leader| self.is_partner(leader))
+            }
         }
     }
 
@@ -115,6 +123,9 @@ impl Node {
     /// repeated in each new term, and after an election timeout.
     pub(in crate::raft) fn request_confirmation(&mut self, leader: NodeId) {
         let StorageState::RolledBack(recovery) = &mut self.storage else { return };
+        if recovery.goal.is_some() {
+            return;
+        }
 
         let term = self.hard_state.term;
         if let Some(request) = recovery.read_request
@@ -149,6 +160,7 @@ impl Node {
         let acknowledged =
             if recovery.promised_term == term { recovery.promised_index } else { Index(0) };
         recovery.goal = Some(read_index.max(acknowledged));
+        self.maybe_finish_recovery();
     }
 
     /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so
@@ -181,10 +193,14 @@ impl Node {
         if self.follower.catching_up || !has_entries {
             return;
         }
+        if recovery.loss.includes_end && !self.knows_all_candidates() {
+            return;
+        }
 
         self.storage = StorageState::Trusted;
         // The member may have lost a vote of this term, so it must not vote for a new candidate.
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
+        self.abstain_through(self.evidence.peers.last_candidacy);
 
         self.evidence.disk.reset(self.hard_state.term, self.log.last());
 

@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_base::types::{EntryId, NodeId};
+use solder_base::types::{EntryId, NodeId, Term, limits};
 
 use super::PeerMemory;
 use crate::raft::Node;
+use crate::raft::node::TERM_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct PeerReports {
@@ -19,7 +20,9 @@ pub(super) struct PeerReports {
     /// The peers that count this member as one of exactly two voters (see `two_voters`).
     pub(super) two_voter_reports: BTreeSet<NodeId>,
     /// The peers whose own storage is rolled back.
-    rolled_back: BTreeSet<NodeId>,
+    pub(super) rolled_back: BTreeSet<NodeId>,
+    /// The highest term in which any peer may have been a candidate (see `forgotten_votes`).
+    pub(super) last_candidacy: Term,
 }
 
 impl PeerReports {
@@ -28,10 +31,27 @@ impl PeerReports {
         self.log_ends.insert(peer_id, memory.last);
         set_member(&mut self.two_voter_reports, peer_id, memory.is_one_of_two);
         set_member(&mut self.rolled_back, peer_id, memory.is_rolled_back);
+
+        // This member may adopt the term. Only a faulty peer names a term above `TERM_MAX`, and
+        // other members would ignore all messages in such a term.
+        if memory.last_candidacy <= TERM_MAX {
+            self.last_candidacy = self.last_candidacy.max(memory.last_candidacy);
+        }
+    }
+
+    /// Returns whether there is space for the report of a peer that is not known to be a member.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.log_ends.len() < 2 * limits::LEARNERS_MAX as usize
     }
 }
 
 impl Node {
+    /// Returns whether each of these members, other than this member, has sent a handshake.
+    pub(super) fn has_reports_from(&self, members: &BTreeSet<NodeId>) -> bool {
+        let log_ends = &self.evidence.peers.log_ends;
+        members.iter().all(|id| *id == self.options.id || log_ends.contains_key(id))
+    }
+
     /// The members that reported that their storage was rolled back. They do not vote.
     pub fn rolled_back_peers(&self) -> &BTreeSet<NodeId> {
         &self.evidence.peers.rolled_back

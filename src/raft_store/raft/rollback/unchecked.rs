@@ -11,10 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use solder_base::types::{Membership, NodeId, Term};
+use solder_base::types::{Membership, NodeId};
 
-use super::{PeerMemory, StorageState, is_sole_voter};
-use crate::raft::node::TERM_MAX;
+use super::{StorageState, is_sole_voter};
 use crate::raft::{Envelope, Message, Node};
 
 /// The most vote requests held back while the storage is unchecked. This is far more than there are
@@ -29,9 +28,6 @@ pub(in crate::raft) struct Unchecked {
     handshakes: BTreeSet<NodeId>,
     /// The latest vote request from each candidate. They are processed when the check ends.
     candidates: BTreeMap<NodeId, Envelope>,
-    /// The highest term in which a peer may have been a candidate. This member may have voted in it
-    /// and lost the record, so it casts no new vote up to that term (see `forgotten_votes`).
-    last_candidacy: Term,
 }
 
 impl Unchecked {
@@ -53,7 +49,7 @@ impl Unchecked {
 
 /// The members whose handshakes are awaited: the other voters. A single voter waits for its
 /// learners instead, since no other member remembers it.
-pub(in crate::raft) fn awaited_peers(
+pub(super) fn awaited_peers(
     membership: &Membership,
     own_id: NodeId,
 ) -> impl Iterator<Item = NodeId> {
@@ -64,21 +60,9 @@ pub(in crate::raft) fn awaited_peers(
 
 impl Node {
     /// Records that a peer's handshake has arrived, which may end the wait.
-    pub(super) fn count_handshake(
-        &mut self,
-        peer_id: NodeId,
-        memory: &PeerMemory,
-        is_member: bool,
-    ) {
+    pub(super) fn count_handshake(&mut self, peer_id: NodeId) {
         let StorageState::Unchecked(unchecked) = &mut self.storage else { return };
         unchecked.handshakes.insert(peer_id);
-
-        // This member may adopt the term. Only a faulty peer names a term above `TERM_MAX`, and
-        // other members would ignore all messages in such a term.
-        if is_member && memory.last_candidacy <= TERM_MAX {
-            unchecked.last_candidacy = unchecked.last_candidacy.max(memory.last_candidacy);
-        }
-
         self.maybe_finish_check();
     }
 
@@ -93,9 +77,8 @@ impl Node {
         }
 
         let candidates = mem::take(&mut unchecked.candidates);
-        let last_candidacy = unchecked.last_candidacy;
         self.storage = StorageState::Trusted;
-        self.abstain_through(last_candidacy);
+        self.abstain_through(self.evidence.peers.last_candidacy);
         self.maybe_campaign_early();
 
         for request in candidates.into_values() {

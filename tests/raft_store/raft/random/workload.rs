@@ -112,6 +112,7 @@ pub(super) fn random_options(rng: &mut Rng, bugs: Bugs) -> Options {
         relay_fanout: 2,
         relay_check_ticks: 40,
         relay_busy_entries: 2,
+        auto_repair: true,
         bugs,
     }
 }

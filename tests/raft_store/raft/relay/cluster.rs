@@ -202,6 +202,7 @@ pub(crate) fn options(id: NodeId) -> Options {
         // A tick with this many commits is busy. After several busy ticks, a large cluster relays
         // entries only once per tick.
         relay_busy_entries: 5,
+        auto_repair: true,
         bugs: Bugs::default(),
     }
 }

@@ -84,7 +84,7 @@ fn learners_leave_a_faulty_source() {
             Isolated => cluster.isolate(SOURCE),
             PartitionedFromLeader => cluster.partition(SOURCE, &[LEADER]),
             DiskBlocked => cluster.blocked_disk = Some(SOURCE),
-            Corrupt => cluster.node_mut(SOURCE).set_corrupt(true),
+            Corrupt => cluster.node_mut(SOURCE).store_damaged(),
             DiskFull => cluster.node_mut(SOURCE).set_has_space(false),
             Removed => cluster.change_members(MembershipChange::Remove(NodeId(SOURCE))),
         }

@@ -65,6 +65,7 @@ pub(super) fn options(args: &mut Args) -> ScriptResult<Options> {
         relay_fanout: 2,
         relay_check_ticks: 40,
         relay_busy_entries: 2,
+        auto_repair: true,
         bugs,
     })
 }

@@ -61,6 +61,7 @@ impl Simulation {
             relay_check_ticks: 40,
             // At this many commits per tick, a large cluster relays only once per tick.
             relay_busy_entries: 2,
+            auto_repair: true,
             bugs: self.bugs,
         }
     }
