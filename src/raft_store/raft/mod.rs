@@ -20,7 +20,7 @@
 //! - `reads`, `membership`, `transfer`: linearizable reads; membership changes; leadership
 //!   transfer.
 //! - `catch_up`: peers that need a copy of the store (Raft's snapshot).
-//! - `damaged_store`, `fresh_copy`: members that ask for a copy, as their store is damaged or full.
+//! - `damaged_store`, `fresh_copy`: members that need a copy of a damaged or full store.
 //! - `proposals`: detection of duplicate proposals.
 //! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
 //! - `disk_space`: members with a full disk.

@@ -80,8 +80,8 @@ pub struct InitialState {
 pub struct WalLoss {
     /// The newest members, which may be newer than the recovered log.
     pub members: Membership,
-    /// The highest index that is known to be committed.
-    pub committed: Index,
+    /// The newest entry that is known to be committed.
+    pub committed: EntryId,
     /// The end of the WAL is unreadable, so there may have been later terms, votes and members.
     pub includes_end: bool,
 }

@@ -19,7 +19,7 @@ use solder_base::types::{Bytes, Entry, EntryId, HardState, Membership, NodeId, S
 use super::jobs;
 use crate::raft::{InitialState, WalLoss};
 use crate::store::{self, Backend, Store, StoreOutline};
-use crate::wal::{self, Disk, Record, Recovered, StoreCheckpoint, Wal, WalError};
+use crate::wal::{self, Disk, Record, Recovered, StoreCheckpoint, Wal, WalDamage, WalError};
 
 /// The result of opening the store.
 pub enum FoundStore {
@@ -66,38 +66,60 @@ pub fn open<D: Disk>(
     options: &BootOptions,
     rng: &mut fastrand::Rng,
 ) -> Result<OpenedStorage<D>, BootError> {
+    let mut open_wal = |disk, store: Option<&Store>| {
+        Wal::open_for_repair(disk, options.wal.clone(), store.map(checkpoint), rng.fork())
+    };
     let store = match found {
         FoundStore::Opened(store) => *store,
         FoundStore::Unreadable { members } => {
-            return open_without_store(members, backend, disk, options, rng);
+            let (wal, recovered) = open_wal(disk, None)?;
+            let store = damaged_store(backend, members, &recovered, options);
+            return finish_opening(store, wal, recovered, options);
         }
     };
 
-    let checkpoint = StoreCheckpoint {
+    let (wal, recovered) = open_wal(disk, Some(&store))?;
+    let has_gap = matches!(recovered.loss, Some(WalDamage::Gap { .. }))
+        || recovered.start.index > store.applied().index;
+    let has_peers = recovered.members.members().any(|id| id != options.wal.member);
+    if !has_gap || !has_peers || !options.auto_repair {
+        return finish_opening(store, wal, recovered, options);
+    }
+
+    // Giving up the store keeps the right to vote, but only if the rest of the WAL is complete.
+    let (wal, recovered) = open_wal(wal.into_disk(), None)?;
+    if recovered.loss.is_some() && store.receive_mark().is_none() {
+        let (wal, recovered) = open_wal(wal.into_disk(), Some(&store))?;
+        return finish_opening(store, wal, recovered, options);
+    }
+
+    let store = damaged_store(backend, store.outline().members, &recovered, options);
+    let opened = finish_opening(store, wal, recovered, options)?;
+    Ok(OpenedStorage { is_store_outdated: true, ..opened })
+}
+
+fn checkpoint(store: &Store) -> StoreCheckpoint<'_> {
+    StoreCheckpoint {
         applied: store.applied().index,
         catching_up: store.receive_mark().is_some(),
         members: store.membership(),
-    };
-    let (wal, recovered) =
-        Wal::open_for_repair(disk, options.wal.clone(), Some(checkpoint), rng.fork())?;
-    finish_opening(store, wal, recovered, options)
+    }
 }
 
-fn open_without_store<D: Disk>(
-    members: Vec<(NodeId, Bytes)>,
+/// Stands in for a store that has applied the entries before the recovered log.
+fn damaged_store(
     backend: Arc<dyn Backend>,
-    disk: D,
+    members: Vec<(NodeId, Bytes)>,
+    recovered: &Recovered,
     options: &BootOptions,
-    rng: &mut fastrand::Rng,
-) -> Result<OpenedStorage<D>, BootError> {
-    let (wal, recovered) = Wal::open_for_repair(disk, options.wal.clone(), None, rng.fork())?;
+) -> Store {
     let outline = StoreOutline {
         cluster: options.wal.cluster,
         applied: recovered.start,
         membership: recovered.start_members.clone(),
         members,
     };
-    finish_opening(Store::damaged(backend, options.store, outline), wal, recovered, options)
+    Store::damaged(backend, options.store, outline)
 }
 
 fn finish_opening<D: Disk>(
@@ -144,8 +166,8 @@ impl RecoveredLog {
     pub fn take_from(recovered: &mut Recovered) -> RecoveredLog {
         let loss = recovered.loss.is_some().then(|| WalLoss {
             members: recovered.members.clone(),
-            committed: recovered.committed.unwrap_or_default().index,
-            includes_end: true,
+            committed: recovered.newest_committed,
+            includes_end: recovered.is_end_lost,
         });
         let Recovered { hard_state, start, committed, .. } = *recovered;
         RecoveredLog {

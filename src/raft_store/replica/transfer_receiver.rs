@@ -270,7 +270,7 @@ impl TransferReceiver {
 
 /// Returns whether `node` needs a store that has applied the entries up to `offered`.
 ///
-/// The offer must be of use to the node. If the log has the offered entry, Appends can continue from
+/// The node must have a use for it. If the log has the offered entry, Appends can continue from
 /// there, unless a catch-up has already begun. A longer log with a different entry at that index
 /// has diverged from the leader's.
 fn needs_transfer(node: &Node, offered: EntryId) -> bool {

@@ -49,7 +49,7 @@ impl Node {
         // The peer's membership is outdated if entries were committed without the peer.
         let loss = &recovery.loss;
         let last = log_ends[&peer];
-        if last.index < loss.committed || !self.has_all_witnesses(loss) {
+        if last < loss.committed || !self.has_all_witnesses(loss) {
             return false;
         }
 
