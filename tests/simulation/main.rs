@@ -47,6 +47,18 @@ fn guarantees_hold_under_random_faults() {
     }
 }
 
+/// `simulator/damage_checks.rs` lists the guarantees.
+#[test]
+fn guarantees_hold_under_storage_damage() {
+    let seeds = random::seed_range(0..300);
+    let total = run_all(&seeds, Config::with_damage);
+
+    let seed_count = seeds.count() as u64;
+    if seed_count >= 100 {
+        assert_damage_coverage(&total, seed_count);
+    }
+}
+
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]
 fn guarantees_hold_when_members_relay_entries() {
@@ -199,6 +211,33 @@ fn search_for_bug(bug: Bug) -> Result<(), String> {
 fn is_recovery_timeout(reason: &str) -> bool {
     let timeouts = [Anomaly::NoLeader, Anomaly::WriteNotAcknowledged, Anomaly::MemberLagging];
     timeouts.iter().any(|anomaly| reason.contains(&format!("{anomaly:?}:")))
+}
+
+fn assert_damage_coverage(total: &Stats, seed_count: u64) {
+    let assert_per_1000_seeds = |count: u64, required: u64| {
+        assert!(count >= required * seed_count / 1000, "{count} is too few: {total:?}");
+    };
+
+    assert_per_1000_seeds(total.stores_repaired, 400);
+    assert_per_1000_seeds(total.unreadable_stores, 50);
+    assert_per_1000_seeds(total.outdated_stores, 1);
+    assert_per_1000_seeds(total.wal_losses, 100);
+    assert_per_1000_seeds(total.wal_losses_repaired, 50);
+    assert_per_1000_seeds(total.covered_wal_damage, 50);
+    assert_per_1000_seeds(total.wals_retired, 50);
+
+    assert_per_1000_seeds(total.damage_at_rest, 300);
+    assert_per_1000_seeds(total.damage_during_repair, 100);
+    assert_per_1000_seeds(total.damage_during_snapshot, 50);
+    assert_per_1000_seeds(total.damage_during_election, 100);
+    assert_per_1000_seeds(total.damage_during_membership_change, 5);
+    assert_per_1000_seeds(total.crashes_during_repair, 100);
+
+    assert_per_1000_seeds(total.handovers_by_caretakers, 50);
+    assert_per_1000_seeds(total.promotions_by_caretakers, 5);
+    assert_per_1000_seeds(total.votes_for_partners, 5);
+    assert_per_1000_seeds(total.repairs_without_intact_quorum, 50);
+    assert!(total.stuck_runs < seed_count / 4, "{total:?}");
 }
 
 /// Checks that the runs reached each important situation often.

@@ -1,6 +1,7 @@
 //! Tests of the Raft node. Start with the golden scripts in `tests/raft_store/scripts/raft`, which
 //! `script` runs and documents.
 
+mod damage;
 mod handover;
 mod invalid_messages;
 mod random;

@@ -48,6 +48,12 @@ impl Database {
         }
     }
 
+    /// The rows, for damaging them.
+    pub fn rows(&self) -> &SimBackend {
+        let Engine::InMemory(backend) = &self.engine else { panic!("the database uses LMDB") };
+        backend
+    }
+
     /// While the database is full, every write fails with [`StoreError::Full`].
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);

@@ -20,6 +20,11 @@ impl Simulation {
         self.check_stores_are_equal(members)?;
         self.check_acknowledged_entries_are_applied(members)?;
         self.check_last_revision_is_reached(members)?;
+        self.check_history()
+    }
+
+    /// The checks that also apply to a cluster that cannot recover.
+    pub fn check_history(&self) -> SimResult {
         self.check_no_entry_was_skipped()?;
         self.check_no_request_is_stuck()?;
         linearizability::check(&self.checkers.history, Some(&self.checkers.event_log))?;
@@ -39,6 +44,12 @@ impl Simulation {
         };
 
         let expected = read(first.node)?;
+        if let Some(reference) = &self.checkers.reference
+            && let Some(store) = reference.store_at(first.applied)
+            && StoreContents::read(store, compare_lease_keys).unwrap() != expected
+        {
+            return Err(format!("the store of {} differs from the reference store", first.node));
+        }
         for other in others {
             let actual = read(other.node)?;
             if actual != expected {

@@ -30,6 +30,7 @@
 //! | [`faults`] | Random faults |
 //! | [`scenarios`] | Scripted sequences of faults that are too rare to occur at random |
 //! | [`autopilot`] | Runs and checks the automatic choice of voters |
+//! | [`damage_checks`] | The guarantees for damaged stores and WALs |
 //! | [`recovery`], [`final_checks`] | The recovery phase, and the checks after it |
 //!
 //! Adding, removing or reordering a random draw changes the run that every seed produces.
@@ -38,6 +39,7 @@
 
 mod autopilot;
 mod config;
+mod damage_checks;
 mod database;
 mod faults;
 mod final_checks;

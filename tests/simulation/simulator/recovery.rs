@@ -11,15 +11,19 @@ use test_support::checkers::liveness::{MemberStatus, RecoveryDeadline};
 
 use super::config::{DiskConfig, NetworkConfig};
 use super::simulation::{Phase, Simulation};
-use super::{MILLI, Micros, SECOND, SimResult};
+use super::{MILLI, Micros, SECOND, SimResult, trace};
 
 /// Elections, retried requests and snapshots in small chunks need at most a quarter of this time.
 const RECOVERY_TIMEOUT: Micros = 120 * SECOND;
+
+/// A cluster with too much damage runs this long, to show that it does nothing unsafe.
+const STUCK_TIMEOUT: Micros = 15 * SECOND;
 
 const POLL_INTERVAL: Micros = 100 * MILLI;
 
 impl Simulation {
     pub fn run_recovery(&mut self) -> SimResult {
+        self.ensure_damage();
         self.repair_all_faults()?;
 
         // Nodes behind NAT cannot reach each other. Give autopilot time to choose voters that can.
@@ -29,9 +33,7 @@ impl Simulation {
             // A leader behind NAT cannot reach the other nodes behind NAT, so they cannot recover.
             self.network.behind_nat.clear();
         }
-        self.wait_for_recovery()?;
-
-        self.check_final_state(&self.member_statuses())
+        self.wait_for_recovery()
     }
 
     /// Repairs the network and the disks, and restarts every node that still has a disk.
@@ -57,15 +59,20 @@ impl Simulation {
         loop {
             self.run_until(self.now + POLL_INTERVAL)?;
 
+            if self.now > started + STUCK_TIMEOUT && self.is_beyond_repair() {
+                self.stats.stuck_runs += 1;
+                return self.check_history();
+            }
+
             let members = self.member_statuses();
             let members_have_recovered = deadline
                 .poll(self.now, &members)
                 .map_err(|violation| format!("{violation}\n{}", self.dump_replicas()))?;
             if members_have_recovered && self.watchers_have_caught_up()? {
-                match self.check_roles() {
-                    Ok(()) => return Ok(()),
+                match self.check_members_are_repaired().and_then(|()| self.check_roles()) {
+                    Ok(()) => return self.check_final_state(&members),
                     Err(reason) if self.now > started + RECOVERY_TIMEOUT => return Err(reason),
-                    // Autopilot may need more time.
+                    // A repair or autopilot may need more time.
                     Err(_) => {}
                 }
             }
@@ -101,6 +108,8 @@ impl Simulation {
     fn dump_replicas(&self) -> String {
         let mut dump = String::new();
         for process in self.processes() {
+            let raft = process.raft();
+            dump += &format!("{}: {}, {:?}\n", raft.id(), trace::describe(raft), raft.membership());
             // The receive mark is set while the store has an unfinished snapshot transfer.
             dump += &format!("{:?}\n{:?}\n", process.replica, process.store.receive_mark());
         }

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use solder_base::types::{Bugs, Membership, NodeId};
+use solder_base::types::{Bugs, Index, Membership, NodeId};
 use solder_raft_store::raft;
 use solder_raft_store::replica::Event;
 use test_support::checkers::event_log::EventLog;
@@ -20,6 +20,7 @@ use test_support::checkers::history::History;
 use test_support::checkers::raft_safety::RaftSafetyChecker;
 
 use super::config::{Config, Timeouts};
+use super::damage_checks::ReferenceStore;
 use super::faults::FaultState;
 use super::network::Network;
 use super::node::{NodeProcess, SimNode};
@@ -73,12 +74,17 @@ pub struct Checkers {
     /// Every change to a key, recorded from the first node that applied it.
     pub event_log: EventLog,
     pub raft_safety: RaftSafetyChecker,
+    /// The highest commit index of any node. `raft_safety` sees only the entries given to a store.
+    pub highest_commit: Index,
+    /// Only in runs that inject damage.
+    pub reference: Option<ReferenceStore>,
 }
 
 impl Simulation {
     /// Starts a cluster with an empty store, and schedules the first requests and faults.
     pub fn new(seed: u64, config: Config, bugs: Bugs) -> SimResult<Simulation> {
         let membership = config.initial_membership();
+        let reference = config.injects_damage().then(|| ReferenceStore::new(membership.clone()));
         let mut sim = Simulation {
             timeouts: config.timeouts,
             config,
@@ -92,7 +98,7 @@ impl Simulation {
             workload: Workload::new(),
             faults: FaultState::new(membership.clone()),
             scenario: None,
-            checkers: Checkers::default(),
+            checkers: Checkers { reference, ..Checkers::default() },
             stats: Stats::default(),
         };
 

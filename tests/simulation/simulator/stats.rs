@@ -85,6 +85,36 @@ define_stats! {
     rollbacks,
     rollbacks_detected,
 
+    // Damaged stores and WALs.
+    damage_injected,
+    damage_at_rest,
+    damage_during_repair,
+    damage_during_snapshot,
+    damage_during_election,
+    damage_during_membership_change,
+    crashes_during_repair,
+    /// Starts with a store that could not be opened, or that ended before the WAL began.
+    unreadable_stores,
+    outdated_stores,
+    stores_repaired,
+    /// Those of `stores_repaired` that ended while the intact voters were no quorum.
+    repairs_without_intact_quorum,
+    /// Starts with WAL damage that had lost nothing, or that may have lost data.
+    covered_wal_damage,
+    wal_losses,
+    wal_losses_repaired,
+    /// Times that a running node found WAL damage.
+    wals_retired,
+    /// A caretaker is a leader without a usable store.
+    handovers_by_caretakers,
+    promotions_by_caretakers,
+    /// Votes by one of two voters while it was rolled back.
+    votes_for_partners,
+    /// See `damage_checks`.
+    responses_withheld,
+    diverged_senders_stopped,
+    stuck_runs,
+
     // Changes that the operator or autopilot requested.
     leader_transfers,
     membership_changes,

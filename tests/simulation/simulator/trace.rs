@@ -37,10 +37,11 @@ pub fn describe(raft: &raft::Node) -> String {
     };
     let leader = raft.leader().map_or_else(|| "-".to_string(), |id| id.to_string());
     let rolled_back = if raft.is_rolled_back() { ", rolled back" } else { "" };
+    let catching_up = if raft.is_catching_up() { ", catching up" } else { "" };
     let unconfirmed = if raft.is_leader_confirmed() { "" } else { ", leader unconfirmed" };
     format!(
         "{:?} in term {}, vote {vote}, leader {leader}, last {}, durable {}, commit {}, \
-         applied {}{rolled_back}{unconfirmed}",
+         applied {}{catching_up}{rolled_back}{unconfirmed}",
         raft.role(),
         raft.term(),
         raft.last(),

@@ -111,6 +111,12 @@ impl RaftSafetyChecker {
         Ok(())
     }
 
+    /// Reports that a member's store is damaged, and has dropped the entries that were waiting.
+    pub fn on_store_damaged(&mut self, node: NodeId) {
+        let member = self.members.entry(node).or_default();
+        member.delivered = member.applied;
+    }
+
     /// Reports a member's state after a step. `has_entry` returns whether its log has an entry.
     pub fn on_step(
         &mut self,

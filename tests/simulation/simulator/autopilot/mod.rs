@@ -67,7 +67,8 @@ impl Simulation {
 
         let now = self.now;
         let Some(process) = &mut self.node_mut(id).process else { return Ok(()) };
-        let leader_term = process.is_leader().then(|| process.raft().term());
+        let leader_term =
+            (process.is_leader() && !process.raft().is_caretaker()).then(|| process.raft().term());
         if !process.autopilot.poll(leader_term, now) {
             return Ok(());
         }

@@ -36,6 +36,7 @@ impl Config {
             Bug::RollbackIgnored => tune_for_election_after_rollback(&mut config),
             Bug::RelayUncommitted => tune_for_relay_in_minority(&mut config),
             Bug::CommitUnmatched => tune_for_rollback_to_divergent_log(&mut config),
+            Bug::RepairingMemberVotes => tune_for_election_after_wal_loss(&mut config),
             // Random configs find the other bugs quickly.
             _ => {}
         }
@@ -181,6 +182,15 @@ fn tune_for_election_after_rollback(config: &mut Config) {
     // A backup copies the database, which works only with the in-memory backend.
     config.store.use_lmdb = false;
     config.network.delay_max = MILLI;
+}
+
+/// A lagging node campaigns while another voter's WAL has lost entries that its database lacks.
+fn tune_for_election_after_wal_loss(config: &mut Config) {
+    reset_to_healthy(config);
+    config.store.use_lmdb = false;
+    config.disk.flush_interval = 10 * SECOND;
+    config.fault_intervals.partition = Some(4 * SECOND);
+    config.fault_intervals.wal_damage = Some(SECOND);
 }
 
 /// A leader and a follower that relays to learners are cut off from the quorum, with entries that

@@ -40,6 +40,8 @@ pub struct Config {
 
     pub fault_phase_duration: Micros,
     pub fault_intervals: FaultIntervals,
+    /// Whether damage may strike more than a minority of the voters at a time.
+    pub damages_majority: bool,
     /// How often a fault is aimed at a new leader, or at a node whose log conflicts with it.
     pub targeted_fault_per_mille: u32,
     /// A scripted sequence of faults, for a situation that is too rare to occur at random.
@@ -55,6 +57,10 @@ impl Config {
         let mut membership = Membership::from_voters((1..=self.voters).map(NodeId));
         membership.learners.extend((self.voters + 1..=last_id).map(NodeId));
         membership
+    }
+
+    pub fn injects_damage(&self) -> bool {
+        self.fault_intervals.store_damage.or(self.fault_intervals.wal_damage).is_some()
     }
 
     fn enable_autopilot(&mut self, autopilot: AutopilotConfig) {
@@ -243,4 +249,6 @@ pub struct FaultIntervals {
     pub timeout_change: Option<Micros>,
     pub rollback: Option<Micros>,
     pub full_minority: Option<Micros>,
+    pub store_damage: Option<Micros>,
+    pub wal_damage: Option<Micros>,
 }

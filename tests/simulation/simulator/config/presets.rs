@@ -52,6 +52,7 @@ impl Config {
             fault_intervals: FaultIntervals::default(),
             targeted_fault_per_mille: 0,
             scenario: None,
+            damages_majority: false,
         }
     }
 
@@ -76,6 +77,33 @@ impl Config {
 
         // Each election resets the relays.
         config.make_elections_rarer();
+        config
+    }
+
+    /// A short run with a few kinds of fault, in which stores, WALs or both are damaged.
+    pub fn with_damage(seed: u64) -> Config {
+        let rng = &mut Rng::with_seed(seed);
+        let mut config = Config::random_mixed(rng);
+        config.convert_to_swarm(rng);
+        config.voters = rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5]);
+        config.relay_learners = u64::from(config.voters == 1 || rng.one_in(5));
+        config.autopilot = config.autopilot.filter(|_| rng.one_in(3));
+        config.damages_majority = rng.one_in(3);
+
+        config.fault_phase_duration = rng.u64(4..9) * SECOND;
+        config.workload.clients = 2;
+        config.workload.watchers = 1;
+        config.limits.wal_segment_bytes = 64 << 10;
+
+        let faults = &mut config.fault_intervals;
+        let interval = Some(rng.pick(&[1, 2, 3]) * SECOND);
+        (faults.store_damage, faults.wal_damage) =
+            rng.pick(&[(interval, None), (None, interval), (interval, interval)]);
+        faults.membership_change = rng.one_in(3).then_some(SECOND);
+        // These faults assume that no other node loses data.
+        faults.rollback = None;
+        faults.lost_disk = None;
+        faults.overwrite_then_crash = faults.overwrite_then_crash.filter(|_| config.voters > 2);
         config
     }
 

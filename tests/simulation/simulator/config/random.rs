@@ -47,6 +47,7 @@ impl Config {
             autopilot: None,
             targeted_fault_per_mille: 0,
             scenario: None,
+            damages_majority: false,
         };
         if rng.one_in(4) {
             config.enable_autopilot(AutopilotConfig::random(rng));
@@ -66,7 +67,7 @@ impl Config {
         config
     }
 
-    fn convert_to_swarm(&mut self, rng: &mut Rng) {
+    pub(super) fn convert_to_swarm(&mut self, rng: &mut Rng) {
         self.voters = self.voters.clamp(2, 5);
         self.store.use_lmdb = false;
         self.fault_phase_duration = rng.u64(6..14) * SECOND;
@@ -150,6 +151,8 @@ impl FaultIntervals {
             timeout_change: choose(5 * SECOND),
             rollback: None,
             full_minority: None,
+            store_damage: None,
+            wal_damage: None,
         }
     }
 

@@ -3,9 +3,10 @@
 //! Each kind of [`Fault`] that the run's config enables repeats at random intervals, independently
 //! of the other kinds, as with Jepsen's nemesis. The submodules carry the faults out. Faults never
 //! exceed what Solder promises to tolerate. In particular, a quorum of voters is never lost
-//! permanently.
+//! permanently, except through damaged storage.
 
 mod basic;
+mod damage;
 mod disk;
 mod membership;
 mod overwrite_then_crash;
@@ -14,6 +15,7 @@ mod targeted;
 
 use solder_base::types::{EntryId, Membership, NodeId};
 
+pub use self::damage::InjectedDamage;
 use self::rollback::RollbackState;
 use super::config::FaultIntervals;
 use super::queue::SimEvent;
@@ -53,6 +55,10 @@ pub enum Fault {
     Rollback,
     /// Fills the disks of a random minority, and frees all other disks.
     FullMinority,
+    /// Changes or drops rows in a node's database.
+    StoreDamage,
+    /// Damages synced blocks of a node's WAL, or deletes the WAL.
+    WalDamage,
 
     // Later steps of the faults above. They do not repeat.
     HealNetwork,
@@ -67,7 +73,7 @@ pub enum Fault {
     },
 }
 
-const REPEATING_FAULTS: [Fault; 15] = [
+const REPEATING_FAULTS: [Fault; 17] = [
     Fault::Partition,
     Fault::Crash,
     Fault::Pause,
@@ -83,6 +89,8 @@ const REPEATING_FAULTS: [Fault; 15] = [
     Fault::TimeoutChange,
     Fault::Rollback,
     Fault::FullMinority,
+    Fault::StoreDamage,
+    Fault::WalDamage,
 ];
 
 impl Fault {
@@ -104,6 +112,8 @@ impl Fault {
             Fault::TimeoutChange => intervals.timeout_change,
             Fault::Rollback => intervals.rollback,
             Fault::FullMinority => intervals.full_minority,
+            Fault::StoreDamage => intervals.store_damage,
+            Fault::WalDamage => intervals.wal_damage,
             _ => None,
         }
     }
@@ -185,6 +195,8 @@ impl Simulation {
             Fault::FullDatabase => self.fill_database(target),
             Fault::FreeDatabase(id) => self.nodes[&id].storage.database.set_full(false),
             Fault::FullMinority => self.fill_minority(),
+            Fault::StoreDamage => self.inject_damage(target, Self::damage_store),
+            Fault::WalDamage => self.inject_damage(target, Self::damage_wal),
             Fault::LostDisk => self.lose_disk(target),
             Fault::MembershipChange => self.change_membership(target)?,
             Fault::LeaderTransfer => self.transfer_leadership()?,

@@ -14,7 +14,7 @@ use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::{Phase, Simulation};
 use crate::simulator::{MILLI, Micros, SECOND, SimResult};
 
-const TARGETABLE_FAULTS: [Fault; 9] = [
+const TARGETABLE_FAULTS: [Fault; 11] = [
     Fault::Partition,
     Fault::Crash,
     Fault::Pause,
@@ -24,6 +24,8 @@ const TARGETABLE_FAULTS: [Fault; 9] = [
     Fault::ConnectionReset,
     Fault::LeaderTransfer,
     Fault::MembershipChange,
+    Fault::StoreDamage,
+    Fault::WalDamage,
 ];
 
 impl Simulation {
@@ -75,6 +77,13 @@ impl Simulation {
 
         let partition_delay = self.rng.u64(300 * MILLI..SECOND);
         self.schedule_targeted(partition_delay, Fault::Partition, id);
+    }
+
+    /// Called when a node begins a repair, or begins to send or receive a snapshot.
+    pub fn maybe_aim_fault_at_repair(&mut self, id: NodeId) {
+        if self.config.injects_damage() && self.rng.one_in(3) {
+            self.target_with_random_fault(id);
+        }
     }
 
     fn target_with_random_fault(&mut self, id: NodeId) {

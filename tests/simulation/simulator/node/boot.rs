@@ -4,22 +4,26 @@
 //! left them. The replica, Solder's Raft core, then continues from their combined state.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use solder_base::types::{ClusterId, NodeId, StartHistory};
-use solder_raft_store::replica::{Replica, boot};
-use solder_raft_store::store::{Store, StoreError};
-use solder_raft_store::wal::{self, Record, Recovered, Wal, WalError};
+use solder_raft_store::replica::Replica;
+use solder_raft_store::replica::boot::{self, BootOptions, FoundStore, OpenedStorage};
+use solder_raft_store::store::{Backend, Store, StoreError};
+use solder_raft_store::wal::{self, Recovered, WalDamage, WalError};
+use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::durability::DurabilityChecker;
 use test_support::sim_disk::SimDisk;
 
-use super::NodeProcess;
 use super::flush::FlushThread;
 use super::store::StoreThread;
 use super::wal::WalThread;
+use super::{NodeProcess, Storage};
 use crate::simulator::autopilot::AutopilotDriver;
+use crate::simulator::rng::RngExt;
 use crate::simulator::simulation::Simulation;
 
-const CLUSTER_ID: ClusterId = ClusterId(0x50_1d);
+pub const CLUSTER_ID: ClusterId = ClusterId(0x50_1d);
 
 impl Simulation {
     pub(super) fn boot(&mut self, id: NodeId) -> Result<NodeProcess, BootError> {
@@ -27,21 +31,15 @@ impl Simulation {
         let start = starts.last();
 
         let backend = self.nodes[&id].storage.database.open()?;
-        let mut store = Store::open(backend.clone(), self.store_options(id))?;
-        if !store.is_initialised() {
-            store.init(CLUSTER_ID, self.nodes[&id].initial_membership.clone())?;
-        }
+        let found = self.open_store(id, backend.clone())?;
+        let opened = self.open_wal(id, found, backend.clone())?;
+        self.on_storage_opened(id, &opened)?;
 
-        let (mut wal, log) = self.open_wal(id, &store)?;
-        let hard_state = log.hard_state;
-
-        // This fails if there is a gap between the store's last entry and the WAL's first entry.
-        let mut recovered =
-            boot::reconcile(&store, log).map_err(|gap| BootError::Fatal(gap.to_string()))?;
-        // The WAL is older than a snapshot in the store, so it restarts after that snapshot.
-        if let Some(log_start) = recovered.log_start {
-            wal.write(&[Record::LogStart(log_start)], store.membership())?;
-            wal.sync()?;
+        let OpenedStorage { store, wal, boot: mut recovered, .. } = opened;
+        let mut hard_state = recovered.restored.hard_state;
+        if recovered.restored.loss.is_some() {
+            // Every start takes this term from the store, until the damaged WAL is replaced.
+            hard_state.term = hard_state.term.max(store.applied().term);
         }
         // An empty list turns off the detection of restored backups, which needs handshakes.
         recovered.restored.starts =
@@ -77,37 +75,99 @@ impl Simulation {
         node.storage.starts.clone()
     }
 
+    fn open_store(
+        &mut self,
+        id: NodeId,
+        backend: Arc<dyn Backend>,
+    ) -> Result<FoundStore, StoreError> {
+        let is_suspect = self.nodes[&id].storage.damage.is_store_suspect;
+        let mut store = match Store::open(backend, self.store_options(id)) {
+            Err(StoreError::Corrupt { .. }) if is_suspect => {
+                self.stats.unreadable_stores += 1;
+                return Ok(FoundStore::Unreadable { members: Vec::new() });
+            }
+            result => result?,
+        };
+        if !store.is_initialised() {
+            store.init(CLUSTER_ID, self.nodes[&id].initial_membership.clone())?;
+        }
+
+        // A real server may have recorded the damage before it stopped.
+        if is_suspect && self.rng.one_in(3) {
+            store.mark_damaged();
+        }
+        Ok(FoundStore::Opened(Box::new(store)))
+    }
+
     fn open_wal(
         &mut self,
         id: NodeId,
-        store: &Store,
-    ) -> Result<(Wal<SimDisk>, boot::RecoveredLog), WalError> {
-        let options = wal::Options {
+        found: FoundStore,
+        backend: Arc<dyn Backend>,
+    ) -> Result<OpenedStorage<SimDisk>, BootError> {
+        let wal = wal::Options {
             segment_bytes: self.config.limits.wal_segment_bytes,
             cluster: CLUSTER_ID,
             member: id,
             bugs: self.bugs,
         };
-        let has_partial_snapshot = store.receive_mark().is_some();
-        let checkpoint = wal::StoreCheckpoint {
-            applied: store.applied().index,
-            // Such a store may end before the WAL starts, which recovery must then accept.
-            catching_up: has_partial_snapshot,
-            members: store.membership(),
-        };
-        let disk = self.nodes[&id].storage.wal_disk.clone();
-        let (wal, recovered) = Wal::open(disk, options, checkpoint, self.rng.fork())?;
+        // Without injected damage, a repair would hide a bug.
+        let Storage { wal_disk, damage, .. } = &self.nodes[&id].storage;
+        let auto_repair = damage.was_wal_damaged || damage.is_store_suspect;
+        let options = BootOptions { wal, store: self.store_options(id), auto_repair };
 
-        let Recovered { hard_state, start, entries, committed, warning, .. } = recovered;
+        boot::open(found, backend, wal_disk.clone(), &options, &mut self.rng).map_err(|error| {
+            match error {
+                boot::BootError::Wal(WalError::Damaged(_)) | boot::BootError::Gap(_)
+                    if auto_repair =>
+                {
+                    BootError::Unrepairable
+                }
+                boot::BootError::Wal(error) => error.into(),
+                boot::BootError::Gap(gap) => BootError::Fatal(gap.to_string()),
+            }
+        })
+    }
+
+    fn on_storage_opened(
+        &mut self,
+        id: NodeId,
+        opened: &OpenedStorage<SimDisk>,
+    ) -> Result<(), WalError> {
+        let Recovered { warning, damage, loss, .. } = &opened.recovered;
         // The WAL returns a warning if it has dropped a partly written batch.
         self.stats.torn_wal_batches += u64::from(warning.is_some());
-        Ok((wal, boot::RecoveredLog { hard_state, start, entries, committed }))
+        self.stats.covered_wal_damage += u64::from(damage.is_some());
+        self.stats.wal_losses += u64::from(loss.is_some());
+        self.stats.outdated_stores += u64::from(opened.is_store_outdated);
+
+        let storage = &mut self.node_mut(id).storage;
+        storage.damage.is_store_suspect |= opened.is_store_outdated;
+        // Damage to the store can also leave a gap before the WAL.
+        let has_gap =
+            matches!(loss, Some(WalDamage::Gap { .. })) && storage.damage.is_store_suspect;
+        storage.damage.was_wal_damaged |= has_gap;
+        if storage.damage.was_wal_damaged {
+            // Even covered damage can destroy a marker.
+            storage.commit_markers = CommitMarkerChecker::default();
+        } else if let Some(damage) = loss.as_ref().or(damage.as_ref()) {
+            return Err(damage.clone().into());
+        }
+
+        if loss.is_some() {
+            // On real connections, no acknowledgement arrives after the next process's handshake.
+            self.queue.drop_messages(id);
+            self.maybe_aim_fault_at_repair(id);
+        }
+        Ok(())
     }
 }
 
 pub enum BootError {
     /// An injected disk fault prevented the start. The node tries again later.
     Transient,
+    /// The only voter's WAL has lost data, so the node stays down.
+    Unrepairable,
     /// Recovery failed, which is a bug.
     Fatal(String),
 }

@@ -104,8 +104,9 @@ impl Simulation {
             // The store keeps the changes for the next flush.
             Err(StoreError::Full { .. }) => {}
             Err(StoreError::Io { .. }) => self.restart_after_io_error(id),
-            Err(error) => return Err(format!("{id} cannot flush: {error}")),
+            Err(error) => self.on_store_error(id, "flush", &error)?,
         }
+        self.maybe_remember_rows(id);
         Ok(())
     }
 

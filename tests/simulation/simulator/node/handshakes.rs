@@ -83,6 +83,7 @@ impl Simulation {
     /// alarm, so the node begins a new list of starts. It ignores any start older than that list.
     pub(super) fn on_recovered_from_rollback(&mut self, id: NodeId) {
         self.node_mut(id).storage.starts.reset();
+        self.stats.wal_losses_repaired += u64::from(self.config.injects_damage());
     }
 }
 

@@ -12,6 +12,7 @@ use test_support::sim_disk::SimDisk;
 use super::boot::BootError;
 use super::{NodeProcess, SimNode, Storage, Task};
 use crate::simulator::database::Database;
+use crate::simulator::faults::InjectedDamage;
 use crate::simulator::queue::SimEvent;
 use crate::simulator::simulation::Simulation;
 use crate::simulator::workload::Probe;
@@ -27,6 +28,7 @@ impl Simulation {
             storage: Storage {
                 wal_disk: SimDisk::new(),
                 database: if use_lmdb { Database::lmdb() } else { Database::in_memory() },
+                damage: InjectedDamage::default(),
                 starts: StartHistory::default(),
                 commit_markers: CommitMarkerChecker::default(),
             },
@@ -65,6 +67,7 @@ impl Simulation {
                 self.schedule(SECOND, SimEvent::StartNode(id));
                 return Ok(());
             }
+            Err(BootError::Unrepairable) => return Ok(()),
             Err(BootError::Fatal(reason)) => return Err(format!("{id} cannot start: {reason}")),
         };
         trace::log(self.now, || format!("{id} starts: {}", trace::describe(process.raft())));
@@ -76,12 +79,20 @@ impl Simulation {
         self.schedule_task(id, first_tick, Task::Tick);
         self.schedule_task(id, first_tick, Task::StartFlush);
         self.connect_to_peers(id);
+        if self.config.injects_damage() {
+            self.schedule_scan(id);
+        }
         Ok(())
     }
 
     fn check_recovered_state(&mut self, id: NodeId, process: &NodeProcess) -> SimResult {
         // The store must contain only committed entries.
-        self.checkers.raft_safety.on_start(id, process.store.applied().index)?;
+        let mut applied = process.store.applied().index;
+        if process.raft().is_catching_up() && applied <= self.checkers.highest_commit {
+            // An unreadable store starts at a commit marker, which no store may have reached.
+            applied = applied.min(self.checkers.raft_safety.commit_index());
+        }
+        self.checkers.raft_safety.on_start(id, applied)?;
 
         // The node must know the commit index that its WAL recorded, unless it is in the middle of
         // receiving a snapshot.
@@ -102,6 +113,7 @@ impl Simulation {
 
         let stats = &mut self.stats;
         stats.crashes += 1;
+        stats.crashes_during_repair += u64::from(process.is_under_repair());
         stats.crashes_during_wal_write += u64::from(process.wal_thread.is_syncing());
         stats.crashes_during_partial_apply += u64::from(process.store.partly_applied().is_some());
         stats.crashes_during_snapshot += u64::from(process.is_receiving_snapshot());

@@ -27,6 +27,7 @@ mod idle_ticks;
 mod lifecycle;
 mod options;
 mod outgoing;
+mod repair;
 mod replica;
 mod snapshots;
 mod store;
@@ -42,7 +43,8 @@ use test_support::checkers::commit_marker::CommitMarkerChecker;
 use test_support::checkers::raft_safety::RaftState;
 use test_support::sim_disk::{Faults, SimDisk};
 
-pub use self::contents::StoreContents;
+pub use self::boot::CLUSTER_ID;
+pub use self::contents::{StoreContents, read_events_from};
 use self::flush::FlushThread;
 pub use self::handshakes::Handshake;
 use self::store::StoreThread;
@@ -50,6 +52,7 @@ use self::wal::WalThread;
 use super::autopilot::AutopilotDriver;
 use super::config::Timeouts;
 use super::database::Database;
+use super::faults::InjectedDamage;
 use super::queue::SimEvent;
 use super::simulation::Simulation;
 use super::workload::Probe;
@@ -89,6 +92,7 @@ pub struct SimNode {
 pub struct Storage {
     pub wal_disk: SimDisk,
     pub database: Database,
+    pub damage: InjectedDamage,
     /// The node's past starts. Solder compares them with its peers' memory to detect a rollback.
     starts: StartHistory,
     /// Tracks the WAL records which say that an entry is committed.
@@ -125,6 +129,7 @@ pub enum Task {
     StartFlush,
     WriteFlush,
     FinishFlush,
+    Scan,
 }
 
 impl SimNode {
@@ -153,6 +158,7 @@ impl Storage {
         Some(Storage {
             database: self.database.try_clone()?,
             wal_disk: SimDisk::with_files(self.wal_disk.files()),
+            damage: InjectedDamage::default(),
             starts: self.starts.clone(),
             commit_markers: self.commit_markers,
         })
@@ -211,6 +217,7 @@ impl Simulation {
             Task::StartFlush => self.start_flush(id)?,
             Task::WriteFlush => self.write_flush(id),
             Task::FinishFlush => self.finish_flush(id)?,
+            Task::Scan => self.scan(id)?,
         }
         Ok(())
     }
@@ -219,6 +226,7 @@ impl Simulation {
         self.schedule_task(id, self.nodes[&id].tick_interval(), Task::Tick);
         self.node_mut(id).ticks += 1;
         self.step_replica(id, Event::Tick)?;
+        self.maybe_promote_successor(id)?;
         self.tick_autopilot(id)
     }
 
@@ -238,6 +246,9 @@ impl Simulation {
             self.stats.snapshots_finished += 1;
             // The checker now expects this node's next committed entry to follow the snapshot.
             self.checkers.raft_safety.on_snapshot(id, at.index)?;
+        }
+        if let Event::StoreDamaged = completion {
+            self.checkers.raft_safety.on_store_damaged(id);
         }
         self.step_replica(id, completion)
     }

@@ -12,6 +12,9 @@ use super::NodeProcess;
 use crate::simulator::SimResult;
 use crate::simulator::simulation::Simulation;
 
+/// The vote on the disk of a rolled-back node. It allows only a vote for the other of two voters.
+const ROLLED_BACK: NodeId = NodeId(u64::MAX);
+
 impl Simulation {
     pub(super) fn check_outgoing_message(&self, sender: NodeId, envelope: &Envelope) -> SimResult {
         let process = self.process(sender);
@@ -33,6 +36,14 @@ impl Simulation {
             // A leader sends `TimeoutNow` to hand over its leadership.
             Message::TimeoutNow if process.is_out_of_space() => {
                 self.stats.handovers_by_full_leaders += 1;
+            }
+            Message::TimeoutNow if process.raft().is_caretaker() => {
+                self.stats.handovers_by_caretakers += 1
+            }
+            Message::VoteResponse { pre: false, granted: true }
+                if process.raft().is_rolled_back() =>
+            {
+                self.stats.votes_for_partners += 1
             }
             Message::Relay(RelayMessage::Entries { entries, .. }) => {
                 if process.raft().membership().learners.contains(&sender) {
@@ -60,7 +71,10 @@ impl NodeProcess {
         match envelope.message {
             // A pre-vote promises nothing, so only a real vote must be on disk.
             Message::VoteResponse { pre: false, granted: true } => {
-                durability.check_vote(HardState { term: envelope.term, vote: Some(envelope.to) })
+                let check = |vote| {
+                    durability.check_vote(HardState { term: envelope.term, vote: Some(vote) })
+                };
+                check(ROLLED_BACK).or_else(|_| check(envelope.to))
             }
             // The message has only the index `matched`, so the entry's term must come from the log
             // in memory. If the node has since moved to a newer term, that term's leader may have

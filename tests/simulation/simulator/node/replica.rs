@@ -27,6 +27,8 @@ impl Simulation {
         let was_leader = self.process(id).is_leader();
 
         let effects = self.handle_event(id, event)?;
+        let commit = self.process(id).raft().commit();
+        self.checkers.highest_commit = self.checkers.highest_commit.max(commit);
 
         if let Some(leader) = self.process(id).raft().leader()
             && Some(leader) != old_leader
@@ -102,12 +104,16 @@ impl Simulation {
         let term = self.process(id).raft().term();
         for entry in &entries {
             self.checkers.raft_safety.on_commit(id, term, entry)?;
+            self.apply_to_reference(entry)?;
         }
         self.process_mut(id).store_thread.queue.push_back(StoreJob::Apply(entries.into()));
         Ok(())
     }
 
     fn queue_snapshot_job(&mut self, id: NodeId, job: TransferJob) {
+        if let TransferJob::Begin { .. } | TransferJob::Open { .. } = job {
+            self.maybe_aim_fault_at_repair(id);
+        }
         if let TransferJob::Begin { .. } = job {
             self.stats.snapshots_started += 1;
         }

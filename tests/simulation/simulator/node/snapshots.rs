@@ -14,6 +14,10 @@ use crate::simulator::simulation::Simulation;
 
 impl Simulation {
     pub(super) fn run_snapshot_job(&mut self, id: NodeId, job: TransferJob) -> SimResult {
+        if let TransferJob::Read { .. } = job {
+            self.stop_sender_if_diverged(id);
+        }
+
         let chunk_bytes = self.config.limits.snapshot_chunk_bytes;
         let process = self.process_mut(id);
         // Opening a snapshot and receiving one change data that a flush works on, so Solder
@@ -23,17 +27,28 @@ impl Simulation {
             return Ok(());
         }
 
+        let was_damaged = process.store.is_damaged();
         match jobs::transfer(&mut process.store, job.clone(), chunk_bytes) {
             // This step has no result for the replica.
             Ok(None) => {}
             Ok(Some(done)) => {
+                if was_damaged && matches!(done, TransferDone::Begun { .. }) {
+                    let damage = &mut self.node_mut(id).storage.damage;
+                    damage.is_store_suspect = false;
+                    damage.earlier_rows = None;
+                }
                 if let TransferDone::Finished { at, .. } = &done {
                     self.on_snapshot_installed(id, *at)?;
                 }
                 self.send_completion(id, Event::Transfer(done));
             }
             Err(StoreError::Full { .. }) => self.retry_store_job_later(id, StoreJob::Snapshot(job)),
-            Err(error) => return Err(format!("{id} cannot run {job:?}: {error}")),
+            Err(error) => {
+                self.on_store_error(id, &format!("run {job:?}"), &error)?;
+                if let Some(failed) = jobs::failure(&job) {
+                    self.send_completion(id, Event::Transfer(failed));
+                }
+            }
         }
         self.wake_store_thread(id);
         Ok(())
@@ -43,6 +58,8 @@ impl Simulation {
         // The store must have the hash that the other nodes had at this index.
         let hash = self.process(id).store.state_hash();
         self.checkers.raft_safety.on_apply(id, last_entry.index, hash)?;
+        self.check_received_history(id)?;
+        self.finish_store_repair(id);
 
         let process = self.process_mut(id);
         // Installing a snapshot bypasses the WAL, so the store must have flushed it. The node may

@@ -72,6 +72,7 @@ impl Simulation {
     /// Applies entries until the store needs a flush. The checkers run after each entry.
     fn apply_entries(&mut self, id: NodeId, mut entries: VecDeque<Entry>) -> SimResult {
         let mut outcomes = Vec::new();
+        let mut failure = None;
         while let Some(entry) = entries.front() {
             let store = &mut self.process_mut(id).store;
             if store.pending_full() {
@@ -89,7 +90,11 @@ impl Simulation {
                     break;
                 }
                 Ok(Some(event)) => unreachable!("applying an entry returned {event:?}"),
-                Err(error) => return Err(format!("{id} cannot apply {}: {error}", entry.id)),
+                // A damaged store drops all entries.
+                Err(error) => {
+                    failure = Some((format!("apply {}", entry.id), error));
+                    entries.clear();
+                }
             }
         }
 
@@ -98,8 +103,13 @@ impl Simulation {
         if !accepts_entries {
             self.retry_store_job_later(id, StoreJob::Apply(entries));
         }
-        let index = self.process(id).store.applied().index;
-        self.send_completion(id, Event::Applied { index, outcomes });
+        let store = &self.process(id).store;
+        if !store.is_damaged() {
+            self.send_completion(id, Event::Applied { index: store.applied().index, outcomes });
+        }
+        if let Some((action, error)) = failure {
+            self.on_store_error(id, &action, &error)?;
+        }
         self.wake_store_thread(id);
         self.report_store_readiness(id, accepts_entries)
     }
@@ -111,6 +121,9 @@ impl Simulation {
             self.faults.record_membership(entry.id, membership);
         }
         self.stats.committed_entries = self.stats.committed_entries.max(index.0);
+        if self.nodes[&id].storage.damage.is_store_suspect {
+            return Ok(());
+        }
 
         // All nodes must have the same hash at the same index.
         let hash = self.process(id).store.state_hash();

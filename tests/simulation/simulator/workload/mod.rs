@@ -162,7 +162,13 @@ impl Simulation {
             self.checkers.raft_safety.on_acknowledge(applied)?;
         }
 
+        // A result may be older than the snapshot that is replacing a suspect store.
+        let is_suspect =
+            self.config.injects_damage() && readable_store(&self.nodes[&node]).is_none();
+        let is_from_store = matches!(result, RequestResult::Applied(_) | RequestResult::ReadAt(_));
+
         match request.sender {
+            Sender::Client(_) if is_suspect && is_from_store => self.stats.responses_withheld += 1,
             Sender::Client(call) => {
                 let op = request.op.expect("a client's request has an operation");
                 let store = &self.process(node).store;
@@ -187,9 +193,9 @@ impl Simulation {
     }
 }
 
-/// Returns a node's store, unless the node is down or catching up.
+/// Returns a node's store, unless the node is down, catching up or suspect (see `damage_checks`).
 fn readable_store(node: &SimNode) -> Option<&Store> {
     let process = node.process.as_ref()?;
     let is_catching_up = process.raft().is_catching_up() || process.is_receiving_snapshot();
-    (!is_catching_up).then_some(&process.store)
+    (!is_catching_up && !node.storage.damage.is_store_suspect).then_some(&process.store)
 }

@@ -1,0 +1,129 @@
+//! Decisions of a member with damaged storage that the cluster simulator rarely or never reaches.
+
+use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, NodeId, Term};
+use solder_raft_store::raft::{
+    Envelope, InitialState, Message, Node, Options, PeerMemory, WalLoss,
+};
+
+const OWN_ID: NodeId = NodeId(1);
+const LAST: EntryId = EntryId::new(5, 10);
+const HEARTBEAT: Message = Message::Heartbeat { commit: LAST.index, round: 1 };
+const INTACT: PeerMemory = PeerMemory { last: LAST, ..PeerMemory::NONE };
+const PARTNER: PeerMemory = PeerMemory { is_one_of_two: true, ..INTACT };
+
+fn voters(count: u64) -> Membership {
+    Membership::from_voters((1..=count).map(NodeId))
+}
+
+fn start(membership: Membership, loss: Option<WalLoss>, auto_repair: bool) -> Node {
+    let options = Options {
+        id: OWN_ID,
+        election_ticks: 10,
+        heartbeat_ticks: 1,
+        append_bytes_max: 1000,
+        window_bytes: 1000,
+        uncommitted_bytes_max: 1000,
+        tail_bytes_max: 1000,
+        lag_bytes_max: 0,
+        apply_bytes_max: 1000,
+        reads_max: 10,
+        relay_fanout: 2,
+        relay_check_ticks: 40,
+        relay_busy_entries: 2,
+        auto_repair,
+        bugs: Bugs::default(),
+    };
+    let hard_state = HardState { term: LAST.term, vote: None };
+    let state =
+        InitialState { hard_state, applied: LAST, membership, loss, ..InitialState::default() };
+    Node::new(options, state, fastrand::Rng::with_seed(1))
+}
+
+/// Returns the responses, including those that wait for a sync.
+fn deliver(node: &mut Node, from: u64, term: u64, message: Message) -> Vec<Message> {
+    node.step(Envelope { from: NodeId(from), to: OWN_ID, term: Term(term), message });
+    let ready = node.ready();
+    ready.send.into_iter().chain(ready.send_after_persist).map(|sent| sent.message).collect()
+}
+
+fn grants_vote(node: &mut Node, candidate: u64, term: u64) -> bool {
+    let request = Message::VoteRequest { pre: false, last: LAST, transfer: true };
+    deliver(node, candidate, term, request)
+        .contains(&Message::VoteResponse { pre: false, granted: true })
+}
+
+#[test]
+fn asks_for_a_copy_only_with_auto_repair() {
+    for auto_repair in [false, true] {
+        let mut node = start(voters(3), None, auto_repair);
+        node.store_damaged();
+
+        let responses = deliver(&mut node, 2, 5, HEARTBEAT);
+        assert!(responses.contains(&Message::ProbeRequest { last: LAST }));
+
+        let probe = Message::Append { prev: LAST, entries: Vec::new(), commit: LAST.index };
+        let request = Message::AppendRejected { prev: LAST.index, hint: LAST, catching_up: true };
+        assert_eq!(deliver(&mut node, 2, 5, probe).pop(), auto_repair.then_some(request));
+        assert!(grants_vote(&mut node, 3, 6));
+    }
+}
+
+#[test]
+fn writes_nothing_without_a_peer() {
+    for (count, loss) in [(1, None), (3, None), (3, Some(WalLoss::default()))] {
+        let mut node = start(voters(count), loss, true);
+        node.store_damaged();
+
+        for _ in 0..200 {
+            node.tick();
+            assert_eq!(node.ready().persist, None);
+        }
+    }
+}
+
+#[test]
+fn trusts_one_of_two_voters_only_if_it_has_all_committed_entries() {
+    let grants = |loss: WalLoss, reports: &[PeerMemory]| {
+        let mut node = start(voters(2), Some(loss), true);
+        for (id, report) in (2..).zip(reports) {
+            node.on_handshake(NodeId(id), *report);
+        }
+        assert!(!grants_vote(&mut node, 2, 5), "the vote of this term may be forgotten");
+        grants_vote(&mut node, 2, 6)
+    };
+    let loss = |count| WalLoss { members: voters(count), ..WalLoss::default() };
+    let newer = EntryId { index: Index(11), ..LAST };
+
+    assert!(grants(loss(2), &[PARTNER]));
+    assert!(!grants(loss(2), &[INTACT]), "the peer knows more voters");
+    assert!(!grants(loss(2), &[PeerMemory { is_rolled_back: true, ..PARTNER }]));
+    assert!(!grants(WalLoss { committed: newer, ..loss(2) }, &[PARTNER]));
+
+    // The lost entries have promoted a third voter.
+    assert!(!grants(loss(3), &[PARTNER]));
+    assert!(!grants(loss(3), &[PARTNER, PeerMemory { last: newer, ..INTACT }]));
+    assert!(grants(loss(3), &[PARTNER, INTACT]));
+}
+
+/// Voter 5 campaigns in term 6 with the lost vote, while 2, 3 and 4 confirm the leader of term 5.
+#[test]
+fn does_not_repeat_a_vote_that_the_confirming_quorum_has_not_seen() {
+    for has_heard_candidate in [false, true] {
+        let loss = WalLoss { members: voters(5), committed: LAST, includes_end: true };
+        let mut node = start(voters(5), Some(loss), true);
+        for id in 2..=4 {
+            node.on_handshake(NodeId(id), INTACT);
+        }
+
+        let [Message::ReadIndex { id }] = deliver(&mut node, 2, 5, HEARTBEAT)[..] else {
+            panic!("the leader must be confirmed first");
+        };
+        deliver(&mut node, 2, 5, Message::ReadIndexAt { id, index: LAST.index });
+        if has_heard_candidate {
+            node.on_handshake(NodeId(5), PeerMemory { last_candidacy: Term(6), ..INTACT });
+        }
+
+        assert!(!grants_vote(&mut node, 4, 6));
+        assert_eq!(grants_vote(&mut node, 4, 7), has_heard_candidate);
+    }
+}

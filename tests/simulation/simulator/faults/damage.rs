@@ -1,0 +1,151 @@
+//! Damages the database or the WAL of a node, while it runs or during a power cut.
+//!
+//! The node finds the damage by using the data, or in a scan (see `node/repair.rs`).
+
+use solder_base::types::NodeId;
+use solder_raft_store::store::{SimBackend, Table};
+use test_support::sim_disk::{DamageKind, SimDisk};
+
+use crate::simulator::node::NodeProcess;
+use crate::simulator::rng::RngExt;
+use crate::simulator::simulation::Simulation;
+use crate::simulator::{SECOND, Stats, trace};
+
+/// What the simulator knows about the damage on one node's disk.
+#[derive(Default)]
+pub struct InjectedDamage {
+    /// The database was damaged, and has neither been replaced nor passed a scan since.
+    pub is_store_suspect: bool,
+    /// The same for the WAL.
+    pub is_wal_suspect: bool,
+    /// The WAL was damaged at some time in this run.
+    pub was_wal_damaged: bool,
+    /// An earlier, intact state of the database, from which stale rows come.
+    pub earlier_rows: Option<SimBackend>,
+}
+
+impl Simulation {
+    /// `damage` returns whether it has changed anything.
+    pub(super) fn inject_damage(
+        &mut self,
+        target: Option<NodeId>,
+        damage: fn(&mut Self, NodeId) -> bool,
+    ) {
+        let id = self.choose_victim(target);
+        if !self.may_damage(id) {
+            return;
+        }
+
+        let mut stats_if_damaged = self.describe_moment(id);
+        if !damage(self, id) {
+            return;
+        }
+        if self.rng.bool() {
+            self.crash_node(id);
+        }
+
+        if self.is_running(id) {
+            self.schedule_scan(id);
+        } else {
+            stats_if_damaged.damage_at_rest = 1;
+            self.schedule_restart(id, SECOND);
+        }
+        self.stats.add(&stats_if_damaged);
+    }
+
+    /// Called at the end of the fault phase, so that no run with damage enabled passes without any.
+    pub fn ensure_damage(&mut self) {
+        while self.config.injects_damage() && self.stats.damage_injected == 0 {
+            self.config.damages_majority = true;
+            self.inject_damage(None, Self::damage_store);
+        }
+    }
+
+    /// One voter may always be damaged, even if the cluster has only one or two.
+    fn may_damage(&self, victim: NodeId) -> bool {
+        let is_damaged = |id: NodeId| {
+            let damage = &self.nodes[&id].storage.damage;
+            damage.is_store_suspect || damage.is_wal_suspect || !self.is_intact(id)
+        };
+        let voters = &self.faults.committed_membership.voters;
+        let damaged = voters.iter().filter(|&&id| id == victim || is_damaged(id)).count();
+        self.config.damages_majority || damaged <= 1 || 2 * damaged < voters.len()
+    }
+
+    fn describe_moment(&self, victim: NodeId) -> Stats {
+        let process = self.nodes[&victim].process.as_ref();
+        let committed = &self.faults.committed_membership;
+        Stats {
+            damage_injected: 1,
+            damage_during_repair: process.is_some_and(NodeProcess::is_under_repair).into(),
+            damage_during_snapshot: self.processes().any(NodeProcess::is_receiving_snapshot).into(),
+            damage_during_election: self.leader().is_none().into(),
+            damage_during_membership_change: self
+                .leader_membership()
+                .is_some_and(|newest| newest != committed)
+                .into(),
+            ..Stats::default()
+        }
+    }
+
+    pub(super) fn damage_store(&mut self, id: NodeId) -> bool {
+        let storage = &mut self.nodes.get_mut(&id).unwrap().storage;
+        let rows = storage.database.rows();
+        let rng = &mut self.rng;
+        let tables: &[Table] = if rng.bool() { &[Table::Keys, Table::Revs] } else { &Table::ALL };
+        let table = rng.pick(tables);
+
+        let (what, has_changed) = match (rng.u32(..8), &storage.damage.earlier_rows) {
+            (0, _) => {
+                rows.make_unreadable();
+                ("an unreadable file", true)
+            }
+            (1, Some(earlier)) => ("a stale table", rows.revert_table(table, earlier)),
+            (2, Some(earlier)) => {
+                for table in Table::ALL {
+                    rows.revert_table(table, earlier);
+                }
+                ("a stale file", rows.revert_table(Table::Root, earlier))
+            }
+            (3 | 4, _) => ("lost rows", rows.drop_rows(table, rng.usize(1..5), rng)),
+            _ => ("a flipped bit", rows.flip_bit(table, rng)),
+        };
+        trace::log(self.now, || format!("{id} is damaged: {what}, {table:?}, {has_changed}"));
+        storage.damage.is_store_suspect |= has_changed;
+        has_changed
+    }
+
+    pub(super) fn damage_wal(&mut self, id: NodeId) -> bool {
+        if self.rng.one_in(5) && self.may_delete_wal(id) {
+            trace::log(self.now, || format!("{id} is damaged: no WAL"));
+            self.crash_node(id);
+            let storage = &mut self.node_mut(id).storage;
+            storage.wal_disk = SimDisk::new();
+            storage.damage.earlier_rows = None;
+        } else {
+            let disk = &self.nodes[&id].storage.wal_disk;
+            let kind = DamageKind::random(&mut self.rng);
+            let attempts = 0..self.rng.pick(&[1, 3, 10]);
+            let blocks: Vec<_> =
+                attempts.filter_map(|_| disk.inject_damage(kind, &mut self.rng)).collect();
+            if blocks.is_empty() {
+                return false;
+            }
+            trace::log(self.now, || format!("{id} is damaged: {kind:?} at {blocks:?}"));
+        }
+
+        let damage = &mut self.node_mut(id).storage.damage;
+        damage.is_wal_suspect = true;
+        damage.was_wal_damaged = true;
+        true
+    }
+
+    /// Without a WAL, only the database shows that the node has run before, and who the voters are.
+    fn may_delete_wal(&self, id: NodeId) -> bool {
+        let node = &self.nodes[&id];
+        let Some(process) = &node.process else { return false };
+        !node.storage.damage.is_store_suspect
+            && process.store.flushed() > self.faults.membership_entry
+            && *process.raft().membership() == self.faults.committed_membership
+    }
+}
