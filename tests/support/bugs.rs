@@ -8,7 +8,7 @@ use std::env;
 use solder_base::types::Bug;
 
 /// The bugs that the cluster simulator in `tests/simulation` must find.
-pub const STORE_BUGS: [Bug; 17] = [
+pub const STORE_BUGS: [Bug; 18] = [
     Bug::VoteNotSynced,
     Bug::AckBeforeSync,
     Bug::PersistedByIndexAlone,
@@ -26,6 +26,7 @@ pub const STORE_BUGS: [Bug; 17] = [
     Bug::RollbackIgnored,
     Bug::RelayUncommitted,
     Bug::CommitUnmatched,
+    Bug::RepairingMemberVotes,
 ];
 
 /// Returns the cases for the bug that `BUG` names, or all cases if `BUG` is unset.

@@ -67,6 +67,10 @@ impl Coverage {
         self.log_doubt.is_none()
     }
 
+    pub(super) fn knows_hard_state(&self) -> bool {
+        self.hard_state_doubt.is_none()
+    }
+
     /// Returns whether all records since the start of the log have been replayed.
     pub(super) fn is_complete(&self) -> bool {
         self.has_start && self.loss().is_none()
@@ -174,7 +178,8 @@ impl Coverage {
         self.hard_state_doubt = None;
     }
 
-    fn doubt_log(&mut self, damage: &WalDamage) {
+    /// Notes that entries are missing.
+    pub(super) fn doubt_log(&mut self, damage: &WalDamage) {
         self.add_damage(damage);
         self.log_doubt.get_or_insert_with(|| damage.clone());
     }

@@ -177,6 +177,11 @@ impl<D: Disk> Wal<D> {
         }
     }
 
+    /// Closes the WAL, so that it can be opened with another checkpoint.
+    pub(crate) fn into_disk(self) -> D {
+        self.disk
+    }
+
     /// Returns a WAL that replaces its damaged files before it writes.
     pub(super) fn damaged(
         disk: D,

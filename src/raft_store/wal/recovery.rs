@@ -55,6 +55,10 @@ pub struct Recovered {
     /// Damage that may have lost entries or a vote. The log is then the part before the damage, and
     /// the hard state has the highest term that is readable anywhere.
     pub loss: Option<WalDamage>,
+    /// No hard state is readable after the last damage.
+    pub is_end_lost: bool,
+    /// The newest entry that any readable part of the WAL shows to be committed.
+    pub newest_committed: EntryId,
     /// The members as of `start`. Without a checkpoint, they come from the WAL. They may then be
     /// unknown, lack learners, or already include changes in `entries`.
     pub start_members: Membership,
@@ -68,6 +72,8 @@ impl Recovered {
         let loss = coverage.loss().cloned();
         Recovered {
             hard_state: coverage.hard_state(),
+            is_end_lost: !coverage.knows_hard_state(),
+            newest_committed: coverage.committed,
             start: coverage.replay.start,
             committed: coverage.replay.committed(),
             entries: coverage.replay.entries,

@@ -52,11 +52,15 @@ impl Replacement {
         old.extend(segments);
         old.extend(headerless.iter().map(|spare| spare.slot));
 
+        // Without a store, only a mark shows that the start is committed.
+        let start = coverage.replay.start;
+        let is_start_marked = start == coverage.committed && start != EntryId::default();
+
         Replacement {
             has_loss: coverage.loss().is_some(),
-            start: coverage.replay.start,
+            start,
             entries: coverage.replay.entries.clone(),
-            committed: coverage.replay.committed(),
+            committed: coverage.replay.committed().or(is_start_marked.then_some(start)),
             sequence: newest + 2,
             first_batch: survey.end.number,
             old,

@@ -96,9 +96,15 @@ impl Survey {
         if survey.layout.chain.is_empty() {
             coverage.add_hole(&WalDamage::Missing { directory: disk.directory() });
         }
-        // The entries before a hole may have been replaced in it.
+        // After a hole or the loss of old segments, any other start may be uncommitted.
         let start = coverage.replay.start;
-        if !coverage.knows_log() && start.index <= committed.index && start != committed {
+        if start != committed {
+            let directory = disk.directory();
+            coverage.doubt_log(&WalDamage::Gap {
+                directory,
+                begins_after: start.index,
+                applied: committed.index,
+            });
             coverage.replay.restart(committed);
         }
         Ok(survey)
@@ -286,7 +292,7 @@ impl Survey {
         if self.layout.chain.is_empty() && applied > Index(0) {
             self.coverage.add_hole(&WalDamage::Missing { directory });
         } else if begins_after > applied && !checkpoint.catching_up {
-            self.coverage.add_hole(&WalDamage::Gap { directory, begins_after, applied });
+            self.coverage.doubt_log(&WalDamage::Gap { directory, begins_after, applied });
             self.coverage.replay.restart(EntryId::default());
             self.usable = UsablePart::default();
             self.released_segments = 0;

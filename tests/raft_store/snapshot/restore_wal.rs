@@ -56,6 +56,7 @@ fn restored_wal_starts_where_the_store_ends() {
     // A server that starts on this directory finds no gap between the store and the WAL.
     // `log_start` would be set if the server had to restart the log at the store's last entry.
     let log = RecoveredLog {
+        loss: None,
         hard_state: recovered.hard_state,
         start: recovered.start,
         entries: Vec::new(),
