@@ -143,6 +143,10 @@ pub const KEYS: &[Key] = &[
         .default("1000")
         .in_profiles()
         .help("Milliseconds without a heartbeat before an election starts"),
+    Key::supported("Cluster", "auto-repair", "BOOL").default("true").switch().help(
+        "Repair damaged storage with a copy from another member. If false, a damaged member \
+         serves no data and keeps its files",
+    ),
     Key::supported("Cluster", "strict-reconfig-check", "BOOL")
         .default("true")
         .switch()

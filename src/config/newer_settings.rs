@@ -69,6 +69,27 @@ impl Sources {
         found
     }
 
+    /// Describes where `key` is set, for a key that older versions do not know.
+    pub fn uses_of(&self, key: &str) -> Vec<String> {
+        let mut found = Vec::new();
+        if let Ok(host) = self.host() {
+            for (name, value) in RawSettings::from_flags_and_env(&self.flags(), &host) {
+                if name == key {
+                    found.push(format!("`{key}`, from {}", value.source));
+                }
+            }
+        }
+
+        for file in self.files() {
+            for entry in file.entries().unwrap_or_default() {
+                if entry.table.is_none() && entry.key.eq_ignore_ascii_case(key) {
+                    found.push(format!("`{key}`, in {} line {}", file.path.display(), entry.line));
+                }
+            }
+        }
+        found
+    }
+
     /// Describes what the server cannot do without in `conf.d`, which version 0.2.0 ignores.
     pub fn essential_drop_ins(&self) -> Vec<String> {
         let drop_ins = match self.drop_ins() {

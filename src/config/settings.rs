@@ -151,6 +151,7 @@ pub struct StoreSettings {
     /// The user has set `auto-compaction-retention`. A leader's explicit 0 keeps all history,
     /// whereas a leader without the setting lets followers compact by their own settings.
     pub is_retention_explicit: bool,
+    pub auto_repair: bool,
 }
 
 /// What the API allows clients to do.

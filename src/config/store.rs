@@ -40,6 +40,7 @@ pub(crate) fn settings(
         quota_bytes: quota(reader, resources.db_map_bytes_max, data_dir)?,
         auto_compaction: auto_compaction(reader)?,
         is_retention_explicit: reader.is_explicit("auto-compaction-retention"),
+        auto_repair: reader.parse_bool("auto-repair")?,
     })
 }
 

@@ -56,6 +56,12 @@ async fn confirm_membership(
     waiting.set_reason("checking whether this board is still a member");
 
     while member.read_barrier().await.is_err() {
+        // A damaged store serves no reads. But no leader would talk to a removed board either.
+        let is_accepted = member.health().has_leader() || member.membership().is_alone();
+        if member.health().is_repairing() && is_accepted {
+            break;
+        }
+
         if has_other_url && started_at.elapsed() >= OLD_CLUSTER_TIMEOUT {
             return Err(ServeError::Rejected);
         }

@@ -97,6 +97,7 @@ impl ServeError {
             Self::Identity(IdentityError::LostKey { .. })
             | Self::Open(OpenError::DamagedIdentity { .. })
             | Self::Open(OpenError::IdentityRepairOff { .. }) => Some(OPERATOR_RETRY_DELAY),
+            Self::Open(error) if error.is_damage() => Some(OPERATOR_RETRY_DELAY),
             Self::Fatal(error) if error.is_permanent => Some(OPERATOR_RETRY_DELAY),
             _ => None,
         }

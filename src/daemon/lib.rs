@@ -217,6 +217,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
 /// Tunes the resources of the process, and logs the warnings about its settings.
 fn prepare_process(settings: &Settings) {
+    board::store_crashes::count_in(&settings.data_dir);
     resources::tune_allocator();
     for warning in &settings.warnings {
         log::warn!("{warning}");

@@ -51,6 +51,7 @@ pub fn member_options(settings: &Settings) -> board::Options {
             // at the next start.
             is_force_persistent: settings.cluster.force_new_cluster_source.is_some(),
             device_keys: Some(&DeviceKeyLayout),
+            auto_repair: settings.store.auto_repair,
             ..board::RecoveryOptions::default()
         },
         membership: membership_options(settings),

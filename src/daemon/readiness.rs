@@ -25,9 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a
-/// larger cluster.
+/// larger cluster, and with a damaged store, so that the status and the devices stay available.
 pub(super) async fn until_ready(member: &Member) {
-    while member.membership().is_alone() {
+    while member.membership().is_alone() && !member.health().is_repairing() {
         let Err(error) = member.read_barrier().await else { return };
 
         log::debug!("not ready yet: {error}");
@@ -89,7 +89,9 @@ fn status_line(settings: &Settings, urls: &[String]) -> String {
 
 fn suggest_joining_if_empty(member: &Member, settings: &Settings) {
     // As in etcd, a store that was never written has revision 1.
-    let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
+    let is_empty = member.membership().is_alone()
+        && member.header().revision <= Revision(1)
+        && !member.health().is_repairing();
     if is_empty && settings.cluster.discovery.is_none() && !settings.api.discovery_only {
         log::info!(
             "the store is empty, and this board is a single-board cluster. To join an existing \

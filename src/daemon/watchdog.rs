@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_cluster::board::store_crashes;
 use solder_cluster::member::{self, Member};
 
 use super::notify;
@@ -16,7 +17,14 @@ pub(super) async fn run(member: Member) {
 
         let liveness = member.health().liveness();
         let longest_stall = liveness.engine.max(liveness.log).max(liveness.store);
-        if longest_stall <= stall_limit(interval) {
+
+        // If the WAL thread hangs too, the disk is to blame instead of the database.
+        let limit = stall_limit(interval);
+        store_crashes::set_hung(
+            liveness.store > limit && liveness.log.max(liveness.engine) <= limit,
+        );
+
+        if longest_stall <= limit {
             notify::ping_watchdog();
         } else {
             let seconds = longest_stall.as_secs();

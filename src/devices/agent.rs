@@ -293,7 +293,8 @@ impl DeviceAgent {
 
     fn start_sync(&mut self) {
         self.keys.watch = None;
-        let snapshot = sync::snapshot(self.cluster.clone(), self.keys.migration.clone());
+        let known = self.controller.limit_revisions().chain(self.keys.copy.revisions()).collect();
+        let snapshot = sync::snapshot(self.cluster.clone(), self.keys.migration.clone(), known);
         self.keys.syncing = Some(Box::pin(snapshot));
     }
 

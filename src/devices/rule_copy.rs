@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::blocking::unblock;
 use solder_base::system::{if_exists, write_atomic};
 use solder_base::tls::sha256;
-use solder_base::types::{KeyRev, LeaseId};
+use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_cluster::board::record;
 use solder_device_logic::KeyRow;
 
@@ -74,6 +74,10 @@ impl RuleCopy {
             tombstone: false,
         });
         rows.collect()
+    }
+
+    pub(super) fn revisions(&self) -> impl Iterator<Item = (Bytes, i64)> {
+        self.rules.iter().map(|(key, (revision, _))| (key.as_str().into(), *revision))
     }
 
     /// Deletes the old copy first, so that a full disk cannot leave outdated rules behind.

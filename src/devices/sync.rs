@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::logging::RateLimit;
-use solder_base::types::{Backoff, Error, KeyRange, scaled_timeout};
+use solder_base::types::{Backoff, Bytes, Error, KeyRange, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_cluster::member::{Cluster, StartedMember};
 use solder_device_logic::controller::{is_relevant, remote_inputs_of};
@@ -29,8 +29,13 @@ pub(super) struct KeySnapshot {
     pub(super) watch: KeyWatch,
 }
 
-/// Reads a snapshot. Retries until it succeeds.
-pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
+/// Reads a snapshot. Retries until it succeeds. `known` has the keys and mod revisions of the
+/// limits and rules that this board has read earlier.
+pub(super) async fn snapshot(
+    cluster: Cluster,
+    migration: KeyMigration,
+    known: Vec<(Bytes, i64)>,
+) -> KeySnapshot {
     let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     let mut warnings =
         RateLimit::backing_off().not_before(Instant::now() + scaled_timeout(WARN_AFTER));
@@ -39,7 +44,7 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
         // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
         let was_stuck = migration.is_stuck();
-        let error = match read(&cluster, &migration).await {
+        let error = match read(&cluster, &migration, &known).await {
             Ok(snapshot) => {
                 cluster.clear(DEVICES_NOT_RUNNING);
                 return snapshot;
@@ -71,7 +76,11 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
 
 /// Reads this board's keys at the latest revision, and at the same revision the reports of the
 /// other boards' devices that its automations read. Keys of renamed devices are moved first.
-async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
+async fn read(
+    cluster: &Cluster,
+    migration: &KeyMigration,
+    known: &[(Bytes, i64)],
+) -> Result<KeySnapshot, Error> {
     // Until this member is listed as started, other boards would take its reports for reports from
     // a backup (see `has_orphaned_reports`).
     cluster.wait_listed_as_started().await;
@@ -82,6 +91,14 @@ async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot
     let mut reader = KeyReader::for_devices(cluster, migration.device_names());
     let records = reader.read_all(|key| is_relevant(&board, key)).await?;
     let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
+
+    // A key that a damaged store hides looks like a key that someone has deleted.
+    let is_present = |(key, revision): &(Bytes, i64)| {
+        rows.iter().any(|row| row.key == *key && row.rev.main.0 >= *revision)
+    };
+    if !known.iter().all(is_present) {
+        cluster.verify_store().await?;
+    }
 
     for input in remote_inputs_of(&board, &rows) {
         if has_orphaned_reports(cluster, &input.board, &mut reader).await? {

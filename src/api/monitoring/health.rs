@@ -142,6 +142,9 @@ async fn run_check(api: &Api, check: ProbeCheck, is_livez: bool) -> ApiResult {
             let serializable = check == ProbeCheck::SerializableRead;
             check_read(api, serializable, is_livez).await
         }
+        ProbeCheck::DataCorruption if api.member.health().is_repairing() => {
+            Err(Error::NotReady.into())
+        }
         ProbeCheck::DataCorruption if has_corruption_alarm(api) => {
             Err(ApiError::unknown("alarm activated: CORRUPT"))
         }
@@ -155,6 +158,11 @@ async fn run_check(api: &Api, check: ProbeCheck, is_livez: bool) -> ApiResult {
 }
 
 async fn check_read(api: &Api, serializable: bool, is_livez: bool) -> ApiResult {
+    // A restart does not repair a store, and would interrupt this board's devices.
+    if is_livez && api.member.health().is_repairing() {
+        return Ok(());
+    }
+
     // While the member replays its WAL at startup, it is alive but not ready. A restart would only
     // repeat the replay.
     if let Some(progress) = api.member.health().replay_status() {

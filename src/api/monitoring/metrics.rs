@@ -256,6 +256,9 @@ impl MetricsWriter {
             gauge "etcd_debugging_mvcc_pending_events_total" = figures.pending_events, "Total number of pending events to be sent.";
             gauge "solder_store_pending_bytes" = figures.pending_bytes, "Bytes of changes that are in the WAL but not yet in the database.";
             counter "solder_store_cached_reads_total" = figures.cached_reads, "Reads of a single key that were served from the cache of hot keys.";
+            gauge "solder_storage_damaged" = u8::from(figures.is_storage_damaged), "Whether this board has damaged storage that is not repaired yet.";
+            counter "solder_storage_repairs_total" = figures.storage_repairs, "Repairs of damaged storage since this data directory was created.";
+            counter "solder_storage_checks_total" = figures.storage_checks, "Finished scans of this board's storage for damage.";
             counter "solder_slow_requests_total" = figures.slow_requests, "Requests that took longer than --warning-unary-request-duration.";
         }
     }

@@ -83,9 +83,7 @@ fn check_watch(api: &Api, range: &KeyRange, start: Revision) -> ApiResult {
     if start < Revision(1) {
         return Err(ApiError::bad_revision());
     }
-    if api.member.health().is_corrupt() {
-        return Err(Error::Corrupt.into());
-    }
+    api.member.health().check_intact()?;
     Ok(())
 }
 

@@ -49,6 +49,8 @@ pub(crate) const MEMBER: &str = "member.toml";
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
+/// In `past/`: the copy of the members, users and access tokens.
+pub(crate) const SAVED_ACCESS: &str = "saved-access";
 /// The folder in which etcd, too, keeps the certificate of `--auto-tls`.
 const FIXTURES: &str = "fixtures";
 const WAL: &str = "wal";
@@ -116,6 +118,7 @@ impl DataDir {
         for folder in [TLS, WAL, DB] {
             if_exists(fs::remove_dir_all(self.path.join(folder)))?;
         }
+        if_exists(fs::remove_file(self.path.join(record::DIR).join(SAVED_ACCESS)))?;
         for file in DEVICES {
             if_exists(fs::remove_file(self.path.join(file)))?;
         }

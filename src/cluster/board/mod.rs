@@ -2,6 +2,7 @@
 //! addresses.
 
 pub(crate) mod addresses;
+pub(crate) mod checked_file;
 pub(crate) mod checksum_line;
 pub(crate) mod data_dir;
 mod device_keys;
@@ -12,7 +13,9 @@ pub(crate) mod ids;
 pub(crate) mod open_error;
 pub(crate) mod options;
 pub mod record;
+pub(crate) mod repair_log;
 pub(crate) mod secret;
+pub mod store_crashes;
 pub mod swap;
 
 pub use self::addresses::{
@@ -32,4 +35,5 @@ pub use self::options::{
     LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, REQUEST_TIMEOUT,
     RecoveryOptions, StorageOptions, TimingOptions,
 };
+pub use self::repair_log::unrepaired_damage;
 pub use self::secret::random_secret;

@@ -8,7 +8,7 @@ use solder_peer::IdentityError;
 use solder_raft_store::replica::boot::LogGap;
 use solder_raft_store::snapshot::SnapshotError;
 use solder_raft_store::store::StoreError;
-use solder_raft_store::wal::WalError;
+use solder_raft_store::wal::{WalDamage, WalError};
 
 use super::identity::{FORMAT, IdentityDamage};
 
@@ -55,6 +55,8 @@ pub enum OpenError {
          data directory contains files from another data directory"
     )]
     ClusterMismatch { path: PathBuf, found: ClusterId, expected: ClusterId },
+    #[error("{damage}. {}", lost_wal_advice(data_dir, *auto_repair))]
+    LostWal { damage: WalDamage, data_dir: PathBuf, auto_repair: bool },
     #[error("{path}: {reason}")]
     NoStore { path: PathBuf, reason: UnusableStore },
     #[error(transparent)]
@@ -93,6 +95,17 @@ pub enum UnusableStore {
 }
 
 impl OpenError {
+    /// Returns whether the database or the WAL is damaged, so that another attempt would fail too.
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            OpenError::LostWal { .. }
+                | OpenError::LogGap(_)
+                | OpenError::Store(StoreError::Corrupt { .. })
+                | OpenError::Wal(WalError::Damaged(_))
+        )
+    }
+
     pub(crate) fn io(path: &Path, problem: &'static str, error: io::Error) -> OpenError {
         OpenError::Io { path: path.to_owned(), problem, error }
     }
@@ -100,6 +113,31 @@ impl OpenError {
     pub(crate) fn no_store(path: &Path, reason: UnusableStore) -> OpenError {
         OpenError::NoStore { path: path.to_owned(), reason }
     }
+}
+
+/// The commands that save the most data from a damaged directory if no other board has a copy.
+pub(crate) fn salvage_advice(data_dir: &Path) -> String {
+    format!(
+        "stop Solder, and run `sudo solder snapshot salvage salvaged.snap --data-dir {}`, which \
+         lists any lost data. Then run `sudo solder restore salvaged.snap` (without the service, \
+         `solder snapshot restore`), or restore a backup",
+        data_dir.display()
+    )
+}
+
+fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
+    let reason = if auto_repair {
+        "No other voter has a copy, so nothing was changed"
+    } else {
+        "To repair it from other voters, start Solder with `auto-repair = true`"
+    };
+    format!(
+        "{reason}. If a learner of the only voter has the data, run `sudo solder recover` there. \
+         On a single board, run `sudo solder wal salvage {}`, which lists the lost writes. If \
+         that fails, {}",
+        data_dir.display(),
+        salvage_advice(data_dir)
+    )
 }
 
 fn describe_process(pid: Option<u32>) -> String {

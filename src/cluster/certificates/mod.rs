@@ -109,6 +109,8 @@ impl Certificates {
         if engine.options().recovery.was_identity_repaired {
             damage.update(SmallFile::Identity, true);
             damage.update(SmallFile::Identity, false);
+            let path = SmallFile::Identity.path(&engine.options().data_dir);
+            engine.repairs().on_repaired(&path.display().to_string());
         }
 
         let certificates = Certificates {

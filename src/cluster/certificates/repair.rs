@@ -142,10 +142,15 @@ impl Certificates {
         }
         self.damage_waiters.wake_all();
 
-        let path = file.path(&self.engine.options().data_dir);
+        let data_dir = &self.engine.options().data_dir;
+        let describe = |file: SmallFile| (file.path(data_dir).display().to_string(), file.fix());
+        self.health.set_damaged_file(self.damage.borrow().first_pending().map(describe));
+
+        let path = file.path(data_dir);
         let path = path.display();
         if !is_damaged {
             log::info!("repaired {path}");
+            self.engine.repairs().on_repaired(&path.to_string());
         } else if self.may_repair() {
             log::warn!("{path} is damaged or missing. Repairing it");
         } else {

@@ -136,8 +136,8 @@ impl Engine {
             self.dir.reset_starts(&mut self.saved_identity.borrow_mut());
         }
         // After a compaction, wake the task that hashes the keys for comparison with other members.
-        if let Some(revision) = state.alarms.checksum_revision.take() {
-            self.checksum_revision.put(revision);
+        if let Some(compaction) = state.alarms.next_comparison.take() {
+            self.next_comparison.put(compaction);
         }
 
         self.workers.threads.wal.send_all(&mut state.outbox.to_wal);

@@ -31,7 +31,9 @@ impl Leases {
     pub(crate) fn new(options: Options, store: &Store) -> Result<Leases, StoreError> {
         let mut leases =
             Leases { lessor: Lessor::new(options), epoch: Instant::now(), barrier_term: None };
-        leases.restore(store.leases()?);
+        if !store.is_damaged() {
+            leases.restore(store.leases()?);
+        }
         Ok(leases)
     }
 

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_peer::Peers;
-use solder_raft_store::store::Store;
 
-use super::member_table::MemberTable;
 use super::opened::OpenedMember;
 use super::replica_options::TRANSFER_CHUNK_BYTES;
 use super::state::begin_first_election;
-use super::{Budgets, Engine, EngineRequest, EngineState, Wakeups, Workers};
+use super::{Budgets, Engine, EngineEvent, EngineRequest, EngineState, Wakeups, Workers};
+use crate::board::store_crashes;
+use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
 use crate::threads::reports::ReportInbox;
-use crate::threads::saved_access::SavedAccess;
-use crate::threads::store_thread::{self, StoreJob};
-use crate::threads::{Threads, token_feed};
+use crate::threads::store_thread::{self, RepairStage, StoreJob};
+use crate::threads::token_feed::TokenRow;
 
 /// The timeout for the final flush at shutdown. By default, systemd kills the process after 90 s.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -40,15 +39,14 @@ impl Engine {
         // A sole voter campaigns immediately. For any other member this does nothing.
         effects.extend(begin_first_election(&mut replica, &options));
 
-        let mut member_table = opened.member_table;
-        let saved_access = SavedAccess::load(&store, &dir.tls_dir());
-        if let Some(saved) = &saved_access {
-            member_table.users = MemberTable::new(&saved.user_rows).users;
-        }
-
+        let OpenedMember { member_table, leases, tokens, access, repairs, .. } = opened;
         let mut state =
-            EngineState::new(replica, &store, member_table, opened.leases, &identity, &options);
-        load_stored_state(&mut state, &store, saved_access);
+            EngineState::new(replica, &store, member_table, leases, &identity, &options);
+        if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
+            state.stop_serving();
+            state.outbox.events.push_back(EngineEvent::StoreDamaged);
+        }
+        load_stored_state(&mut state, tokens);
 
         let store_options = store_thread::Options {
             origin: identity.member,
@@ -56,12 +54,14 @@ impl Engine {
             chunk_bytes: TRANSFER_CHUNK_BYTES,
             flush_interval: options.storage.flush_interval,
             pending_bytes_max: options.storage.store.pending_bytes_max,
-            tls_dir: dir.tls_dir(),
+            data_dir: options.data_dir.clone(),
+            auto_repair: options.recovery.auto_repair,
+            repairs: repairs.clone(),
         };
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
         let hot_keys = store.hot_keys().clone();
-        let threads = Threads::start(store_options, store, backend, wal, &inbox, &liveness);
+        let threads = Threads::start(store_options, store, access, backend, wal, &inbox, &liveness);
 
         for effect in effects {
             state.execute(effect);
@@ -77,10 +77,10 @@ impl Engine {
             polled_trace: RefCell::default(),
             wakeups: Wakeups::new(),
             stage: Cell::new(Lifecycle::Running),
-            workers: Workers { threads, inbox, hot_keys, liveness },
+            workers: Workers { threads, inbox, hot_keys, repairs, liveness },
             peers: RefCell::new(peers),
             rpcs: RefCell::default(),
-            checksum_revision: Slot::new(),
+            next_comparison: Slot::new(),
             dir,
         })
     }
@@ -101,6 +101,7 @@ impl Engine {
         self.stage.set(Lifecycle::Stopping);
         self.wait_with_timeout(self.request_timeout(), || self.state().is_idle()).await;
         self.final_flush().await;
+        store_crashes::forget(&self.options.data_dir);
 
         let peers = self.peers.borrow_mut().take();
         if let Some(peers) = peers {
@@ -128,7 +129,7 @@ impl Engine {
         let applied = self.applied_index();
         self.flush();
 
-        let is_flushed = || self.state().storage.progress.flushed >= applied;
+        let is_flushed = || self.state().storage.progress.flushed >= applied || self.is_repairing();
         let has_finished = self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await;
         if !has_finished {
             log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
@@ -158,17 +159,8 @@ impl Engine {
 
 /// Puts the stored access tokens, member table and alarms into effect, as if they had just been
 /// applied.
-fn load_stored_state(state: &mut EngineState, store: &Store, saved_access: Option<SavedAccess>) {
-    let tokens = match saved_access {
-        Some(saved) => Ok(saved.tokens),
-        None => token_feed::read(store),
-    };
-    match tokens {
-        Ok(rows) => state.update_access_rows(rows),
-        // The store thread will hit the same error on its first entry and terminate the process.
-        Err(error) => log::error!("cannot read the access tokens: {error}"),
-    }
-
+fn load_stored_state(state: &mut EngineState, tokens: Vec<TokenRow>) {
+    state.update_access_rows(tokens);
     state.member_table_changed().expect("the feature level was checked when the store was opened");
 
     // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a

@@ -76,6 +76,7 @@ pub(crate) enum EngineEvent {
     Synced(Duration),
     /// Raft's report about storage that has lost acknowledged writes, or was repaired.
     Notice(Notice),
+    StoreDamaged,
     /// The membership, the member table or the users may have changed.
     MembersChanged,
     /// All stored access tokens. They are reported at startup and after each change.

@@ -37,6 +37,12 @@ pub struct MemberMetrics {
     pub db_used_bytes: u64,
     pub pending_bytes: u64,
     pub quota_bytes: u64,
+    /// The database, the WAL or a small file is damaged, and not repaired yet.
+    pub is_storage_damaged: bool,
+    /// Separate repairs in the life of the data directory.
+    pub storage_repairs: u64,
+    /// Scans of the storage that have finished since the start.
+    pub storage_checks: u64,
 }
 
 /// etcd's buckets: 1 ms to 8.192 s.

@@ -50,7 +50,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use solder_base::budget::Budget;
-use solder_base::types::Revision;
 use solder_peer::Peers;
 use solder_raft_store::store::HotKeys;
 
@@ -79,10 +78,11 @@ pub use self::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
 use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::repair_log::RepairLog;
 use crate::threads::Threads;
 use crate::threads::liveness::ProgressClocks;
 use crate::threads::oneshot::Slot;
-use crate::threads::reports::ReportInbox;
+use crate::threads::reports::{Compaction, ReportInbox};
 
 /// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them
 /// any faster.
@@ -118,8 +118,8 @@ pub(crate) struct Engine {
     /// `None` if this member has no peer connections.
     peers: RefCell<Option<Peers>>,
     rpcs: RefCell<PeerRpcs>,
-    /// The revision at which to hash the keys next. A newer request replaces an older one.
-    checksum_revision: Rc<Slot<Revision>>,
+    /// The compaction at which to compare checksums next. A newer request replaces an older one.
+    next_comparison: Rc<Slot<Compaction>>,
     /// Keeps the directory locked as long as any part of the member exists.
     dir: DataDir,
 }
@@ -130,6 +130,7 @@ struct Workers {
     inbox: Arc<ReportInbox>,
     /// The keys that the store thread keeps in memory for this thread to read.
     hot_keys: HotKeys,
+    repairs: Arc<RepairLog>,
     liveness: ProgressClocks,
 }
 

@@ -12,6 +12,9 @@ use super::member_table::MemberTable;
 use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::repair_log::RepairLog;
+use crate::threads::saved_access::SavedAccess;
+use crate::threads::token_feed::TokenRow;
 use crate::threads::wal_thread::WalRunner;
 
 /// A member that is ready to run.
@@ -22,6 +25,9 @@ pub struct OpenedMember {
     pub(crate) store: Store,
     pub(crate) member_table: MemberTable,
     pub(crate) leases: Leases,
+    pub(crate) tokens: Vec<TokenRow>,
+    pub(crate) access: SavedAccess,
+    pub(crate) repairs: Arc<RepairLog>,
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) wal: WalRunner,
     pub(crate) board_tls: Option<TlsIdentity>,

@@ -74,6 +74,7 @@ fn raft_options(options: &Options, id: NodeId) -> raft::Options {
         relay_fanout: RELAY_FANOUT,
         relay_check_ticks: options.ticks(RELAY_CHECK_INTERVAL),
         relay_busy_entries: RELAY_BUSY_ENTRIES,
+        auto_repair: options.recovery.auto_repair,
         bugs: options.bugs,
     }
 }

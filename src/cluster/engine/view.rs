@@ -7,10 +7,11 @@ use std::cell::Ref;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{
-    AlarmKind, ClusterId, ClusterRow, Command, Index, MemberRow, Membership, NodeId, Revision,
+    AlarmKind, ClusterId, ClusterRow, Command, Error, Index, MemberRow, Membership, NodeId,
+    Revision,
 };
 use solder_client::rpc::Condition;
 use solder_raft_store::raft::Node;
@@ -20,6 +21,7 @@ use super::{Engine, MemberMetrics};
 use crate::board::file::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::repair_log::RepairLog;
 use crate::threads::liveness::Liveness;
 use crate::threads::reports::DatabaseSpace;
 
@@ -229,9 +231,38 @@ impl Engine {
         self.state().allows_restricted_writes()
     }
 
-    /// Returns whether this member's data differs from the majority's.
-    pub(crate) fn is_corrupt(&self) -> bool {
-        self.state().alarms.is_corrupt
+    /// Fails if the store is damaged, or if a CORRUPT alarm names this member.
+    pub(crate) fn check_intact(&self) -> Result<(), Error> {
+        if self.is_repairing() {
+            return Err(Error::NotReady);
+        }
+        if self.state().alarms.is_corrupt { Err(Error::Corrupt) } else { Ok(()) }
+    }
+
+    /// Returns whether the store is damaged, or its replacement is not verified yet.
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.state().is_repairing()
+    }
+
+    pub(crate) fn repairing_since(&self) -> Option<Instant> {
+        self.state().storage.repair.since
+    }
+
+    /// The time until the next repair may start, if repairs have been frequent.
+    pub(crate) fn repair_delay(&self) -> Option<Duration> {
+        Some(self.state().storage.repair.delayed_until?.saturating_duration_since(Instant::now()))
+    }
+
+    pub(crate) fn has_repair_source(&self) -> bool {
+        self.state().has_repair_source()
+    }
+
+    pub(crate) fn is_repair_blocked_by_disk(&self) -> bool {
+        self.is_repairing() && self.state().is_transfer_blocked()
+    }
+
+    pub(crate) fn repairs(&self) -> &Arc<RepairLog> {
+        &self.workers.repairs
     }
 
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {

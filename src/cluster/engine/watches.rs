@@ -90,11 +90,23 @@ pub(crate) struct Watches {
     pub(crate) hub: Hub<SharedEvent>,
     /// Indexed by stream.
     wakers: Vec<Option<Waker>>,
+    /// Counts the hubs. The streams of an earlier hub have ended.
+    pub(crate) generation: u64,
 }
 
 impl Watches {
     pub(crate) fn new(revision: Revision, compacted: Revision) -> Watches {
-        Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
+        Watches {
+            hub: Hub::new(Options::default(), revision, compacted),
+            wakers: Vec::new(),
+            generation: 0,
+        }
+    }
+
+    /// Ends all streams, and starts again at a revision that may be earlier than the hub's.
+    pub(crate) fn reset(&mut self, revision: Revision, compacted: Revision) {
+        self.wake_all();
+        *self = Watches { generation: self.generation + 1, ..Watches::new(revision, compacted) };
     }
 
     pub(crate) fn on_applied(

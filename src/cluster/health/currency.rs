@@ -34,7 +34,8 @@ pub(super) struct Currency {
 impl Health {
     /// Since when this member may lack committed changes. Without any doubt, that is now.
     pub fn current_at(&self) -> Instant {
-        self.currency.borrow().unconfirmed_since.unwrap_or_else(Instant::now)
+        let doubts = [self.currency.borrow().unconfirmed_since, self.engine.repairing_since()];
+        doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
     }
 
     /// Tells whether this member receives and applies the cluster's changes. Everything that must
@@ -43,7 +44,11 @@ impl Health {
     /// A follower is current if it knows a leader, has disk space, is not receiving a copy of the
     /// store (catching up), has not lost acknowledged writes (rolled back), and has no overdue
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
+    /// No member is current while its store is damaged.
     pub fn is_current(&self) -> bool {
+        if self.is_repairing() {
+            return false;
+        }
         if self.engine.is_leader() {
             return !self.is_stalled();
         }
@@ -116,7 +121,10 @@ impl Health {
 
         let records = self.engine.received_records();
         let is_replaying = self.engine.replay_progress().is_some();
-        if records != currency.received_records || is_replaying {
+        if records != currency.received_records
+            || is_replaying
+            || (self.is_repairing() && records.is_none())
+        {
             currency.received_records = records;
             currency.stalled_for = Duration::ZERO;
         } else if currency.unconfirmed_since.is_some() && self.has_leader() {
@@ -139,7 +147,7 @@ impl Health {
     pub(super) fn stall_condition(&self) -> Option<Condition> {
         let has_known_cause = !self.engine.has_disk_space()
             || self.engine.raft().is_rolled_back()
-            || self.engine.is_corrupt();
+            || self.check_intact().is_err();
         if !self.is_stalled() || has_known_cause {
             return None;
         }

@@ -8,6 +8,7 @@
 //! the engine depends on what they find.
 
 mod currency;
+mod damage;
 mod disk;
 mod liveness_times;
 mod quorum_loss;
@@ -24,13 +25,14 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::logging::with_member_names;
 use solder_base::signal::{join_all, within};
-use solder_base::types::NodeId;
+use solder_base::types::{Error, NodeId};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{self, Code};
 use solder_peer::PeerMetrics;
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
 use self::currency::Currency;
+use self::damage::DamageReports;
 use self::disk::DiskMonitor;
 pub use self::disk::DiskUsage;
 pub use self::liveness_times::LivenessTimes;
@@ -65,6 +67,7 @@ pub struct Health {
     /// Detects that a recovery or a restore has split the boards into two clusters.
     split: RefCell<SplitDetector>,
     currency: RefCell<Currency>,
+    damage: RefCell<DamageReports>,
     timeouts: RefCell<TimeoutAdvisor>,
 }
 
@@ -79,6 +82,7 @@ impl Health {
             rollback: RefCell::new(RollbackLog::new(now)),
             split: RefCell::default(),
             currency: RefCell::default(),
+            damage: RefCell::default(),
             timeouts: RefCell::new(TimeoutAdvisor::new()),
         }
     }
@@ -91,6 +95,7 @@ impl Health {
                 self.timeouts.borrow_mut().handle_notice(&self.engine, notice);
                 self.rollback.borrow_mut().log_notice(&self.engine, notice)
             }
+            EngineEvent::StoreDamaged => self.log_damage(),
             EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
             EngineEvent::PeerDeparted(id, departure) => {
                 self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
@@ -107,6 +112,7 @@ impl Health {
         self.disk.borrow_mut().log_paused_members(&self.engine);
         self.disk.borrow_mut().log_quota(&self.engine);
         self.measure_stall(now);
+        self.remind_of_damage();
         self.split.borrow_mut().forget_silent_boards(now);
         self.warn_without_leader(now);
     }
@@ -134,7 +140,11 @@ impl Health {
     /// The conditions that this member knows of locally.
     pub fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
-        if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters()) {
+        // The damage is the only reason why a single board has no leader.
+        let is_explained = self.is_repairing() && self.engine.is_alone();
+        if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters())
+            && !is_explained
+        {
             all.push(condition);
         }
         all.extend(self.detected_conditions());
@@ -173,6 +183,8 @@ impl Health {
     fn own_conditions(&self) -> Vec<Condition> {
         let engine = &self.engine;
         let detected = [
+            self.damage_condition(),
+            self.repaired_condition(),
             disk::full_condition(engine),
             self.stall_condition(),
             self.disk.borrow().slow_disk_condition(),
@@ -190,7 +202,8 @@ impl Health {
     /// Explains why requests are blocked: there is no leader, the cluster is still forming, or this
     /// board is out of date.
     pub fn explain_blocked(&self) -> Option<Condition> {
-        self.explain_no_leader()
+        damage::store_condition(&self.engine)
+            .or_else(|| self.explain_no_leader())
             .or_else(|| self.engine.formation_condition())
             .or_else(|| self.explain_stale())
     }
@@ -272,7 +285,11 @@ impl Health {
     }
 
     pub fn metrics(&self) -> MemberMetrics {
-        self.engine.metrics()
+        MemberMetrics {
+            is_storage_damaged: self.damage_condition().is_some(),
+            storage_repairs: self.engine.repairs().get().repairs.into(),
+            ..self.engine.metrics()
+        }
     }
 
     /// How long ago each thread completed a turn, for a watchdog.
@@ -280,10 +297,9 @@ impl Health {
         self.engine.liveness()
     }
 
-    /// Returns whether this member's data differs from the majority's. It then rejects all
-    /// requests.
-    pub fn is_corrupt(&self) -> bool {
-        self.engine.is_corrupt()
+    /// Fails if the store is damaged, or if a CORRUPT alarm names this member.
+    pub fn check_intact(&self) -> Result<(), Error> {
+        self.engine.check_intact()
     }
 
     /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.

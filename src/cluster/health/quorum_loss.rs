@@ -101,8 +101,9 @@ impl Health {
         let is_leaderless = !self.has_leader() && !self.engine.voters().is_empty();
         let is_due = self.outage.borrow_mut().is_warning_due(is_leaderless, now);
 
-        // Rolled-back storage has its own reminder.
+        // Damaged or rolled-back storage has its own reminder.
         if is_due
+            && !self.is_repairing()
             && rollback::explain(&self.engine).is_none()
             && let Some(condition) = self.no_leader_condition()
         {

@@ -11,7 +11,7 @@ use solder_base::types::{
 };
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
-use solder_raft_store::store::{RecordRef, RevRecord};
+use solder_raft_store::store::{CheckSource, RecordRef, RevRecord};
 
 use super::{BoardCallHandle, Member, MemberInfo, OwnLease, WatchId, WatchStream, changes_after};
 use crate::engine::internal_keys::expect_txn;
@@ -330,6 +330,11 @@ impl Cluster {
     /// Waits until the entries that were known to be committed at startup are applied.
     pub async fn wait_replayed(&self) {
         self.member.wait_replayed().await;
+    }
+
+    /// Checks the whole local store now. If it is damaged, this fails and starts the repair.
+    pub async fn verify_store(&self) -> Result<(), Error> {
+        self.member.engine.check_store(CheckSource::Cache).await
     }
 
     pub async fn read_barrier(&self) -> Result<(), Error> {

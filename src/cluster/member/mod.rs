@@ -24,6 +24,7 @@ mod maintenance;
 mod own_lease;
 mod role_times;
 mod start;
+mod storage_checks;
 mod store_reports;
 
 use std::cell::Cell;
@@ -148,7 +149,9 @@ impl Member {
     /// Waits until this member can serve.
     pub async fn ready(&self) {
         while self.read_barrier().await.is_err() {
-            self.engine.wait_for_leader().await;
+            self.engine
+                .wait_until(|| self.engine.has_leader() && !self.engine.is_repairing())
+                .await;
         }
     }
 

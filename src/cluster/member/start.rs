@@ -92,6 +92,7 @@ impl Member {
             .or(self.engine.watch_quota())
             .or(self.collect_limits())
             .or(self.recover_from_full_map())
+            .or(Box::pin(self.maintain_storage()))
             .or(self.health().check_currency())
             .or(self.certificates().run())
             .or(self.joining().run())

@@ -27,6 +27,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct StoreReport {
     pub(super) used_bytes: u64,
     limits: StoreLimits,
+    /// The store is damaged, is being copied, or has lost writes.
+    #[serde(default)]
+    pub(super) is_incomplete: bool,
 }
 
 impl StoreReport {
@@ -37,7 +40,7 @@ impl StoreReport {
         let quota_bytes = response["Ok"]["dbQuotaBytes"].as_u64()?;
 
         let limits = StoreLimits { quota_bytes, copy_bytes_max: u64::MAX };
-        Some(StoreReport { used_bytes, limits })
+        Some(StoreReport { used_bytes, limits, is_incomplete: false })
     }
 }
 
@@ -46,7 +49,10 @@ impl Member {
         let engine = self.engine.clone();
         let limits = StoreLimits::new(&engine.options().storage);
         self.board_calls().serve_topic(TOPIC, move |()| {
-            ready(Some(StoreReport { used_bytes: engine.store_bytes(), limits }))
+            let node = engine.raft();
+            let is_incomplete =
+                engine.check_intact().is_err() || node.is_catching_up() || node.is_rolled_back();
+            ready(Some(StoreReport { used_bytes: engine.store_bytes(), limits, is_incomplete }))
         });
     }
 

@@ -23,12 +23,15 @@ use solder_base::types::{
     Payload, ProposalId,
 };
 use solder_peer::TlsIdentity;
+use solder_raft_store::replica::boot::{self, RecoveredLog};
 use solder_raft_store::snapshot::{self, SnapshotError};
 use solder_raft_store::store::{ApplyStatus, Backend, Lmdb, Store};
+use solder_raft_store::wal::{StoreCheckpoint, Wal};
 
 use super::founding::initial_identity;
 use super::inherited::carry_over_tokens;
-use super::open::{open_disk, open_wal};
+use super::open::open_disk;
+use super::storage::log_wal_findings;
 use crate::board::DeviceKeys;
 use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
 use crate::board::identity::Identity;
@@ -274,6 +277,10 @@ fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
 }
 
 fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
+    if !dir.db().join("data.mdb").exists() {
+        return Err(OpenError::no_store(dir.path(), UnusableStore::EmptyForNewCluster));
+    }
+
     let backend = Arc::new(Lmdb::open(&dir.db(), &options.storage.lmdb)?);
     let store = Store::open(backend.clone(), options.storage.store)?;
 
@@ -295,8 +302,13 @@ fn read_wal(
     store: &Store,
 ) -> Result<Vec<Entry>, OpenError> {
     let disk = open_disk(&dir.wal())?;
-    let (_, boot) = open_wal(options, identity, store, disk, &mut fastrand::Rng::new())?;
-    Ok(boot.restored.entries)
+    let wal_options = options.wal(identity.cluster, identity.member);
+    let applied = store.applied().index;
+    let checkpoint = StoreCheckpoint { applied, catching_up: false, members: store.membership() };
+    let (_, mut recovered) = Wal::open(disk, wal_options, checkpoint, fastrand::Rng::new())?;
+    log_wal_findings(&recovered);
+
+    Ok(boot::reconcile(store, RecoveredLog::take_from(&mut recovered))?.restored.entries)
 }
 
 /// Applies the entries and flushes them to the database. A large entry pauses until a flush has

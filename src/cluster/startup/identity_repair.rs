@@ -15,11 +15,13 @@ use solder_base::types::{ClusterId, Command, Index, NodeId, Payload, ProcessStar
 use solder_raft_store::snapshot;
 use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 
+use crate::board::checked_file::CheckedFile;
 use crate::board::checksum_line::{Integrity, differs_by_one_bit};
-use crate::board::data_dir::{MEMBER, inspect_identity, lock_data_dir, random_id};
+use crate::board::data_dir::{MEMBER, SAVED_ACCESS, inspect_identity, lock_data_dir, random_id};
 use crate::board::identity::Identity;
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
+use crate::board::store_crashes::{in_store, keeps_crashing};
 use crate::engine::member_table::MemberTable;
 
 /// A rebuilt file numbers its starts from the last log index times this, which is above the numbers
@@ -36,6 +38,12 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
     }
 
     let dir = lock_data_dir(&options.data_dir)?;
+    if let Ok(Some((_, Integrity::Unknown))) = inspect_identity(&options.data_dir) {
+        // An older version has run, which does not keep this copy up to date.
+        let copy = CheckedFile::new(dir.path(), SAVED_ACCESS);
+        copy.remove().map_err(|error| OpenError::io(copy.path(), "cannot be removed", error))?;
+        options.recovery.follows_older_version = true;
+    }
     let Some(identity) = find_replacement(options)? else { return Ok(()) };
 
     let path = dir.path().join(MEMBER);
@@ -52,7 +60,10 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
 /// Returns what the file must contain, or `None` if no damage is evident.
 fn find_replacement(options: &Options) -> Result<Option<Identity>, OpenError> {
     let read_owner = || {
-        DataOwner::read(&options.data_dir).unwrap_or_else(|error| {
+        if keeps_crashing(&options.data_dir) {
+            return None;
+        }
+        in_store(|| DataOwner::read(&options.data_dir)).unwrap_or_else(|error| {
             log::warn!("cannot compare {MEMBER} with the WAL and the database: {error}");
             None
         })

@@ -4,6 +4,7 @@
 mod board_name;
 mod bootstrap;
 mod cluster_identity;
+mod database;
 mod defragment;
 mod force_new_cluster;
 mod founding;
@@ -12,6 +13,7 @@ mod inherited;
 mod lineage;
 pub(crate) mod open;
 mod restore;
+mod storage;
 mod unused_store;
 
 pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};

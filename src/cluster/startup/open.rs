@@ -14,26 +14,32 @@ use std::path::Path;
 use std::sync::Arc;
 
 use solder_base::logging;
-use solder_base::types::{ClusterId, MemberRow, NodeId, ProcessStart};
+use solder_base::types::{Bytes, ClusterId, MemberRow, NodeId, ProcessStart};
 use solder_peer::{IdentityError, TlsIdentity};
 use solder_raft_store::lease;
-use solder_raft_store::replica::{Replica, boot};
-use solder_raft_store::store::{Backend, Lmdb, Store};
-use solder_raft_store::wal::{self, Disk, Record, Recovered, Wal, WalDirectory};
+use solder_raft_store::replica::Replica;
+use solder_raft_store::replica::boot::OpenedStorage;
+use solder_raft_store::store::Backend;
+use solder_raft_store::wal::{Disk, WalDirectory};
 
 use super::board_name;
 use super::bootstrap::normalize_urls;
+use super::database::Opener;
 use super::force_new_cluster::maybe_convert;
-use super::founding::{configured_names, init_store, initial_identity};
+use super::founding::{configured_names, initial_identity};
 use super::identity_repair::check_identity;
+use super::storage::{Storage, record_wal};
 use crate::board::data_dir::{DataDir, has_data, lock_data_dir};
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore, check_level};
 use crate::board::options::{DEFAULT_PEER_URL, Options};
+use crate::board::repair_log::RepairLog;
+use crate::board::store_crashes::in_store;
 use crate::engine::leases::Leases;
 use crate::engine::member_table::MemberTable;
 use crate::engine::opened::OpenedMember;
 use crate::engine::replica_options::replica_options;
+use crate::threads::wal_scrub::WalScrub;
 use crate::threads::wal_thread::wal_runner;
 
 /// Locks the data directory and loads the member's state. Blocks.
@@ -55,9 +61,8 @@ impl DataDir {
     /// Loads the member's state. Blocks.
     pub fn open(self, options: Options) -> Result<OpenedMember, OpenError> {
         let identity = load_identity(&options, &self)?;
-        let backend = Arc::new(Lmdb::open(&self.db(), &options.storage.lmdb)?);
         let disk = open_disk(&self.wal())?;
-        assemble(options, self, identity, backend, disk)
+        in_store(|| assemble(options, self, identity, None, disk))
     }
 }
 
@@ -83,23 +88,32 @@ pub fn open_on<D: Disk + Send + 'static>(
 ) -> Result<OpenedMember, OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     let identity = dir.ensure_identity(|| initial_identity(&options))?;
-    assemble(options, dir, identity, backend, disk)
+    assemble(options, dir, identity, Some(backend), disk)
 }
 
 /// Opens the store and the WAL, checks that they belong to `identity`, and builds the replica. It
 /// also records this process start in `member.toml`, so that peers can later tell if the disk was
-/// replaced by an older copy.
+/// replaced by an older copy. Without `backend`, it opens the directory's database.
 fn assemble<D: Disk + Send + 'static>(
     mut options: Options,
     dir: DataDir,
     identity: Identity,
-    backend: Arc<dyn Backend>,
+    backend: Option<Arc<dyn Backend>>,
     disk: D,
 ) -> Result<OpenedMember, OpenError> {
-    let mut rng = fastrand::Rng::new();
     let member = identity.member;
-    let store = open_store(&options, &dir, &identity, backend.clone())?;
-    let mut member_table = load_member_table(&options, &store)?;
+    let repairs = Arc::new(RepairLog::load(dir.path(), identity.incarnation));
+    let opener = Opener { options: &options, dir: &dir, identity: &identity, repairs: &repairs };
+    let database = match backend {
+        Some(backend) => opener.open_backend(backend)?,
+        None => opener.open_database()?,
+    };
+    let backend = database.backend.clone();
+    let Storage { opened, access, rows, tokens } = opener.open_storage(database, disk)?;
+    let OpenedStorage { store, wal, mut boot, recovered, .. } = opened;
+    repairs.save();
+
+    let mut member_table = load_member_table(&options, &rows)?;
 
     let identity = board_name::resolve_name(&options, &dir, identity, &member_table);
     options.name.clone_from(&identity.name);
@@ -107,15 +121,17 @@ fn assemble<D: Disk + Send + 'static>(
         warn_if_peer_urls_are_ignored(&options, member, row);
     }
 
-    let (wal, mut boot) = open_wal(&options, &identity, &store, disk, &mut rng)?;
     let identity = dir.record_start(identity);
     boot.restored.starts.clone_from(&identity.starts);
     for entry in &boot.restored.entries {
         member_table.on_appended(entry);
     }
 
-    let replica = Replica::new(replica_options(&options, member), boot, rng.fork());
-    let wal = wal_runner(wal, store.membership().clone());
+    let replica = Replica::new(replica_options(&options, member), boot, fastrand::Rng::new());
+    record_wal(&repairs, &recovered, replica.node().is_rolled_back());
+    repairs.save();
+    let scrub = WalScrub::new(repairs.clone(), options.recovery.auto_repair);
+    let wal = wal_runner(wal, store.membership().clone(), scrub);
     let ttl_min_s = lease::ttl_min_s(options.timing.election);
     let leases = Leases::new(lease::Options { ttl_min_s, ..options.limits.lease }, &store)?;
 
@@ -126,6 +142,9 @@ fn assemble<D: Disk + Send + 'static>(
         store,
         member_table,
         leases,
+        tokens,
+        access,
+        repairs,
         backend,
         wal,
         board_tls: None,
@@ -133,32 +152,13 @@ fn assemble<D: Disk + Send + 'static>(
     })
 }
 
-/// Opens the store, initializes it at the first start, and checks that it belongs to the cluster.
-fn open_store(
-    options: &Options,
-    dir: &DataDir,
-    identity: &Identity,
-    backend: Arc<dyn Backend>,
-) -> Result<Store, OpenError> {
-    let mut store = Store::open(backend, options.storage.store)?;
-    if !store.is_initialised() {
-        init_store(options, identity, &mut store)?;
-    }
-
-    if store.cluster() != identity.cluster {
-        return Err(OpenError::ClusterMismatch {
-            path: dir.db(),
-            found: store.cluster(),
-            expected: identity.cluster,
-        });
-    }
-    Ok(store)
-}
-
 /// Reads the members and gives their names to the logger. Fails if the cluster's feature level is
 /// too new.
-fn load_member_table(options: &Options, store: &Store) -> Result<MemberTable, OpenError> {
-    let mut member_table = MemberTable::new(&store.members()?);
+fn load_member_table(
+    options: &Options,
+    rows: &[(NodeId, Bytes)],
+) -> Result<MemberTable, OpenError> {
+    let mut member_table = MemberTable::new(rows);
     member_table.set_configured_names(configured_names(options));
     logging::set_member_names(member_table.names());
 
@@ -182,44 +182,6 @@ fn warn_if_peer_urls_are_ignored(options: &Options, id: NodeId, row: &MemberRow)
          for this member. To change the peer URLs, run `solder member update {id} \
          --peer-urls={configured}`"
     );
-}
-
-/// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica
-/// starts from. If the log lacks the store's last entry, this writes a new log start first.
-pub(super) fn open_wal<D: Disk>(
-    options: &Options,
-    identity: &Identity,
-    store: &Store,
-    disk: D,
-    rng: &mut fastrand::Rng,
-) -> Result<(Wal<D>, boot::BootState), OpenError> {
-    let wal_options = options.wal(identity.cluster, identity.member);
-    let checkpoint = wal::StoreCheckpoint {
-        applied: store.applied().index,
-        // The mark is set while a copy of the leader's store is only partly received.
-        catching_up: store.receive_mark().is_some(),
-        members: store.membership(),
-    };
-    let (mut wal, recovered) = Wal::open(disk, wal_options, checkpoint, rng.fork())?;
-
-    if let Some(torn) = &recovered.warning {
-        log::warn!("{torn}. The batch was being written when the power failed");
-    }
-    if let Some(damage) = &recovered.damage {
-        log::warn!("{damage}. No data is lost");
-    }
-    for header in &recovered.repaired {
-        log::warn!("{header}");
-    }
-
-    let Recovered { hard_state, start, entries, committed, .. } = recovered;
-    let log = boot::RecoveredLog { hard_state, start, entries, committed };
-    let boot = boot::reconcile(store, log)?;
-    if let Some(start) = boot.log_start {
-        wal.write(&[Record::LogStart(start)], store.membership())?;
-        wal.sync()?;
-    }
-    Ok((wal, boot))
 }
 
 /// The numbers that identify a member to its peers.

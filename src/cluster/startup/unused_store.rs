@@ -74,6 +74,9 @@ pub fn find_store_use(
         // Power failed during the first start.
         return Ok(None);
     };
+    // Hidden rows could make the store look unused, and damaged pages could crash LMDB.
+    store.check_now()?;
+
     let board = member_name(data_dir).unwrap_or_default();
     let own = OwnKeyFilter { token, board: &board, devices };
     if let Some(found) = use_in_store(&store, own)? {

@@ -23,6 +23,7 @@ use solder_raft_store::store::{DefragmentReport, Defragmented, FlushReport, Stor
 
 use super::flush_thread::{FlushTask, PAUSE_MAX};
 use super::mailbox::Mailbox;
+use crate::board::checked_file::CheckedFile;
 
 /// The retry delay after a flush fails on a full disk. It doubles with each failure, up to the
 /// maximum.
@@ -232,7 +233,7 @@ impl FlushScheduler {
 
     /// Makes the changes up to `index` due. Unlike `flush_all`, this ends under a steady load.
     pub(super) fn flush_through(&mut self, index: Index) {
-        self.flush_through = index;
+        self.flush_through = self.flush_through.max(index);
     }
 
     /// Forgets a failed flush, whose changes a copy of another member's store replaces.
@@ -285,6 +286,10 @@ impl FlushScheduler {
     ) -> Result<Defragmented, StoreError> {
         self.running_since = None;
         store.finish_defragment(result)
+    }
+
+    pub(super) fn save_access(&self, file: Arc<CheckedFile>) {
+        self.mailbox.send(FlushTask::SaveAccess(file));
     }
 
     /// Stops the flush thread. A running flush finishes without pauses, because shutdown waits for

@@ -13,7 +13,9 @@ use solder_base::types::pause_point;
 use solder_raft_store::store::{Backend, DefragmentJob, FlushJob};
 
 use super::mailbox::Mailbox;
+use super::saved_access;
 use super::store_thread::StoreJob;
+use crate::board::checked_file::CheckedFile;
 
 /// The longest pause in `yield_disk`, and the longest pause between flushes.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -29,6 +31,7 @@ pub(crate) enum FlushTask {
         is_urgent: Arc<AtomicBool>,
     },
     Defragment(DefragmentJob),
+    SaveAccess(Arc<CheckedFile>),
 }
 
 /// The body of the thread. It ends when its mailbox is closed.
@@ -41,6 +44,10 @@ pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &M
             let done = match task {
                 FlushTask::Pending { job, is_urgent } => run_flush(*job, backend, &is_urgent),
                 FlushTask::Defragment(job) => StoreJob::DefragmentDone(job.run(backend)),
+                FlushTask::SaveAccess(file) => {
+                    saved_access::save(&file);
+                    continue;
+                }
             };
             store.send(done);
         }

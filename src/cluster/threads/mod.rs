@@ -24,6 +24,7 @@ pub(crate) mod saved_access;
 mod segment_filler;
 pub(crate) mod store_thread;
 pub(crate) mod token_feed;
+pub(crate) mod wal_scrub;
 pub(crate) mod wal_thread;
 pub(crate) mod watch_feed;
 pub(crate) mod watch_pins;
@@ -37,8 +38,10 @@ use self::flush_thread::FlushTask;
 use self::liveness::ProgressClocks;
 use self::mailbox::Mailbox;
 use self::reports::{ReportInbox, ThreadError, ThreadReport};
+use self::saved_access::SavedAccess;
 use self::store_thread::{StoreJob, StoreThread};
 use self::wal_thread::{WalJob, WalRunner};
+use crate::board::store_crashes::in_store;
 
 /// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of
 /// the stack that is touched.
@@ -55,6 +58,7 @@ impl Threads {
     pub(super) fn start(
         options: store_thread::Options,
         store: Store,
+        access: SavedAccess,
         backend: Arc<dyn Backend>,
         run_wal: WalRunner,
         inbox: &Arc<ReportInbox>,
@@ -66,6 +70,7 @@ impl Threads {
 
         let store_thread = StoreThread::new(
             store,
+            access,
             options,
             store_mailbox.clone(),
             flush_mailbox.clone(),
@@ -81,12 +86,12 @@ impl Threads {
         let flush_main = {
             let mailbox = flush_mailbox.clone();
             let store_mailbox = store_mailbox.clone();
-            move || flush_thread::run(&*backend, &mailbox, &store_mailbox)
+            move || in_store(|| flush_thread::run(&*backend, &mailbox, &store_mailbox))
         };
 
         let handles = vec![
             spawn("wal", inbox, wal_main),
-            spawn("store", inbox, move || store_thread.run()),
+            spawn("store", inbox, move || in_store(|| store_thread.run())),
             spawn("flush", inbox, flush_main),
         ];
         Threads { wal: wal_mailbox, store: store_mailbox, flush: flush_mailbox, handles }

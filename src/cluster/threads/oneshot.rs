@@ -16,7 +16,7 @@ use super::store_thread::StoreThread;
 /// Work for the store thread. The result goes into a `StoreReply`.
 pub(crate) trait Query: Send {
     /// Runs the query, and returns a handle that wakes the waiting task. Returns `None` if no task
-    /// is waiting any more, or if the store has failed.
+    /// is waiting any more.
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>>;
 
     /// Fails the query without running it. Called on the main thread.
@@ -128,8 +128,7 @@ where
             return None;
         }
 
-        // A transfer is replacing the store, so nothing can be read.
-        if store_thread.store().receive_mark().is_some() {
+        if !store_thread.is_readable() {
             reply.put(Err(Error::NotReady));
             return Some(reply);
         }
@@ -139,7 +138,7 @@ where
             Err(ReadError::Refused(error)) => reply.put(Err(error)),
             Err(ReadError::Store(error)) => {
                 store_thread.fail(error);
-                return None;
+                reply.put(Err(Error::NotReady));
             }
         }
         Some(reply)

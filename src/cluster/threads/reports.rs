@@ -53,6 +53,16 @@ pub(crate) enum ThreadReport {
         size: StoreSize,
         took: Option<Duration>,
     },
+    /// The store has stopped applying entries. The `RepairLog` says why.
+    StoreDamaged,
+    /// A verified copy has replaced the damaged store, and its state has been reported.
+    StoreRepaired {
+        revision: Revision,
+        compacted: Revision,
+    },
+    WalChecked,
+    /// The WAL needs its damaged segments until the store has flushed this entry.
+    WalRetired(Index),
     Failed(ThreadError),
 }
 

@@ -1,86 +1,172 @@
-//! Keeps the access rules in force if the board restarts while it copies another member's store.
-//!
-//! A copy makes the access tokens unreadable, and drops the changes to users that were not flushed.
-//! The board still takes commands for its devices, so it saves both before the copy begins:
+//! Keeps a copy of the members, users and access tokens outside the database. A board needs them
+//! if it starts with a store that is damaged, incomplete or older than before: it must reach its
+//! peers, and it still takes commands for its devices.
 //!
 //! ```text
-//!   data-dir/tls/saved-access     a `SavedAccess` in postcard, then base64
+//!   data-dir/past/saved-access     a checksum line, then `AccessRules` in postcard and base64
 //! ```
+//!
+//! The file never allows more than this board has last allowed. A change that can withdraw a
+//! permission is saved before it is reported, and if that fails, the file is deleted. The flush
+//! thread saves all other changes.
 
-use std::fs::{self, DirBuilder};
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde::{Deserialize, Serialize};
-use solder_base::system::{if_exists, write_atomic};
-use solder_base::types::{Bytes, Index, NodeId, USERS_ROW};
-use solder_raft_store::store::{Store, StoreError};
+use solder_base::types::{Bytes, ClusterId, EntryId, Membership, NodeId, USERS_ROW};
+use solder_raft_store::store::{Store, StoreOutline};
 
-use super::token_feed::{self, TokenRow};
+use super::token_feed::TokenRow;
+use crate::board::checked_file::CheckedFile;
+use crate::board::data_dir::SAVED_ACCESS;
+use crate::board::identity::Identity;
 
-const FILE: &str = "saved-access";
+/// Each member beyond this number delays a save by a second. The joins of a hundred boards then
+/// cost each board a few writes instead of hundreds.
+const SMALL_CLUSTER: usize = 5;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SavedAccess {
-    /// The store's last flushed entry. It does not change during a copy, so it identifies the copy.
-    flushed: Index,
-    /// The row of the member table that holds the users and roles, if there is one.
-    pub(crate) user_rows: Vec<(NodeId, Bytes)>,
+pub(crate) struct AccessRules {
+    cluster: ClusterId,
+    incarnation: u64,
+    /// The other fields are as of this entry.
+    pub(crate) applied: EntryId,
+    pub(crate) membership: Membership,
+    /// The rows of the member table, which include the users.
+    pub(crate) members: Vec<(NodeId, Bytes)>,
+    /// Sorted by name.
     pub(crate) tokens: Vec<TokenRow>,
 }
 
+impl AccessRules {
+    pub(crate) fn outline(&self) -> StoreOutline {
+        StoreOutline {
+            cluster: self.cluster,
+            applied: self.applied,
+            membership: self.membership.clone(),
+            members: self.members.clone(),
+        }
+    }
+
+    fn users(&self) -> Option<&(NodeId, Bytes)> {
+        self.members.iter().find(|(id, _)| *id == USERS_ROW)
+    }
+
+    /// Replaces the users among these rows of the member table.
+    pub(crate) fn override_users(&self, rows: &mut Vec<(NodeId, Bytes)>) {
+        rows.retain(|(id, _)| *id != USERS_ROW);
+        rows.extend(self.users().cloned());
+    }
+
+    fn has_same_content(&self, other: &AccessRules) -> bool {
+        self.membership == other.membership
+            && self.members == other.members
+            && self.tokens == other.tokens
+    }
+
+    fn may_allow_less_than(&self, old: &AccessRules) -> bool {
+        let is_kept = |token: &TokenRow| {
+            let position = self.tokens.binary_search_by(|new| new.name.cmp(&token.name));
+            position.is_ok_and(|position| self.tokens[position] == *token)
+        };
+        self.users() != old.users()
+            || self.membership.removed != old.membership.removed
+            || !old.tokens.iter().all(is_kept)
+    }
+}
+
+pub(crate) struct SavedAccess {
+    file: Arc<CheckedFile>,
+    incarnation: u64,
+    rules: Option<AccessRules>,
+    /// When the flush thread should save the file.
+    pub(super) save_at: Option<Instant>,
+}
+
 impl SavedAccess {
-    /// Saves the rules of a store that is about to begin a copy.
-    pub(super) fn save(store: &Store, dir: &Path) -> Result<(), StoreError> {
-        let mut user_rows = store.members()?;
-        user_rows.retain(|(id, _)| *id == USERS_ROW);
-        let tokens = token_feed::read(store)?;
-        if user_rows.is_empty() && tokens.is_empty() {
-            SavedAccess::remove(dir);
-            return Ok(());
-        }
-
-        // The copy continues anyway, because it may be what frees a full disk.
-        let saved = SavedAccess { flushed: store.flushed().index, user_rows, tokens };
-        if let Err(error) = saved.write(dir) {
-            log::warn!(
-                "cannot save the access rules: {error}. If this board restarts while it copies the \
-                 store, it lacks the access tokens and the latest users until the copy ends"
-            );
-        }
-        Ok(())
+    pub(crate) fn load(data_dir: &Path, identity: &Identity) -> SavedAccess {
+        let Identity { cluster, incarnation, .. } = *identity;
+        let file = Arc::new(CheckedFile::new(data_dir, SAVED_ACCESS));
+        let rules = read(&file)
+            .filter(|rules| rules.cluster == cluster && rules.incarnation == incarnation);
+        SavedAccess { file, incarnation, rules, save_at: None }
     }
 
-    fn write(&self, dir: &Path) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let bytes = postcard::to_allocvec(self).map_err(io::Error::other)?;
-        write_atomic(&dir.join(FILE), &BASE64_STANDARD.encode(bytes))
+    pub(crate) fn rules(&self) -> Option<&AccessRules> {
+        self.rules.as_ref()
     }
 
-    /// Returns the rules from before the copy, if the store is in the middle of a copy.
-    pub(crate) fn load(store: &Store, dir: &Path) -> Option<SavedAccess> {
-        store.receive_mark()?;
+    /// Returns the saved rules while they apply instead of the store's.
+    pub(crate) fn in_place_of(&self, store: &Store) -> Option<&AccessRules> {
+        let is_unreadable = store.is_damaged() || store.receive_mark().is_some();
+        let applied = store.applied();
+        let is_newer = |saved: EntryId| saved.index > applied.index && saved.term >= applied.term;
+        self.rules().filter(|rules| is_unreadable || is_newer(rules.applied))
+    }
 
-        let path = dir.join(FILE);
-        match if_exists(SavedAccess::read(&path)) {
-            Ok(saved) => saved.filter(|saved| saved.flushed == store.flushed().index),
-            Err(error) => {
-                log::warn!("cannot read {}: {error}", path.display());
-                None
-            }
+    /// Deletes rules that no longer describe the store.
+    pub(crate) fn discard(&mut self) {
+        self.rules = None;
+        remove(&self.file);
+    }
+
+    /// Takes the rules from a readable store, which has these tokens.
+    pub(super) fn update(&mut self, store: &Store, tokens: Vec<TokenRow>) {
+        let StoreOutline { cluster, applied, membership, members } = store.outline();
+        let incarnation = self.incarnation;
+        let new = AccessRules { cluster, incarnation, applied, membership, members, tokens };
+
+        let old = self.rules.take();
+        let is_urgent = old.as_ref().is_some_and(|old| new.may_allow_less_than(old));
+        let has_same_voters =
+            old.as_ref().is_some_and(|old| old.membership.voters == new.membership.voters);
+        let delay_s = new.membership.members().skip(SMALL_CLUSTER).count() as u64;
+
+        // Unchanged rules keep their entry, so that the file is only verified.
+        let rules = self.rules.insert(old.filter(|old| old.has_same_content(&new)).unwrap_or(new));
+        let bytes = postcard::to_allocvec(rules).expect("the rules can be encoded");
+        self.file.set(BASE64_STANDARD.encode(bytes));
+
+        if is_urgent {
+            self.save_now();
+        } else if has_same_voters {
+            self.save_at.get_or_insert(Instant::now() + Duration::from_secs(delay_s));
+        } else {
+            self.save_at = Some(Instant::now());
         }
     }
 
-    fn read(path: &Path) -> io::Result<SavedAccess> {
-        let bytes = BASE64_STANDARD.decode(fs::read(path)?).map_err(io::Error::other)?;
-        postcard::from_bytes(&bytes).map_err(io::Error::other)
+    pub(super) fn save_now(&mut self) {
+        self.save_at = None;
+        save(&self.file);
     }
 
-    pub(super) fn remove(dir: &Path) {
-        if let Err(error) = if_exists(fs::remove_file(dir.join(FILE))) {
-            log::debug!("cannot remove the saved access rules: {error}");
-        }
+    /// Returns the file if it should be passed to `save` by this time.
+    pub(super) fn take_due(&mut self, time: Instant) -> Option<Arc<CheckedFile>> {
+        self.save_at.take_if(|at| *at <= time).map(|_| self.file.clone())
+    }
+}
+
+fn read(file: &CheckedFile) -> Option<AccessRules> {
+    postcard::from_bytes(&BASE64_STANDARD.decode(file.read()?).ok()?).ok()
+}
+
+pub(super) fn save(file: &CheckedFile) {
+    if let Err(error) = file.save() {
+        log::warn!(
+            "cannot write {}: {error}. If this board restarts with a damaged or incomplete store, \
+             it may reject all clients until it has copied the store",
+            file.path().display()
+        );
+        remove(file);
+    }
+}
+
+fn remove(file: &CheckedFile) {
+    if let Err(error) = file.remove() {
+        log::warn!("cannot remove {}: {error}", file.path().display());
     }
 }

@@ -22,7 +22,7 @@ pub(crate) const ACCESS_PREFIX: &str = "/_solder/access/";
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// An access token's row, before it is decoded.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenRow {
     pub(crate) name: String,
     pub(crate) value: Bytes,
@@ -30,18 +30,12 @@ pub(crate) struct TokenRow {
 }
 
 /// Tracks the tokens' leases, because revoking a lease deletes its tokens.
+#[derive(Default)]
 pub(super) struct TokenFeed {
     leases: BTreeSet<LeaseId>,
 }
 
 impl TokenFeed {
-    pub(super) fn new(store: &Store) -> TokenFeed {
-        let mut feed = TokenFeed { leases: BTreeSet::new() };
-        // The engine has just read the same keys, and has logged any error.
-        let _ = feed.read(store);
-        feed
-    }
-
     /// Returns whether this applied command may have changed a token. Only Solder writes tokens,
     /// always in transactions.
     pub(super) fn is_affected(

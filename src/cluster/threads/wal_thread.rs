@@ -21,6 +21,7 @@ use super::liveness::ProgressClock;
 use super::mailbox::Mailbox;
 use super::reports::{ReportInbox, ThreadError, ThreadReport};
 use super::segment_filler::SegmentFiller;
+use super::wal_scrub::WalScrub;
 
 /// The space that a batch may need beyond its entries, for its header and for padding to whole
 /// blocks.
@@ -38,6 +39,12 @@ pub(crate) enum WalJob {
     Release(Index),
     /// The segment filler has finished, successfully or not.
     Filled,
+    /// Starts a check, which ends with `ThreadReport::WalChecked`.
+    Check,
+    /// The store has passed a check, so damaged files that it covers are not needed.
+    StoreVerified,
+    /// The member has everything again that its storage had lost.
+    Recovered,
     /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Ping,
 }
@@ -46,11 +53,16 @@ pub(crate) enum WalJob {
 pub(crate) type WalRunner =
     Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock) + Send>;
 
-pub(crate) fn wal_runner<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> WalRunner {
+pub(crate) fn wal_runner<D: Disk + Send + 'static>(
+    wal: Wal<D>,
+    members: Membership,
+    scrub: WalScrub,
+) -> WalRunner {
     Box::new(|mailbox, inbox, progress| {
         let mut thread = WalThread {
             wal,
             members,
+            scrub,
             mailbox,
             inbox,
             progress,
@@ -75,6 +87,7 @@ struct WalThread<D> {
     /// The appends to write, in order.
     appends: Vec<Append>,
     group_commit: GroupCommit,
+    scrub: WalScrub,
     filler: Option<SegmentFiller>,
     filler_failed: bool,
     /// False while the disk is full.
@@ -111,7 +124,7 @@ impl<D: Disk> WalThread<D> {
         if !self.has_space {
             self.mailbox.receive(jobs, Some(Instant::now() + RETRY_DELAY))
         } else if self.appends.is_empty() {
-            self.mailbox.receive(jobs, None)
+            self.mailbox.receive(jobs, self.scrub.deadline())
         } else {
             // Appends have arrived during the last sync.
             true
@@ -154,7 +167,13 @@ impl<D: Disk> WalThread<D> {
         match job {
             WalJob::Append(append) => self.appends.push(append),
             WalJob::Members(members) => self.members = members,
-            WalJob::Release(index) => self.wal.release(index),
+            WalJob::Release(index) => {
+                self.wal.release(index);
+                self.scrub.on_released(index);
+            }
+            WalJob::Check => self.scrub.begin_check(&self.inbox),
+            WalJob::StoreVerified => self.scrub.on_store_verified(),
+            WalJob::Recovered => self.scrub.on_recovered(),
             // This thread may already have waited for the filler that sent this job, and started a
             // new one.
             WalJob::Filled if self.filler.as_ref().is_some_and(SegmentFiller::is_done) => {
@@ -166,6 +185,13 @@ impl<D: Disk> WalThread<D> {
 
     fn turn(&mut self, jobs: &mut Vec<WalJob>) -> Result<(), WalError> {
         self.persist_appends(jobs)?;
+
+        if self.scrub.needs_spare() {
+            self.finish_segment();
+        }
+        let is_busy = !self.appends.is_empty();
+        self.scrub.step(&mut self.wal, &self.members, &self.inbox, is_busy)?;
+
         self.reserve_space()
     }
 

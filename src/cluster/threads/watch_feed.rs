@@ -224,7 +224,11 @@ pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
     fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<Arc<dyn Deliver>> {
-        if store_thread.store().receive_mark().is_some() {
+        // A repair ends all watches, and replaces the hub.
+        if store_thread.is_repairing() {
+            return None;
+        }
+        if !store_thread.is_readable() {
             // A transfer is replacing the store, so nothing can be read.
             store_thread.defer_query(self);
             return None;

@@ -3,10 +3,25 @@
 
 use std::time::Duration;
 
+use solder_base::types::Bytes;
+
 use super::Controller;
-use crate::{DeviceRegistry, KeyPart, KeyRow};
+use crate::{DeviceName, DeviceRegistry, KeyPart, KeyRow};
 
 impl Controller {
+    /// The key and the mod revision of each limit that the guard file has from this store.
+    pub fn limit_revisions(&self) -> impl Iterator<Item = (Bytes, i64)> {
+        let guards = self.guards.wanted.iter();
+        guards.filter(|(_, guard)| guard.limit.is_some() && !guard.is_limit_carried).map(
+            |(name, guard)| {
+                (
+                    DeviceName::new(&self.config.board, name).key(&KeyPart::Limit),
+                    guard.limit_revision,
+                )
+            },
+        )
+    }
+
     /// The keys that hold the automations of this board's outputs, and how they combine.
     pub fn rule_rows(&self) -> impl Iterator<Item = &KeyRow> {
         let rows = self.devices.keys().flat_map(|name| &self.keys.device(name).rows);

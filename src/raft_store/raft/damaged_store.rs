@@ -37,6 +37,11 @@ impl Node {
         }
     }
 
+    /// Changes `Options::auto_repair`, so that the owner can delay a repair.
+    pub fn set_auto_repair(&mut self, auto_repair: bool) {
+        self.options.auto_repair = auto_repair;
+    }
+
     /// True from `store_damaged` until `finish_catch_up`.
     pub fn is_store_damaged(&self) -> bool {
         self.follower.is_store_damaged

@@ -162,6 +162,11 @@ impl Replica {
         self.pending_proposals.raise_limit(extra_bytes);
     }
 
+    /// See `Node::set_auto_repair`.
+    pub fn set_auto_repair(&mut self, auto_repair: bool) {
+        self.node.set_auto_repair(auto_repair);
+    }
+
     /// Must be called before any event: returns the entries to apply that were committed before the
     /// start.
     pub fn start(&mut self) -> Vec<Effect> {

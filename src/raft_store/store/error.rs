@@ -15,8 +15,8 @@ pub enum StoreError {
     Full { what: String },
     /// The stored data is corrupt.
     #[error(
-        "store: damaged: {what}. In a cluster, remove this member, clear its data directory and \
-         join again. On a single board, restore a backup, or save the readable data with \
+        "store: damaged: {what}. In a cluster, start Solder normally, and it copies the store \
+         from another member. On a single board, restore a backup, or save the readable data with \
          `solder snapshot salvage FILE --data-dir DIR`"
     )]
     Corrupt { what: String },

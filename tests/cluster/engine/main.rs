@@ -12,6 +12,7 @@ mod kv;
 mod leases;
 mod lock_queue;
 mod quota;
+mod repair;
 mod shutdown;
 mod small_boards;
 mod watch;

@@ -100,9 +100,7 @@ impl StreamHandler for WatchRequest {
     }
 
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
-        if api.member.health().is_corrupt() {
-            return Err(Error::Corrupt.into());
-        }
+        api.member.health().check_intact()?;
 
         // Wait for WAL replay. Otherwise a new watch could receive events from before this member
         // started.

@@ -11,16 +11,22 @@ use solder_raft_store::store::RevisionHash;
 
 use super::range::SLICE_LIMITS;
 use crate::engine::Engine;
+use crate::threads::reports::Compaction;
 
 impl Engine {
-    /// A background task that computes the checksum of all keys after each compaction.
+    /// A background task that computes the checksum of all keys after each compaction. That also
+    /// checks the store, so both checksums wait for it: a damaged member must not be compared.
     pub(crate) async fn compute_checksums(self: &Rc<Self>) {
         loop {
-            let revision = self.checksum_revision.get().await;
+            let Compaction { entry, hash: applied_hash, revision } =
+                self.next_comparison.get().await;
             match self.hash_kv(revision).await {
                 Ok(RevisionHash { hash, revision, compact_revision: compacted }) => {
                     let subject = DigestScope::Keys { revision, compacted };
-                    self.with_state(|state| state.broadcast_checksum(subject, hash));
+                    self.with_state(|state| {
+                        state.broadcast_checksum(DigestScope::Applied(entry), applied_hash);
+                        state.broadcast_checksum(subject, hash);
+                    });
                     self.schedule_turn();
                 }
                 Err(error) => {

@@ -76,9 +76,7 @@ impl Engine {
     }
 
     async fn call_lessor(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
-        if self.is_corrupt() {
-            return Err(Error::Corrupt);
-        }
+        self.check_intact()?;
         self.call_leader(request).await
     }
 

@@ -1,6 +1,7 @@
 //! The requests that other tasks can make to the engine, as methods on `Engine`.
 
 pub(super) mod bulk_writes;
+mod checks;
 mod hot_keys;
 pub(crate) mod internal_keys;
 mod key_checksum;

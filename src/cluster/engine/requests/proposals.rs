@@ -32,6 +32,8 @@ impl Engine {
         auth_revision: &Cell<Option<u64>>,
     ) -> Result<Applied, Error> {
         if modifies_data(command) {
+            self.check_intact()?;
+
             // Fail early, because a board with a full disk may never receive the entries that
             // `wait_formed` waits for.
             if needs_quota(command) && !self.has_disk_space() {
@@ -181,7 +183,14 @@ impl Engine {
 /// Returns whether a write from the reserve is known to have stored nothing. After a timeout, for
 /// example, it may still be applied.
 fn is_refundable(error: &Error) -> bool {
-    matches!(error, Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound)
+    matches!(
+        error,
+        Error::NoSpace
+            | Error::Corrupt
+            | Error::NotReady
+            | Error::TooManyRequests
+            | Error::LeaseNotFound
+    )
 }
 
 /// Wraps each branch of `txn` in an unconditional transaction.

@@ -70,10 +70,7 @@ impl Engine {
         if self.is_stopping() {
             return Err(Error::NoLeader);
         }
-        if self.is_corrupt() {
-            return Err(Error::Corrupt);
-        }
-        Ok(())
+        self.check_intact()
     }
 
     /// Waits until everything that was acknowledged before this call can be read here.

@@ -14,7 +14,6 @@
 
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
 
 use solder_base::budget::BudgetPermit;
 #[cfg(feature = "grpc")]
@@ -47,12 +46,20 @@ type EventSize = fn(&RevRecord, Option<&RevRecord>) -> usize;
 pub struct WatchStream {
     engine: Rc<Engine>,
     stream: StreamId,
+    generation: u64,
 }
 
 impl WatchStream {
     pub(crate) fn open(engine: &Rc<Engine>) -> WatchStream {
-        let stream = engine.with_state(|state| state.watches.hub.open_stream());
-        WatchStream { engine: engine.clone(), stream }
+        let stream = engine.with_state(|state| {
+            // A stream that is opened during a repair has ended already, and is never closed.
+            if state.is_repairing() { StreamId(0) } else { state.watches.hub.open_stream() }
+        });
+        WatchStream {
+            engine: engine.clone(),
+            stream,
+            generation: engine.state().watches.generation,
+        }
     }
 
     /// Creates a watch. `id` must be unused on this stream, and the final message of any earlier
@@ -73,46 +80,47 @@ impl WatchStream {
             self.engine.schedule_turn();
         }
 
-        self.engine.with_state(|state| state.watches.hub.create(self.stream, id, request));
+        self.with_watches(|watches| watches.hub.create(self.stream, id, request));
     }
 
     /// Cancels a watch. Returns whether it existed.
     pub fn cancel(&mut self, id: WatchId) -> bool {
-        self.with_watches(|watches| watches.hub.cancel(self.stream, id))
+        self.with_watches(|watches| watches.hub.cancel(self.stream, id)).unwrap_or(false)
     }
 
     /// Requests a progress notification, which arrives once all watches on the stream have received
     /// all events. The notification has the id `watch`, which must not be in use on this stream.
     pub fn request_progress(&mut self, watch: WatchId) {
-        self.engine.with_state(|state| state.watches.hub.request_progress(self.stream, watch));
+        self.with_watches(|watches| watches.hub.request_progress(self.stream, watch));
     }
 
     /// Returns the current revision if all watches have received all events up to it. Returns
     /// `None` while messages are waiting, so call it again after taking each message.
     pub fn synced(&self) -> Option<Revision> {
-        self.engine.with_state(|state| state.watches.hub.synced_revision(self.stream))
+        self.with_watches(|watches| watches.hub.synced_revision(self.stream))?
     }
 
     /// Returns once there may be a message. Cancel-safe. History is read only for streams that are
     /// being polled here, so a caller should drop the future while it does other work.
     ///
-    /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
+    /// Errors: `NotReady` if the store was damaged at any time since the stream was opened, and
+    /// `Corrupt` while a CORRUPT alarm names this member.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        let _guard =
-            OnDrop(|| self.engine.with_state(|state| state.watches.stop_waiting(self.stream)));
+        let _guard = OnDrop(|| {
+            self.with_watches(|watches| watches.stop_waiting(self.stream));
+        });
 
         poll_fn(|context| {
-            if self.engine.is_corrupt() {
-                return Poll::Ready(Err(Error::Corrupt));
-            }
-            self.with_watches(|watches| watches.poll(self.stream, context)).map(Ok)
+            self.engine.check_intact()?;
+            let poll = self.with_watches(|watches| watches.poll(self.stream, context));
+            poll.ok_or(Error::NotReady)?.map(Ok)
         })
         .await
     }
 
     /// The next message, if there is one now.
     pub fn take(&mut self) -> Option<WatchMessage> {
-        self.with_watches(|watches| watches.hub.next_message(self.stream))
+        self.with_watches(|watches| watches.hub.next_message(self.stream))?
     }
 
     /// Returns true if `share` covers the next message. Otherwise waits for a large enough share
@@ -134,7 +142,7 @@ impl WatchStream {
     /// Returns whether the next message is large enough that it should wait while clients have a
     /// backlog to read.
     pub fn is_next_large(&self) -> bool {
-        let events = self.engine.with_state(|state| state.watches.hub.peek(self.stream));
+        let events = self.with_watches(|watches| watches.hub.peek(self.stream)).unwrap_or_default();
         let bytes: u64 = events.iter().map(HubEvent::weight_bytes).sum();
         bytes > LARGE_MESSAGE_BYTES
     }
@@ -171,8 +179,8 @@ impl WatchStream {
     /// The memory to reserve for the next message. Excludes events that another watcher has already
     /// reserved memory for.
     fn needed_bytes(&self) -> usize {
-        let bytes = self.engine.with_state(|state| {
-            let hub = &mut state.watches.hub;
+        let bytes = self.with_watches(|watches| {
+            let hub = &mut watches.hub;
             if hub.held_bytes() < UNRESERVED_BYTES {
                 return 0;
             }
@@ -181,6 +189,7 @@ impl WatchStream {
             events.iter().filter(|event| !event.has_reservation()).map(HubEvent::weight_bytes).sum()
         });
 
+        let bytes = bytes.unwrap_or(0);
         if bytes < UNRESERVED_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
     }
 
@@ -211,14 +220,19 @@ impl WatchStream {
     }
 
     /// Calls `action`, and wakes the engine if the hub now needs to read history.
-    fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> T {
+    /// Returns `None` if damage to the store has ended this stream.
+    fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> Option<T> {
+        if self.engine.is_repairing() || self.engine.state().watches.generation != self.generation {
+            return None;
+        }
+
         let result = self.engine.with_state(|state| action(&mut state.watches));
 
         let has_scan = self.engine.state().watches.hub.has_scan();
         if has_scan {
             self.engine.schedule_turn();
         }
-        result
+        Some(result)
     }
 }
 

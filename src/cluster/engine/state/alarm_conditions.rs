@@ -80,12 +80,11 @@ impl EngineState {
 
     fn corrupt_member_condition(&self, member: NodeId) -> Condition {
         let alarm = self.describe_alarm(member, AlarmKind::Corrupt);
-        let details = format!(
-            "{alarm}. Its data differs from the other members' data, so writes are rejected"
-        );
+        let details = format!("{alarm}. Writes are rejected");
         let fix = format!(
-            "run `solder member remove {member}` to clear the alarm. Then empty that board's data \
-             directory, and {}",
+            "if an operator raised the alarm, run `solder alarm disarm`. If that board runs a \
+             version before 0.4, upgrade it, and it repairs itself. Otherwise, run `solder member \
+             remove {member}`, empty that board's data directory, and {}",
             self.rejoin_advice()
         );
 

@@ -10,16 +10,16 @@
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
 //! store reaches a voter's quota (see `quotas`), and stays until an operator clears it. CORRUPT
-//! is raised when the members' checksums differ.
+//! is raised when no majority of the voters has the same checksum.
 
 use std::mem;
 
-use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId, Revision};
+use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
 
 use super::EngineState;
 use crate::engine::checksums::Checksums;
 use crate::engine::quota::Reserve;
-use crate::threads::reports::{AppliedReport, DatabaseSpace};
+use crate::threads::reports::{AppliedReport, Compaction, DatabaseSpace};
 
 /// Takes the place of a member in a CORRUPT alarm if no majority agrees on the data.
 pub(super) const WHOLE_CLUSTER: NodeId = NodeId(0);
@@ -35,10 +35,10 @@ pub(crate) struct AlarmState {
     /// The voter for whose quota this member has raised the current alarm.
     raised_for_quota_of: Option<NodeId>,
     pub(super) checksums: Checksums,
-    /// This member's data differs from the majority's, so it refuses all requests.
+    /// A CORRUPT alarm names this member, so it refuses all requests.
     pub(crate) is_corrupt: bool,
-    /// The revision at which the members' keys are to be compared, after a compaction.
-    pub(crate) checksum_revision: Option<Revision>,
+    /// The compaction at which the members' checksums are to be compared.
+    pub(crate) next_comparison: Option<Compaction>,
 }
 
 impl AlarmState {
@@ -51,7 +51,7 @@ impl EngineState {
     /// Proposes the next alarm change, if one is due. Further changes wait until that one is
     /// applied.
     pub(super) fn maybe_propose_alarm(&mut self) {
-        if self.alarms.is_proposed {
+        if self.alarms.is_proposed || self.is_repairing() {
             return;
         }
 
@@ -122,6 +122,15 @@ impl EngineState {
 
     pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
         let request = AlarmRequest { action: AlarmAction::Activate, member, kind };
+        self.propose_internal(&Command::Alarm(request));
+    }
+
+    pub(crate) fn clear_own_corrupt_alarm(&mut self) {
+        let request = AlarmRequest {
+            action: AlarmAction::Deactivate,
+            member: self.id(),
+            kind: AlarmKind::Corrupt,
+        };
         self.propose_internal(&Command::Alarm(request));
     }
 

@@ -151,6 +151,10 @@ impl EngineState {
     /// formed, all members are caught up, and autopilot has nothing left to change.
     fn check_members(&mut self, now: Instant) {
         self.autopilot.checked_at = Some(now);
+        if self.is_repairing() {
+            return self.promote_successor(now);
+        }
+
         let is_formed = self.member_table.cluster.forming == Forming::Done;
         if !is_formed {
             self.autopilot.is_founding = true;
@@ -241,7 +245,7 @@ impl EngineState {
         }
     }
 
-    fn propose_step(&mut self, step: MembershipStep, why: String) {
+    pub(super) fn propose_step(&mut self, step: MembershipStep, why: String) {
         let change = step.change();
         let info = RoleChange { since_s: issue_stamp(), why: why.clone() }.encode();
         let event = |request| Event::ChangeMembers { request, change, info };

@@ -24,7 +24,9 @@ impl EngineState {
     pub(super) fn drive_leases(&mut self) {
         // The lessor is promoted only after a linearizable read has confirmed this member's
         // leadership.
-        let needs_barrier = self.leases.set_leader_term(self.leader_term());
+        // A damaged leader cannot renew leases, so it must not expire them.
+        let term = self.leader_term().filter(|_| !self.is_repairing());
+        let needs_barrier = self.leases.set_leader_term(term);
         if needs_barrier {
             self.submit_read(RequestWaiter::LeaseBarrier);
         }
@@ -66,7 +68,9 @@ impl EngineState {
 
     /// Wakes the watch streams that have a message, and queues the next read of history, if any.
     pub(super) fn drive_watches(&mut self) {
-        if let Some(scan) = self.watches.turn(self.leases.now()) {
+        if let Some(scan) = self.watches.turn(self.leases.now())
+            && !self.is_repairing()
+        {
             self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));
         }
     }

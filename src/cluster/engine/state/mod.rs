@@ -29,6 +29,7 @@ mod progress;
 mod publish;
 mod quota_conditions;
 mod quotas;
+mod repair;
 mod requests;
 mod role_reasons;
 mod slow_requests;
@@ -284,9 +285,7 @@ impl EngineState {
     fn tick(&mut self) {
         let now = Instant::now();
 
-        // The replica must know whether the data is corrupt, because it then stops relaying
-        // entries.
-        self.step(Event::Corrupt(self.alarms.is_corrupt));
+        self.resume_delayed_repair(now);
         self.step(Event::Tick);
         self.expire_deferred(now);
 
@@ -387,6 +386,7 @@ impl EngineState {
                 // This disk had lost acknowledged entries, and the leader has now sent them again.
                 if matches!(notice, Notice::StorageIsWhole { .. }) {
                     self.storage.rollback_repaired = true;
+                    self.outbox.to_wal.push(WalJob::Recovered);
                 }
                 self.outbox.events.push_back(EngineEvent::Notice(notice));
             }

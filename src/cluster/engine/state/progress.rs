@@ -121,8 +121,7 @@ impl Transfers {
     /// Tracks a job that the store thread has completed.
     pub(super) fn on_done(&mut self, done: &TransferDone) {
         if matches!(done, TransferDone::Overflowed { .. }) {
-            self.incoming = None;
-            self.blocked = None;
+            self.abandon_incoming();
         }
 
         let is_incoming = matches!(
@@ -150,6 +149,11 @@ impl Transfers {
         }
     }
 
+    pub(super) fn abandon_incoming(&mut self) {
+        self.incoming = None;
+        self.blocked = None;
+    }
+
     fn finish_receiving(&mut self) {
         let Some(progress) = self.incoming.take() else { return };
 
@@ -172,6 +176,10 @@ fn describe_receiving(progress: &TransferProgress) -> String {
 }
 
 impl EngineState {
+    pub(crate) fn is_transfer_blocked(&self) -> bool {
+        self.storage.transfers.blocked.is_some()
+    }
+
     pub(crate) fn received_records(&self) -> Option<u64> {
         self.storage.transfers.received()
     }

@@ -43,7 +43,9 @@ impl EngineState {
     /// Proposes the next update, if any. Further updates normally wait until that one is applied,
     /// or `RETRY_DELAY` has passed.
     pub(super) fn publish_updates(&mut self, now: Instant) {
-        let can_propose = self.leader().is_some() && !self.replica.node().is_catching_up();
+        let can_propose = self.leader().is_some()
+            && !self.is_repairing()
+            && !self.replica.node().is_catching_up();
         if !can_propose || !is_due(self.peers.published.proposed_at, RETRY_DELAY, now) {
             return;
         }

@@ -62,6 +62,7 @@ impl EngineState {
         }
 
         match incoming {
+            EngineRequest::Barrier(slot) if self.is_repairing() => slot.put(Err(Error::NotReady)),
             EngineRequest::Propose(data, proposer) => {
                 let event = |request| Event::Propose { request, data };
                 self.submit(RequestWaiter::Proposal(proposer), event);
@@ -234,6 +235,9 @@ fn proposer_of(request: &EngineRequest) -> Option<&Proposer> {
 
 fn to_error(result: RequestResult) -> Error {
     match result {
+        // Clients try another member after these errors, but give up after `Corrupt`.
+        RequestResult::Refused(Error::Corrupt) => Error::NotReady,
+        RequestResult::Unknown(Error::Corrupt) => Error::Timeout,
         RequestResult::Refused(error) | RequestResult::Unknown(error) => error,
         result => unreachable!("unexpected result for this request: {result:?}"),
     }

@@ -17,16 +17,17 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::{AuthState, Bytes, Index, NodeId, ROOT};
 use solder_raft_store::raft::{Node, WriteTicket};
-use solder_raft_store::replica::{DigestScope, Event};
+use solder_raft_store::replica::Event;
 use solder_raft_store::store::Store;
 
 use super::progress::Transfers;
 use super::quotas::QuotaState;
+use super::repair::RepairState;
 use super::{EngineState, Stage};
 use crate::engine::quota::QuotaUsage;
 use crate::engine::revision_times::RevisionTimes;
 use crate::engine::{EngineEvent, FatalError, role_times};
-use crate::threads::reports::{AppliedReport, Compaction, DatabaseSpace, StoreSize, ThreadReport};
+use crate::threads::reports::{AppliedReport, DatabaseSpace, StoreSize, ThreadReport};
 use crate::threads::store_thread::StoreJob;
 use crate::threads::token_feed::TokenRow;
 use crate::threads::wal_thread::WalJob;
@@ -49,6 +50,7 @@ pub(crate) struct StorageState {
     wal_low_since: Option<Instant>,
     pub(super) revision_times: RevisionTimes,
     pub(super) transfers: Transfers,
+    pub(crate) repair: RepairState,
     /// This board's storage had lost acknowledged writes and has now caught up. The event loop must
     /// then reset the list of recent process starts in `member.toml`, by which peers detect such a
     /// loss.
@@ -91,6 +93,7 @@ impl StorageState {
             wal_low_since: None,
             revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
+            repair: RepairState::default(),
             rollback_repaired: false,
             last_ping: now,
         }
@@ -105,6 +108,7 @@ impl EngineState {
             ThreadReport::StoreSpace(has_space) => self.set_store_space(has_space),
             ThreadReport::DatabaseSpace(space) => self.set_database_space(space),
             ThreadReport::Applied(report) => self.on_applied(*report)?,
+            ThreadReport::Scanned(_) if self.is_repairing() => {}
             ThreadReport::Scanned(scanned) => self.watches.on_scanned(scanned, self.leases.now()),
             ThreadReport::Transfer(done) => {
                 self.storage.transfers.on_done(&done);
@@ -117,6 +121,15 @@ impl EngineState {
                 }
             }
             ThreadReport::Flushed { index, size, took } => self.on_flushed(index, size, took),
+            ThreadReport::StoreDamaged => self.on_store_damaged(),
+            ThreadReport::StoreRepaired { revision, compacted } => {
+                self.on_store_repaired(revision, compacted)
+            }
+            ThreadReport::WalChecked => self.storage.repair.wal_checks += 1,
+            ThreadReport::WalRetired(index) => {
+                self.outbox.to_store.push(StoreJob::FlushThrough(index));
+                self.outbox.to_wal.push(WalJob::Release(self.storage.progress.flushed));
+            }
             ThreadReport::Failed(error) => {
                 return Err(FatalError { message: error.to_string(), is_permanent: false });
             }
@@ -231,8 +244,10 @@ impl EngineState {
             self.update_access_rows(rows);
         }
         // At each compaction, members compare checksums to detect diverged data.
-        for Compaction { entry, hash, revision } in report.compactions {
-            self.on_compacted(DigestScope::Applied(entry), hash, revision);
+        if let Some(compaction) = report.compactions.pop()
+            && self.has_others()
+        {
+            self.alarms.next_comparison = Some(compaction);
         }
 
         self.storage.progress.applied = report.index;
@@ -244,7 +259,9 @@ impl EngineState {
             self.outbox.to_store.push(StoreJob::FlushAll);
         }
 
-        self.watches.on_applied(report.watch_events, report.revision, report.compacted);
+        if !self.is_repairing() {
+            self.watches.on_applied(report.watch_events, report.revision, report.compacted);
+        }
         self.leases.on_applied(&report.leases);
 
         // The replica is last, because it completes the waiting requests. Their responses may still
@@ -307,7 +324,8 @@ impl EngineState {
     /// replaces its data.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
         let LogProgress { applied, serves_from, .. } = self.storage.progress;
-        let is_replaying = applied < serves_from && !self.replica.node().is_catching_up();
+        let is_replaying =
+            applied < serves_from && !self.is_repairing() && !self.replica.node().is_catching_up();
         if is_replaying { Some((applied, serves_from)) } else { None }
     }
 }

@@ -16,6 +16,7 @@ use solder_raft_store::store::{ApplyStatus, StoreError};
 
 use super::{OrderedJob, StoreThread};
 use crate::threads::reports::{AppliedReport, Compaction, StoreSize, ThreadReport};
+use crate::threads::token_feed::TokenRow;
 
 /// The results of applying some entries.
 #[derive(Default)]
@@ -66,6 +67,7 @@ impl StoreThread {
 
         let started = self.work.long_command.started_at().unwrap_or_else(Instant::now);
         let pending_before = self.store.pending_bytes();
+        let used_saved_access = self.access.in_place_of(&self.store).is_some();
         let mut batch = AppliedBatch::default();
         while let Some(entry) = entries.front()
             && self.may_apply(entry.index())
@@ -77,6 +79,10 @@ impl StoreThread {
             entries.pop_front();
         }
 
+        if used_saved_access && self.access.in_place_of(&self.store).is_none() {
+            batch.members_changed = true;
+            batch.tokens_changed = true;
+        }
         if batch.entries > 0 {
             self.report_applied(batch, queued_at, started)?;
         }
@@ -192,8 +198,14 @@ impl StoreThread {
         // These tables are sent whole, but only if they may have changed.
         let all_leases = if batch.replaced { Some(self.store.leases()?) } else { None };
         let alarms = if batch.alarms_changed { Some(self.store.alarms().collect()) } else { None };
-        let members = if batch.members_changed { Some(self.store.members()?) } else { None };
-        let tokens = if batch.tokens_changed { Some(self.tokens.read(&self.store)?) } else { None };
+        let mut members = if batch.members_changed { Some(self.store.members()?) } else { None };
+        if let Some(rows) = &mut members
+            && let Some(saved) = self.access.in_place_of(&self.store)
+        {
+            saved.override_users(rows);
+        }
+        let has_access_changed = batch.members_changed || batch.tokens_changed;
+        let tokens = if has_access_changed { Some(self.refresh_access()?) } else { None };
 
         let report = AppliedReport {
             index: self.store.applied().index,
@@ -212,10 +224,21 @@ impl StoreThread {
             watch_events,
             alarms,
             members,
-            tokens,
+            tokens: tokens.filter(|_| batch.tokens_changed),
         };
         self.inbox.send(ThreadReport::Applied(Box::new(report)));
         Ok(())
+    }
+
+    /// Updates the saved access rules, unless they are newer than the store. Returns the tokens.
+    pub(super) fn refresh_access(&mut self) -> Result<Vec<TokenRow>, StoreError> {
+        if let Some(saved) = self.access.in_place_of(&self.store) {
+            return Ok(saved.tokens.clone());
+        }
+
+        let tokens = self.tokens.read(&self.store)?;
+        self.access.update(&self.store, tokens.clone());
+        Ok(tokens)
     }
 
     /// Tells the engine when entries start or stop waiting. While they wait, a leader accepts no

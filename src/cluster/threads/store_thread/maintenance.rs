@@ -25,6 +25,7 @@ impl StoreThread {
 
     pub(super) fn flush_done(&mut self, result: Result<FlushReport, StoreError>, took: Duration) {
         match self.flush.on_flush_done(&mut self.store, result, took, Instant::now()) {
+            Ok(_) if self.is_repairing() => self.on_damaged_file_changed(),
             Ok(FlushOutcome::Written) => self.report_flushed(Some(took)),
             Ok(FlushOutcome::NoSpace) => self.report_no_space(),
             Err(error) => self.fail(error),
@@ -55,8 +56,7 @@ impl StoreThread {
     }
 
     fn start_defragment(&mut self) {
-        // The store is incomplete while it receives a copy from another member.
-        if self.store.receive_mark().is_some() {
+        if !self.is_readable() {
             self.defragment.complete(&Err(Error::NotReady.into()), &mut self.queries.results);
             return;
         }
@@ -78,6 +78,7 @@ impl StoreThread {
             Err(StoreError::Full { what }) => Err(DefragmentError::DiskFull { what }),
             Err(error) => {
                 self.fail(error);
+                self.defragment.complete(&Err(Error::NotReady.into()), &mut self.queries.results);
                 return;
             }
         };
@@ -100,7 +101,7 @@ impl StoreThread {
         }
     }
 
-    fn report_flushed(&mut self, took: Option<Duration>) {
+    pub(super) fn report_flushed(&mut self, took: Option<Duration>) {
         self.inbox.send(ThreadReport::Flushed {
             index: self.store.flushed().index,
             size: StoreSize::of(&self.store),

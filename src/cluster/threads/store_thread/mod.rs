@@ -1,5 +1,5 @@
 //! The store thread: applies entries, runs queries, and starts flushes. It waits for a sync only
-//! while it receives a copy of the store.
+//! while it receives a copy of the store, and to record damage or a withdrawn permission.
 //!
 //! - `Apply` and `Transfer` jobs (the *ordered jobs*) run first, in order. They wait while pending
 //!   changes are at their limit. A command that changes very many keys is applied in parts, and
@@ -17,6 +17,7 @@
 mod apply;
 mod maintenance;
 mod query_queue;
+mod repair;
 mod transfer;
 
 use std::collections::VecDeque;
@@ -33,6 +34,7 @@ use solder_raft_store::store::{
 
 pub(crate) use self::apply::revision_to_pin;
 use self::query_queue::QueryQueue;
+pub(crate) use self::repair::RepairStage;
 use super::defragment::{DefragmentReply, DefragmentRequests};
 use super::flush_scheduler::FlushScheduler;
 use super::flush_thread::FlushTask;
@@ -42,8 +44,10 @@ use super::mailbox::Mailbox;
 use super::oneshot::{Deliver, Query};
 use super::pins::{HistoryPin, Pins};
 use super::reports::{DatabaseSpace, ReportInbox, ThreadError, ThreadReport};
+use super::saved_access::SavedAccess;
 use super::token_feed::TokenFeed;
 use super::watch_feed::WatchFeed;
+use crate::board::repair_log::{Evidence, RepairLog};
 
 /// How often a full disk is checked for free space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -75,6 +79,10 @@ pub(crate) enum StoreJob {
     FlushAll,
     /// Like `FlushAll`, but only for the entries up to this index.
     FlushThrough(Index),
+    /// The store differs from the majority's in the described way, and must be replaced.
+    Diverged(String),
+    /// The damaged database may be deleted if its replacement needs the space.
+    FreeDamaged,
     /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Ping,
 }
@@ -92,8 +100,9 @@ pub(crate) struct Options {
     pub(crate) chunk_bytes: u64,
     pub(crate) flush_interval: Duration,
     pub(crate) pending_bytes_max: u64,
-    /// Where the access rules are saved during a transfer.
-    pub(crate) tls_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) auto_repair: bool,
+    pub(crate) repairs: Arc<RepairLog>,
 }
 
 /// The owner of the store.
@@ -113,6 +122,8 @@ pub(crate) struct StoreThread {
     pub(super) watch_feed: WatchFeed,
     /// Sends the access tokens to the engine whenever they may have changed.
     tokens: TokenFeed,
+    access: SavedAccess,
+    repair: RepairStage,
     /// What was last reported to the engine.
     space: DatabaseSpace,
     /// Set while the disk is full: when to check for free space again.
@@ -162,6 +173,7 @@ struct Queries {
 impl StoreThread {
     pub(super) fn new(
         store: Store,
+        access: SavedAccess,
         options: Options,
         mailbox: Arc<Mailbox<StoreJob>>,
         flushes: Arc<Mailbox<FlushTask>>,
@@ -169,7 +181,7 @@ impl StoreThread {
         progress: ProgressClock,
     ) -> StoreThread {
         let watch_feed = WatchFeed::new(&store);
-        let tokens = TokenFeed::new(&store);
+        let repair = RepairStage::at_start(&store, &options.repairs);
         let flush = FlushScheduler::new(flushes, options.flush_interval, options.pending_bytes_max);
 
         StoreThread {
@@ -185,7 +197,9 @@ impl StoreThread {
             defragment: DefragmentRequests::default(),
             durable: Index(0),
             watch_feed,
-            tokens,
+            tokens: TokenFeed::default(),
+            access,
+            repair,
             space: DatabaseSpace::Available,
             space_check_at: None,
             failed: false,
@@ -194,6 +208,9 @@ impl StoreThread {
 
     /// The body of the thread. It ends when its mailbox is closed or the store fails.
     pub(crate) fn run(mut self) {
+        if let Err(error) = self.tokens.read(&self.store) {
+            self.fail(error);
+        }
         self.check_space();
 
         let mut jobs = Vec::new();
@@ -211,7 +228,16 @@ impl StoreThread {
             self.turn();
         }
 
+        if let Some(time) = self.access.save_at {
+            self.save_access_due_by(time);
+        }
         self.flush.close();
+    }
+
+    fn save_access_due_by(&mut self, time: Instant) {
+        if let Some(file) = self.access.take_due(time) {
+            self.flush.save_access(file);
+        }
     }
 
     pub(crate) fn store(&self) -> &Store {
@@ -239,9 +265,11 @@ impl StoreThread {
         self.queries.deferred = Some(query);
     }
 
-    /// Reports a fatal store error, which terminates the process.
+    /// Starts a repair if the store is damaged. Any other error terminates the process.
     pub(super) fn fail(&mut self, error: StoreError) {
-        if !self.failed {
+        if let StoreError::Corrupt { what } = error {
+            self.on_damaged(what, Evidence::Check);
+        } else if !self.failed {
             self.failed = true;
             self.inbox.send(ThreadReport::Failed(ThreadError::Store(error)));
         }
@@ -255,7 +283,14 @@ impl StoreThread {
         let flush_check = self.flush.next_check(&self.store, now);
         let next_part = if self.can_resume_command() { Some(now) } else { None };
 
-        let deadlines = [pin_check, flush_check, self.work.not_before, space_check, next_part];
+        let deadlines = [
+            pin_check,
+            flush_check,
+            self.work.not_before,
+            space_check,
+            next_part,
+            self.access.save_at,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -267,6 +302,7 @@ impl StoreThread {
 
     fn dispatch(&mut self, job: StoreJob) {
         match job {
+            StoreJob::Apply { durable, .. } if self.is_repairing() => self.durable = durable,
             StoreJob::Apply { entries, durable, queued_at } => {
                 self.durable = durable;
                 self.work.jobs.push_back(OrderedJob::Apply { entries: entries.into(), queued_at });
@@ -281,6 +317,12 @@ impl StoreThread {
             StoreJob::DefragmentDone(result) => self.defragment_done(result),
             StoreJob::FlushAll => self.flush.flush_all(),
             StoreJob::FlushThrough(index) => self.flush.flush_through(index),
+            StoreJob::Diverged(what) => self.on_damaged(what, Evidence::Comparison),
+            StoreJob::FreeDamaged => {
+                if let Err(error) = self.free_damaged() {
+                    log::warn!("cannot delete the damaged database: {error}");
+                }
+            }
             StoreJob::Ping => {}
         }
     }
@@ -294,6 +336,9 @@ impl StoreThread {
         loop {
             self.progress.record_progress();
             self.run_ordered_jobs();
+            if self.access.save_at.is_some() {
+                self.save_access_due_by(Instant::now());
+            }
             self.start_flush();
 
             let Some(query) = self.queries.waiting.pop() else { break };
@@ -333,7 +378,9 @@ impl StoreThread {
     fn run_ordered_jobs(&mut self) {
         self.drop_entries_that_block_transfer();
 
-        while let Some(job) = self.work.pop_ready() {
+        while !self.failed
+            && let Some(job) = self.work.pop_ready()
+        {
             let unfinished = match job {
                 OrderedJob::Apply { entries, queued_at } => self.apply(entries, queued_at),
                 OrderedJob::Transfer(job) => self.transfer(job),
@@ -345,10 +392,7 @@ impl StoreThread {
                     self.work.jobs.push_front(job);
                     break;
                 }
-                Err(error) => {
-                    self.fail(error);
-                    break;
-                }
+                Err(error) => self.fail(error),
             }
         }
     }

@@ -10,10 +10,9 @@ use solder_base::types::pause_point;
 use solder_raft_store::replica::{TransferDone, TransferJob, TransferSession, jobs};
 use solder_raft_store::store::StoreError;
 
-use super::{OrderedJob, SPACE_CHECK_INTERVAL, StoreThread};
+use super::{OrderedJob, RepairStage, SPACE_CHECK_INTERVAL, StoreThread};
 use crate::threads::long_commands::LongCommandLog;
 use crate::threads::reports::{DatabaseSpace, ThreadReport};
-use crate::threads::saved_access::SavedAccess;
 
 /// How much storing one transfer chunk may write, as a multiple of the chunk size. It covers two
 /// tables and the pages that lead to their rows.
@@ -22,6 +21,10 @@ const WRITE_AMPLIFICATION: u64 = 4;
 impl StoreThread {
     /// Runs one step of a transfer. Returns the job if it has to wait.
     pub(super) fn transfer(&mut self, job: TransferJob) -> Result<Option<OrderedJob>, StoreError> {
+        if !self.can_run(&job) {
+            self.report_failure(&job);
+            return Ok(None);
+        }
         if jobs::conflicts_with_flush(&job) && self.flush.is_running() {
             // Waits for `FlushDone`.
             return Ok(Some(OrderedJob::Transfer(job)));
@@ -45,6 +48,7 @@ impl StoreThread {
             }
             Err(StoreError::Full { what }) => {
                 if let Some(session) = incoming_session(&job)
+                    && !self.store.is_damaged()
                     && self.store.is_at_capacity()?
                 {
                     // A recheck would count the unused pages, which were not enough.
@@ -60,7 +64,18 @@ impl StoreThread {
                 self.work.not_before = Some(Instant::now() + SPACE_CHECK_INTERVAL);
                 Ok(Some(OrderedJob::Transfer(job)))
             }
-            Err(error) => Err(error),
+            Err(error) => {
+                self.fail(error);
+                self.report_failure(&job);
+                Ok(None)
+            }
+        }
+    }
+
+    fn report_failure(&mut self, job: &TransferJob) {
+        if let Some(done) = jobs::failure(job) {
+            self.work.transfer_blocked = false;
+            self.inbox.send(ThreadReport::Transfer(done));
         }
     }
 
@@ -99,10 +114,19 @@ impl StoreThread {
         }
 
         let begins = matches!(job, TransferJob::Begin { .. } | TransferJob::BeginFresh { .. });
-        if begins && self.store.receive_mark().is_none() {
-            SavedAccess::save(&self.store, &self.options.tls_dir)?;
+        let replaces_damaged = begins && self.repair == RepairStage::Damaged;
+        if replaces_damaged {
+            self.prepare_replacement()?;
+        } else if begins && self.is_readable() {
+            self.refresh_access()?;
+            self.access.save_now();
         }
-        jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes)
+
+        let done = jobs::transfer(&mut self.store, job.clone(), self.options.chunk_bytes)?;
+        if replaces_damaged {
+            self.on_copy_begun();
+        }
+        Ok(done)
     }
 
     fn finish_transfer_step(&mut self, done: Option<TransferDone>) -> Result<(), StoreError> {
@@ -114,14 +138,16 @@ impl StoreThread {
             // Report the step first, so that Raft knows that its log restarts after the last
             // applied entry.
             self.inbox.send(ThreadReport::Transfer(done));
-            if is_finished {
+            if is_finished && self.is_repairing() {
+                self.finish_repair()?;
+            } else if is_finished {
                 self.report_replaced()?;
-                SavedAccess::remove(&self.options.tls_dir);
             }
         }
 
-        let is_readable = self.store.receive_mark().is_none();
-        if is_readable && let Some(query) = self.queries.deferred.take() {
+        if self.is_readable()
+            && let Some(query) = self.queries.deferred.take()
+        {
             self.queries.waiting.push(query);
         }
         Ok(())

@@ -77,6 +77,18 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
             items: newer_instance_ids(data_dir).unwrap_or_default(),
             fix: "Remove each with `solder service remove ID`.",
         },
+        Requirement {
+            version: Version::V0_4,
+            problem: "reject these settings",
+            items: sources.uses_of("auto-repair"),
+            fix: "Remove them.",
+        },
+        Requirement {
+            version: Version::V0_4,
+            problem: "would serve damaged data, and copy it to other boards",
+            items: Vec::from_iter(board::unrepaired_damage(data_dir)),
+            fix: "Run `solder status`, and finish the repair first.",
+        },
     ];
     requirements.retain(|requirement| !requirement.items.is_empty());
     requirements

@@ -13,6 +13,7 @@ impl Version {
     /// The oldest version that reads this version's WAL and database.
     pub(super) const V0_2: Version = Version(0, 2, 0);
     pub(super) const V0_3: Version = Version(0, 3, 0);
+    pub(super) const V0_4: Version = Version(0, 4, 0);
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -14,6 +14,7 @@ pub(crate) mod fail_safe;
 use std::ffi::c_int;
 use std::{mem, panic, process, ptr};
 
+use solder_cluster::board::store_crashes;
 use solder_daemon::signals;
 
 const CRASH_SIGNALS: [c_int; 7] = [
@@ -46,6 +47,7 @@ pub(crate) fn install_handler() {
 extern "C" fn on_crash(signal: c_int) {
     #[cfg(target_env = "gnu")]
     backtrace::print();
+    store_crashes::on_crash();
     #[cfg(feature = "gpio")]
     fail_safe::exec(signal);
     die_of(signal)

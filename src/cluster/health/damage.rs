@@ -1,0 +1,152 @@
+//! Explains damaged and repaired storage to operators.
+
+use std::time::{Duration, Instant};
+
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{CARD_FAILING, STORAGE_DAMAGED, STORAGE_REPAIRED};
+use solder_raft_store::autopilot::span;
+
+use super::Health;
+use crate::board::open_error::salvage_advice;
+use crate::engine::Engine;
+
+/// How often damage is logged again while it lasts.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
+
+const REPAIR_IS_OFF: &str = "Solder does not repair it, because `auto-repair` is false";
+const ENABLE_REPAIR: &str = "set `auto-repair = true`, and restart Solder";
+const REPLACE_CARD: &str = "replace this board's SD card, and check its power supply";
+const RECOVER: &str = "stop Solder here, and run `sudo solder recover` on a board with intact data \
+    (without the service, start that board once with --force-new-cluster)";
+
+#[derive(Default)]
+pub(super) struct DamageReports {
+    /// The path of a small file that is damaged, and the fix if its repair fails.
+    file: Option<(String, &'static str)>,
+    logged_at: Option<Instant>,
+}
+
+impl Health {
+    /// Returns whether the store is damaged or being repaired. The member then serves no data.
+    pub fn is_repairing(&self) -> bool {
+        self.engine.is_repairing()
+    }
+
+    pub(crate) fn set_damaged_file(&self, file: Option<(String, &'static str)>) {
+        self.damage.borrow_mut().file = file;
+    }
+
+    /// Describes the most serious damage that is not repaired yet.
+    pub fn damage_condition(&self) -> Option<Condition> {
+        store_condition(&self.engine)
+            .or_else(|| wal_condition(&self.engine))
+            .or_else(|| self.file_condition())
+    }
+
+    fn file_condition(&self) -> Option<Condition> {
+        let (path, fix) = self.damage.borrow().file.clone()?;
+        let problem = format!("{path} is damaged or missing");
+        Some(if self.engine.options().recovery.auto_repair {
+            STORAGE_DAMAGED.with(
+                format!("{problem}. Solder is repairing it"),
+                format!("if this persists, {fix}"),
+            )
+        } else {
+            STORAGE_DAMAGED.with(format!("{problem}. {REPAIR_IS_OFF}"), ENABLE_REPAIR)
+        })
+    }
+
+    pub(super) fn repaired_condition(&self) -> Option<Condition> {
+        let record = self.engine.repairs().get();
+        if record.warning_hours_left == 0 {
+            return None;
+        }
+
+        let parts = Vec::from_iter(record.repaired).join(" and ");
+        let mut details = format!("Solder has repaired damage to {parts} on this board");
+        if record.keeps_set_aside {
+            let file = self.engine.db_dir().join("data.mdb.damaged");
+            details += &format!(
+                ". Data that differed from the majority's was set aside as {}",
+                file.display()
+            );
+        }
+
+        Some(match record.repairs {
+            ..=1 => {
+                STORAGE_REPAIRED.with(details, format!("if this happens again, {REPLACE_CARD}"))
+            }
+            count => CARD_FAILING
+                .with(format!("{details}. Its storage was damaged {count} times"), REPLACE_CARD),
+        })
+    }
+
+    pub(super) fn log_damage(&self) {
+        if let Some(condition) = store_condition(&self.engine) {
+            log::error!("{condition}");
+            self.damage.borrow_mut().logged_at = Some(Instant::now());
+        }
+    }
+
+    pub(super) fn remind_of_damage(&self) {
+        let logged_at = self.damage.borrow().logged_at;
+        if self.is_repairing() && logged_at.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
+            self.log_damage();
+        }
+    }
+}
+
+pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
+    if !engine.is_repairing() {
+        return None;
+    }
+
+    let what = engine.repairs().get().store.map(|damage| format!(" ({})", damage.what));
+    let (state, fix) = explain_repair(engine);
+    let details = format!("this board's database is damaged{}. {state}", what.unwrap_or_default());
+    Some(STORAGE_DAMAGED.with(details, fix))
+}
+
+/// Returns the state of the store's repair, and what an operator can do.
+fn explain_repair(engine: &Engine) -> (String, String) {
+    let salvage = salvage_advice(&engine.options().data_dir);
+    if engine.is_alone() {
+        return ("No other board has a copy, so Solder leaves the files unchanged".into(), salvage);
+    }
+
+    let last_resort = format!("{RECOVER}. If no board has intact data, {salvage}");
+    if !engine.has_repair_source() {
+        return ("Solder cannot repair it, because no other board may vote".into(), last_resort);
+    }
+    if !engine.options().recovery.auto_repair {
+        return (REPAIR_IS_OFF.into(), ENABLE_REPAIR.into());
+    }
+    if let Some(delay) = engine.repair_delay() {
+        let state =
+            format!("The damage keeps recurring, so the next repair starts in {}", span(delay));
+        return (state, REPLACE_CARD.into());
+    }
+    if engine.has_leader() && !engine.is_leader() {
+        return ("It is being repaired with a copy from the leader".into(), String::new());
+    }
+
+    let fix = format!("start the other boards. If they cannot elect a leader, {last_resort}");
+    ("It will be repaired once a board with intact data leads".into(), fix)
+}
+
+fn wal_condition(engine: &Engine) -> Option<Condition> {
+    let what = engine.repairs().get().wal?;
+    let (state, fix) = if !engine.options().recovery.auto_repair {
+        (REPAIR_IS_OFF, ENABLE_REPAIR.to_owned())
+    } else if engine.has_leader() {
+        ("It is being repaired", String::new())
+    } else {
+        let salvage = salvage_advice(&engine.options().data_dir);
+        let fix = format!(
+            "start the other boards. If they cannot elect a leader, {RECOVER}. If no board has \
+             intact data, {salvage}"
+        );
+        ("It will be repaired once there is a leader", fix)
+    };
+    Some(STORAGE_DAMAGED.with(format!("{what}. {state}"), fix))
+}
