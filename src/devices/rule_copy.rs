@@ -1,5 +1,5 @@
-//! The file `past/rules.json`: a copy of the rules of this board's outputs. A board that cannot read
-//! its store when it starts runs these rules until it reaches the cluster.
+//! The file `past/rules.json`: a copy of the rules of this board's outputs. A board that cannot
+//! read its store when it starts runs these rules until it reaches the cluster.
 //!
 //! ```text
 //!   2915743041

@@ -188,8 +188,9 @@ impl Predecessor {
         let cluster =
             ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
-        let keys = InternalKeys::from_store(&store);
-        let is_damaged = !is_complete || keys.is_err();
+        // A store that has failed its check can hide a revocation, or crash LMDB.
+        let keys = if store.was_checked() { InternalKeys::from_store(&store).ok() } else { None };
+        let is_damaged = !is_complete || keys.is_none();
         let cluster_ids = [cluster.id, cluster.restored_from];
         let inherited = InheritedTokens::issued_by(keys.unwrap_or_default(), &cluster_ids);
         Ok(Some(Predecessor { cluster, revision: store.revision(), inherited, is_damaged }))

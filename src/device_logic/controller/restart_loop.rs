@@ -217,7 +217,7 @@ impl Controller {
         }
     }
 
-    /// Ends holds, counts the outputs that are about to leave their safe level, and saves the counts.
+    /// Ends holds, counts the outputs that are leaving their safe level, and saves the counts.
     pub(super) fn poll_restarts(&mut self, timer: &mut Deadlines) {
         let mut counts = RestartCounts::new();
         for (name, device) in &mut self.devices {

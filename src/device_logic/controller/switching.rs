@@ -129,7 +129,7 @@ impl Controller {
         }
     }
 
-    /// Starts a command that `interpret` has accepted. A late command may have run before a restart.
+    /// Starts a command that `interpret` has accepted. If late, it may have run before a restart.
     pub(super) fn start_command(
         &mut self,
         now: Duration,

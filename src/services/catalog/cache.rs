@@ -201,7 +201,7 @@ impl Cache {
             self.wanted.notified().await;
             let result = Box::pin(self.load_and_watch()).await;
             if let Err(CacheError::Store(Error::Corrupt | Error::NotReady)) = result {
-                // Until the store is back, lookups use the last state, as on a board that is cut off.
+                // Meanwhile, lookups use the last state, as on a board that is cut off.
                 Timer::after(UNREADABLE_DELAY).await;
                 self.cluster.wait_current(true).await;
                 self.unload();
