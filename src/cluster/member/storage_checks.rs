@@ -52,7 +52,7 @@ impl Member {
         }
     }
 
-    /// Gives up the damaged database if its replacement does not fit, and the data is safe elsewhere.
+    /// Gives up the damaged database if its replacement does not fit, and others have the data.
     async fn make_space_for_repair(&self) {
         loop {
             self.engine.wait_on_ticks(|| self.engine.is_repair_blocked_by_disk()).await;

@@ -73,7 +73,7 @@ impl Opener<'_> {
         self.open_backend(Arc::new(Lmdb::open(&self.dir.db(), &self.options.storage.lmdb)?))
     }
 
-    /// Opens the store, initializes it at the first start, and checks that it belongs to the cluster.
+    /// Opens the store, initializes it at the first start, and checks its cluster and content.
     pub(super) fn open_backend(&self, backend: Arc<dyn Backend>) -> Result<Database, OpenError> {
         let mut store = Store::open(backend.clone(), self.options.storage.store)?;
         if !store.is_initialised() {

@@ -1,4 +1,4 @@
-//! Combines the database, the WAL and the saved access rules at startup. Any of them may be damaged.
+//! Combines the database, the WAL and the saved access rules at startup. Each may be damaged.
 //! It also brings the record of repairs up to date with what it finds.
 
 use solder_base::types::{

@@ -123,17 +123,15 @@ fn resumes_a_first_start_that_crashed_before_creating_the_database() {
     let original = tempdir().unwrap();
     start_and_write(&original);
     let dir = tempdir().unwrap();
-    write_member_toml(&dir, &read_member_toml(&original));
+    // A start is recorded only once the database exists.
+    let before = MemberToml::read(&original);
+    write_member_toml(&dir, &before.identity_lines.join("\n"));
 
     start_and_write(&dir);
 
-    // It is the same member, and it has recorded one more start.
-    let before = MemberToml::read(&original);
     let after = MemberToml::read(&dir);
     assert_eq!(after.identity_lines, before.identity_lines);
-    assert_eq!(before.starts.len(), 1);
-    assert_eq!(after.starts.len(), 2);
-    assert_eq!(after.starts[0], before.starts[0]);
+    assert_eq!(after.starts.len(), 1);
 }
 
 #[derive(Default)]

@@ -98,7 +98,7 @@ impl EngineState {
         has_autopilot && self.member_table.latest_row(id).is_some_and(|row| !row.is_replica)
     }
 
-    /// Autopilot's only step on a damaged leader. The only voter needs another voter to hand over to.
+    /// Autopilot's only step on a damaged leader. The only voter needs a successor.
     pub(super) fn promote_successor(&mut self, now: Instant) {
         if self.voters() != [self.id()] || !self.options.recovery.auto_repair {
             return;

@@ -21,6 +21,9 @@ pub(super) const CARD_FAILING: &str = "card-failing";
 
 pub(super) const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The gRPC code for a revision that is compacted already.
+const OUT_OF_RANGE: i64 = 11;
+
 pub(super) const SETTINGS_PREFIX: &str = "house/settings/";
 /// A setting in the middle, whose page later writes do not move.
 pub(super) const NOTE_KEY: &str = "house/settings/150";
@@ -76,9 +79,17 @@ pub(super) fn put_settings(board: SocketAddr) {
         let txn = json!({"success": batch});
         Client::new(board).retry(TIMEOUT, |client| client.call("/v3/kv/txn", &txn));
     }
+
+    // This removes no history. A repeated attempt is rejected if the first has succeeded.
+    Client::new(board).retry(TIMEOUT, |client| {
+        match client.call("/v3/kv/compaction", &json!({"revision": "1"})) {
+            Err(CallError::Rejected { code: OUT_OF_RANGE, .. }) => Ok(()),
+            result => result.map(drop),
+        }
+    });
 }
 
-/// Moves the settings to the database. A defragmentation does that without a restart.
+/// Moves the settings to the database. A defragmentation does that after a compaction.
 pub(super) fn flush_settings(board: SocketAddr, card: &Card) {
     let (_, last_value) = settings().pop_last().unwrap();
     wait::until("the database has the settings", || {

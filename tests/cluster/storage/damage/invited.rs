@@ -97,7 +97,9 @@ fn the_only_voter_is_repaired_from_its_learner() {
 
     damage_and_check(&cluster, 0);
     wait_until_repaired(&cluster, 0);
+    cluster.cli(0).retry("cluster set --replace-after 5s");
     wait_for_voters(&cluster, 1);
+    cluster.cli(0).retry("cluster set --replace-after 10m");
 
     // This time, the voter starts with the damage, and the learner lacks the last write.
     let voter = cluster.leader();
