@@ -229,6 +229,7 @@ fn options() -> Options {
         relay_fanout: 2,
         relay_check_ticks: 40,
         relay_busy_entries: 2,
+        auto_repair: true,
         bugs: Bugs::default(),
     }
 }
