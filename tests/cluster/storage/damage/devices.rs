@@ -5,8 +5,7 @@ use std::fs;
 use test_support::{Cluster, Server, wait};
 
 use super::fixture::{
-    DAMAGED, NOTE, NOTE_KEY, card_of, damage_and_check, hold_copies, start_cluster_with,
-    wait_until_repaired,
+    DAMAGED, NOTE, NOTE_KEY, card_of, hold_copies, start_cluster_with, wait_until_repaired,
 };
 use crate::cluster::helpers::wait_until_listening;
 use crate::devices::fixture::{
@@ -79,7 +78,8 @@ fn a_thermostat_and_local_commands_work_throughout_a_repair() {
     // Without its peers, the board keeps the damaged database.
     cluster.kill(1);
     cluster.kill(2);
-    damage_and_check(&cluster, 0);
+    card_of(&cluster, 0).flip_in_database(NOTE);
+    assert!(!cli.run("defrag").is_success());
     cluster.server(0).wait_for_condition(DAMAGED);
     cycle_thermostat(cluster.server(0));
     cli.ok("gpio set m0/lamp off");
