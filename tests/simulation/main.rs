@@ -59,6 +59,12 @@ fn guarantees_hold_under_storage_damage() {
     }
 }
 
+/// The leader is removed during a repair, and the only intact voter had lagged when it connected.
+#[test]
+fn a_repair_continues_when_the_cluster_shrinks_to_two_voters() {
+    run_all(&(79_309..79_310), Config::with_damage);
+}
+
 /// In a large cluster, learners get their entries from other members instead of the leader.
 #[test]
 fn guarantees_hold_when_members_relay_entries() {

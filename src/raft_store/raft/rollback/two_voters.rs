@@ -75,6 +75,12 @@ impl Node {
     /// Answers the partner's vote request. This member cannot campaign, so it also accepts a log
     /// that lacks its own uncommitted entries. The vote on disk remains `ROLLED_BACK`.
     pub(super) fn vote_if_partner(&mut self, from: NodeId, term: Term, pre: bool, last: EntryId) {
+        // The peer may have caught up with the other members since its handshake.
+        let peers = &mut self.evidence.peers;
+        if peers.two_voter_reports.contains(&from) {
+            peers.log_ends.entry(from).and_modify(|end| *end = last.max(*end));
+        }
+
         // Tests turn on this deliberate fault to show that they detect it.
         let votes_anyway =
             self.options.bugs.has(Bug::RepairingMemberVotes) && last >= self.log.last();
