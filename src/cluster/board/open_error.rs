@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use solder_base::types::{ClusterId, Command};
-use solder_peer::IdentityError;
+use solder_peer::{IdentityError, KeyFile};
 use solder_raft_store::replica::boot::LogGap;
 use solder_raft_store::snapshot::SnapshotError;
 use solder_raft_store::store::StoreError;
@@ -117,10 +117,15 @@ impl OpenError {
 
 /// The commands that save the most data from a damaged directory if no other board has a copy.
 pub(crate) fn salvage_advice(data_dir: &Path) -> String {
+    // Without the CA and the tokens, every client would be locked out after the restore.
+    let has_ca = data_dir.join("tls").join(KeyFile::CaKey.name()).exists();
+    let (saves_ca, keeps_tokens) =
+        if has_ca { (" --with-authority", " --accesses all") } else { ("", "") };
     format!(
-        "stop Solder, and run `sudo solder snapshot salvage salvaged.snap --data-dir {}`, which \
-         lists any lost data. Then run `sudo solder restore salvaged.snap` (without the service, \
-         `solder snapshot restore`), or restore a backup",
+        "run `sudo systemctl stop solder` and `sudo solder snapshot salvage salvaged.snap \
+         --data-dir {}{saves_ca}`. If it lists lost data, add --give-up, or restore a backup \
+         instead. Once it has saved the file, run `sudo solder restore \
+         salvaged.snap{keeps_tokens}` (without the service, `solder snapshot restore`)",
         data_dir.display()
     )
 }
@@ -132,9 +137,11 @@ fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
         "To repair it from other voters, start Solder with `auto-repair = true`"
     };
     format!(
-        "{reason}. If a learner of the only voter has the data, run `sudo solder recover` there. \
-         On a single board, run `sudo solder wal salvage {}`, which lists the lost writes. If \
-         that fails, {}",
+        "{reason}. This board's devices are not running. \
+         If a learner of the only voter has the data, run `sudo solder recover` there. \
+         On a single board, run `sudo solder wal salvage {}`, which lists the lost writes. Add \
+         --give-up to continue without them, and then run `sudo systemctl restart solder`. If the \
+         database is damaged too, {}",
         data_dir.display(),
         salvage_advice(data_dir)
     )

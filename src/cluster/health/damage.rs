@@ -58,7 +58,8 @@ impl Health {
 
     pub(super) fn repaired_condition(&self) -> Option<Condition> {
         let record = self.engine.repairs().get();
-        if record.warning_hours_left == 0 {
+        let is_outdated = record.repairs <= 1 && self.is_repairing();
+        if record.warning_hours_left == 0 || is_outdated {
             return None;
         }
 
@@ -126,12 +127,13 @@ fn explain_repair(engine: &Engine) -> (String, String) {
             format!("The damage keeps recurring, so the next repair starts in {}", span(delay));
         return (state, REPLACE_CARD.into());
     }
-    if engine.has_leader() && !engine.is_leader() {
+    // Having a leader is not enough, because its database may be damaged too.
+    if engine.received_records().is_some() {
         return ("It is being repaired with a copy from the leader".into(), String::new());
     }
 
-    let fix = format!("start the other boards. If they cannot elect a leader, {last_resort}");
-    ("It will be repaired once a board with intact data leads".into(), fix)
+    let fix = format!("start any boards that are offline. If this persists, {last_resort}");
+    ("It is waiting for a copy from a leader with intact data".into(), fix)
 }
 
 fn wal_condition(engine: &Engine) -> Option<Condition> {

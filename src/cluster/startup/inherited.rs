@@ -47,6 +47,8 @@ pub struct Predecessor {
     pub inherited: InheritedTokens,
     /// Only part of the data was readable, so recent changes may be missing.
     pub is_damaged: bool,
+    /// If false, `inherited` is empty because the tokens are unreadable.
+    pub knows_tokens: bool,
 }
 
 impl InheritedTokens {
@@ -190,10 +192,17 @@ impl Predecessor {
 
         // A store that has failed its check can hide a revocation, or crash LMDB.
         let keys = if store.was_checked() { InternalKeys::from_store(&store).ok() } else { None };
-        let is_damaged = !is_complete || keys.is_none();
+        let knows_tokens = keys.is_some();
+        let is_damaged = !is_complete || !knows_tokens;
         let cluster_ids = [cluster.id, cluster.restored_from];
         let inherited = InheritedTokens::issued_by(keys.unwrap_or_default(), &cluster_ids);
-        Ok(Some(Predecessor { cluster, revision: store.revision(), inherited, is_damaged }))
+        Ok(Some(Predecessor {
+            cluster,
+            revision: store.revision(),
+            inherited,
+            is_damaged,
+            knows_tokens,
+        }))
     }
 }
 

@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use solder_base::system::with_suffix;
-use solder_base::types::Entry;
 
 use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 use crate::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
-use crate::wal::{self, StoreCheckpoint, WalDirectory};
+use crate::wal::{self, Recovered, StoreCheckpoint, WalDirectory};
 
 /// Salvaged data that is not saved yet.
 pub struct Salvage {
@@ -31,11 +30,15 @@ impl Salvage {
         }
         let remains = open_remains(dir)?;
         let (outline, _) = remains.outline();
-        let entries = read_wal(&dir.join("wal"), &outline);
+        let log = read_wal(&dir.join("wal"), &outline);
 
         let scratch = ScratchDir::create(with_suffix(out, ".salvage"))?;
         let backend = Arc::new(Lmdb::open(&scratch.0, &LmdbOptions::default())?);
-        let salvaged = Salvaged::build(&remains, entries.as_deref(), backend, keep_doubtful)?;
+        let entries = log.as_ref().map(|log| log.entries.as_slice());
+        let mut salvaged = Salvaged::build(&remains, entries, backend, keep_doubtful)?;
+        if log.is_some_and(|log| log.loss.is_some()) {
+            salvaged.losses.push(Loss::LaterChanges { after: salvaged.store.revision() });
+        }
         Ok(Salvage { salvaged, out: out.to_owned(), _scratch: scratch })
     }
 
@@ -66,18 +69,22 @@ fn open_remains(dir: &Path) -> Result<Remains, SnapshotError> {
     set_aside.ok_or(SnapshotError::NoStore { path: dir.to_owned(), what })
 }
 
-/// Returns the entries after the database's last entry, or `None` if the WAL does not have them.
-fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Vec<Entry>> {
+/// Returns the log from the database's last entry up to any damage. `None`: all of that is lost.
+fn read_wal(dir: &Path, store: &StoreOutline) -> Option<Recovered> {
     let mut disk = WalDirectory::open_read_only(dir).ok()?;
     let applied = store.applied.index;
     let checkpoint = StoreCheckpoint { applied, catching_up: false, members: &store.membership };
-    let (header, recovered) = wal::peek(&mut disk, checkpoint).ok()??;
+    let (header, mut recovered) = wal::peek_despite_loss(&mut disk, checkpoint).ok()??;
     if header.cluster != store.cluster || recovered.start.index > applied {
         return None;
     }
 
     // A WAL from before the store caught up has nothing to add.
-    Some(if recovered.start == store.applied { recovered.entries } else { Vec::new() })
+    if recovered.start != store.applied {
+        recovered.entries.clear();
+    }
+    let is_all_lost = recovered.loss.is_some() && recovered.entries.is_empty();
+    if is_all_lost { None } else { Some(recovered) }
 }
 
 /// A new directory, which is removed on drop.

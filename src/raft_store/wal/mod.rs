@@ -90,6 +90,7 @@ pub use header::SegmentHeader;
 pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
+pub(crate) use recovery::peek_despite_loss;
 pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
 pub use salvage::{Salvage, SalvagePlan};

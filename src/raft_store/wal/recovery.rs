@@ -202,6 +202,17 @@ pub fn peek<D: Disk>(
     disk: &mut D,
     checkpoint: StoreCheckpoint<'_>,
 ) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
+    match peek_despite_loss(disk, checkpoint)? {
+        Some((_, Recovered { loss: Some(loss), .. })) => Err(loss.into()),
+        found => Ok(found),
+    }
+}
+
+/// Like `peek`, but returns the log before a loss instead of failing.
+pub(crate) fn peek_despite_loss<D: Disk>(
+    disk: &mut D,
+    checkpoint: StoreCheckpoint<'_>,
+) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
     let survey = Survey::read(disk, checkpoint, Bugs::default())?;
     let Some(header) = survey.layout.newest_header().cloned() else {
         return match survey.coverage.damage {
@@ -209,10 +220,6 @@ pub fn peek<D: Disk>(
             Some(damage) => Err(damage.into()),
         };
     };
-
-    if let Some(loss) = survey.coverage.loss() {
-        return Err(loss.clone().into());
-    }
     Ok(Some((header, Recovered::new(survey, Vec::new()))))
 }
 

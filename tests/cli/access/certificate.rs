@@ -7,7 +7,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{CWD, Mode, mkfifoat};
-use test_support::wait;
+use test_support::{Server, wait};
 
 use super::{create_guest_token, create_token_without_waiting, start_kitchen_board};
 use crate::cli::inspect::{find_condition, status};
@@ -47,7 +47,8 @@ fn the_first_token_waits_for_the_certificate() {
 #[test]
 #[ignore = "slow"]
 fn the_certificate_warning_clears_after_a_transient_error() {
-    let server = start_kitchen_board();
+    // Otherwise the server would restore the file before it warns.
+    let server = Server::new().args("--name=kitchen --auto-repair=false").started();
     create_guest_token(&server);
     let has_warning = || find_condition(&status(&server.cli()), "https-no-certificate").is_some();
 

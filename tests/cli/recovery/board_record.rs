@@ -147,6 +147,10 @@ fn a_restore_does_not_copy_another_users_files_through_a_link() {
     fs::create_dir(shed.path("private")).unwrap();
     shed.write("private/guards.json", "{}");
     chown(shed.path("private/guards.json"), Some(OTHER_USER), None).unwrap();
+    // The server creates this directory soon after it starts.
+    wait::until_ok(wait::TIMEOUT, || fs::metadata(shed.path("data/past/saved-access")));
+    shed.systemctl("stop");
+    fs::remove_dir_all(shed.path("data/past")).unwrap();
     symlink(shed.path("private"), shed.path("data/past")).unwrap();
 
     assert_contains(&shed.cli().fails(["restore", &backup]), "another user's file");

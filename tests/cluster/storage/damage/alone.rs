@@ -1,5 +1,6 @@
 //! A single board has no peer to copy from. It must keep its files, and give advice that works.
 
+use serde_json::json;
 use test_support::{Cli, Server, Service, assert_contains, require, wait};
 
 use super::card::Card;
@@ -40,6 +41,7 @@ fn the_advice_for_a_damaged_database_loses_only_the_damaged_key() {
     let board = Service::start();
     let card = Card(board.path("data"));
     let cli = board.cli().current_dir(board.dir());
+    cli.ok("access new laptop");
     put_settings(board.address());
     flush_settings(board.address(), &card);
     cli.ok("put alarm only-in-the-wal");
@@ -64,6 +66,7 @@ fn the_advice_for_a_damaged_database_loses_only_the_damaged_key() {
     assert_eq!(keys, settings());
     assert_eq!(cli.ok("get alarm --print-value-only"), "only-in-the-wal\n");
     cli.ok("put alarm off");
+    assert_contains(&cli.ok("access list"), "laptop");
 }
 
 #[test]
@@ -81,8 +84,12 @@ fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
     let error = server.try_start().unwrap_err();
     assert!(card.image() == damaged, "the files have changed");
 
-    let command = advised_command(&error, "wal salvage").replace(" DIR", " data");
-    salvage(&server.cli().current_dir(server.dir()), &command);
+    let cli = server.cli().current_dir(server.dir());
+    salvage(&cli, advised_command(&error, "snapshot salvage"));
+    let export = cli.json(["export", SETTINGS_PREFIX, "--backup", "salvaged.snap"]);
+    assert_eq!(export["keys"], json!(settings()));
+
+    salvage(&cli, advised_command(&error, "wal salvage"));
     server.start();
     server.cli().ok("put alarm off");
     assert_eq!(read_local(server.address(), SETTINGS_PREFIX).unwrap(), settings());

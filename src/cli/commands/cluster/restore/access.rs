@@ -87,7 +87,7 @@ pub(super) fn choose_tokens(
     choice: Option<String>,
     keeps_certificate: bool,
 ) -> CliResult<ChosenTokens> {
-    let newer = current.filter(|current| current.is_newer());
+    let newer = current.filter(|current| current.is_newer() && current.store.knows_tokens);
 
     // Find the backup's tokens that may come back. A token that newer data lacks was revoked,
     // unless that data lists it as undecided.
