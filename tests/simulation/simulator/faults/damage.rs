@@ -95,7 +95,11 @@ impl Simulation {
         let tables: &[Table] = if rng.bool() { &[Table::Keys, Table::Revs] } else { &Table::ALL };
         let table = rng.pick(tables);
 
-        let (what, has_changed) = match (rng.u32(..8), &storage.damage.earlier_rows) {
+        // Stale rows must not undo earlier damage (see `damage_checks`).
+        let damage = &storage.damage;
+        let earlier_rows = damage.earlier_rows.as_ref().filter(|_| !damage.is_store_suspect);
+
+        let (what, has_changed) = match (rng.u32(..8), earlier_rows) {
             (0, _) => {
                 rows.make_unreadable();
                 ("an unreadable file", true)
