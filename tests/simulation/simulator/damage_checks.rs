@@ -105,7 +105,10 @@ impl Simulation {
         let agrees =
             |id| self.is_intact(id) && self.process(id).raft().membership().voters == *voters;
         let exceptions = membership.members().filter(|&id| !agrees(id)).count();
-        if intact >= membership.quorum_size() || (voters.len() == 2 && exceptions == 1) {
+        // A node does not start if what is left of its WAL shows it as the only voter.
+        let have_started = voters.iter().all(|&id| self.raft(id).is_some());
+        let has_partner = voters.len() == 2 && exceptions == 1 && have_started;
+        if intact >= membership.quorum_size() || has_partner {
             return false;
         }
 
