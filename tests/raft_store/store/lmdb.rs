@@ -238,7 +238,11 @@ fn rejects_a_file_with_another_word_size() {
     // With another word size, LMDB's magic number is at another offset.
     let data_file = dir.path().join("data.mdb");
     let mut bytes = fs::read(&data_file).unwrap();
-    bytes.rotate_left(4);
+    if usize::BITS == 64 {
+        bytes.rotate_left(4);
+    } else {
+        bytes.rotate_right(4);
+    }
     fs::write(&data_file, bytes).unwrap();
 
     let error = Lmdb::open(dir.path(), &LMDB_OPTIONS).err().unwrap();
