@@ -38,7 +38,7 @@ pub(super) fn put_needs(key: &[u8], value: &[u8]) -> Needs {
     let part = DeviceName::from_key(key).map(|(_, part)| part);
     let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
     let bytes_max = match &part {
-        Some(KeyPart::Schedule | KeyPart::Wire(_)) => AUTOMATION_BYTES_MAX,
+        Some(part) if part.is_automation() => AUTOMATION_BYTES_MAX,
         Some(KeyPart::Set | KeyPart::Press | KeyPart::Combine) => COMMAND_BYTES_MAX,
         _ => usize::MAX,
     };

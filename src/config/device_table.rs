@@ -562,6 +562,8 @@ impl Section<'_> {
     fn rules(&self) -> Result<OutputRules, ConfigError> {
         let restore = self.keyword("restore", &RESTORE_MODES)?.unwrap_or(Restore::Wanted);
         let rules = OutputRules {
+            min_on: Duration::ZERO,
+            min_off: Duration::ZERO,
             failsafe: self.failsafe()?,
             interlock: self.interlock()?,
             initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),

@@ -1,11 +1,13 @@
-//! Automations: everything that switches an output without a command. Each is one key below its
-//! output.
+//! Automations: everything that switches an output without a command, in the form in which it is
+//! stored. Each is one key below its output.
 //!
-//! | key | value |
-//! |---|---|
-//! | `wire/hall/button` | `toggle on long-press` |
-//! | `wire/attic/temp` | `above 28 until 26 min-on 5m if-unknown on while attic/window off` |
-//! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` |
+//! | key | value | is a |
+//! |---|---|---|
+//! | `rule/day` | `on while 06:00 to 22:00 while office/temp below 20 until 21` | rule |
+//! | `wire/hall/button` | `toggle on long-press` | button |
+//! | `wire/yard/motion` | `hold 2m` | rule |
+//! | `wire/attic/temp` | `above 28 until 26 min-on 5m if-unknown on while attic/window off` | rule |
+//! | `schedule` | `06:00 to 07:30 on mon-fri; sunset-30m to 23:00` | rule |
 //!
 //! `paused` comes before all of these. `while` comes last, because a device's name may contain
 //! spaces. Each [`Gate`] follows its own `while`.
@@ -15,23 +17,27 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 
-use super::gate::{parse_gates, parse_level_gate, split_at_while};
-use super::{AutomationError, DeviceName, Gate, KeyPart, Threshold, Window, Wire};
+use super::gate::{parse_gates, parse_level_test, split_at_while, write_windows};
+use super::{
+    AutomationError, Bound, Comparison, DeviceName, Gate, GateTimer, IfUnknown, KeyPart, Rule,
+    RuleOptions, Test, Threshold, Trigger, Window, Wire,
+};
 
 /// Limits the work of finding the next change.
 pub(super) const WINDOWS_MAX: usize = 24;
 
-/// A rule that switches an output, with its conditions.
+/// A stored rule or button, with the conditions that follow its `while`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Automation {
-    pub rule: Rule,
-    /// The rule wants "off" unless all of these are true.
+    pub form: Form,
     pub gates: Vec<Gate>,
     pub is_paused: bool,
 }
 
+/// What precedes the conditions. All forms but `Named` date from before version 0.4.0.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Rule {
+pub enum Form {
+    Named(RuleOptions),
     Wire(Wire),
     Threshold(Threshold),
     Schedule(Vec<Window>),
@@ -50,10 +56,15 @@ pub struct AutomationStatus {
 }
 
 impl Automation {
-    /// Parses the value of a key `wire/...` or `schedule`.
+    /// Parses the value of a key `rule/...`, `wire/...` or `schedule`.
     pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, AutomationError> {
         let text = input::unquote(raw);
-        let (rule_text, gates) = match split_at_while(text) {
+        // A named rule may start with its first `while`.
+        let padded = if part.rule_name().is_some() { format!(" {text}") } else { text.to_owned() };
+        let (rule_text, gates) = match split_at_while(&padded) {
+            Some((rule_text, conditions)) if part.rule_name().is_some() => {
+                (rule_text.trim_start(), parse_gates(conditions)?)
+            }
             Some((rule_text, conditions)) => (rule_text, parse_conditions(conditions)?),
             None => (text, Vec::new()),
         };
@@ -66,17 +77,71 @@ impl Automation {
             rule_text = rest.trim();
         }
 
-        match Rule::parse(part, rule_text)? {
-            Rule::Schedule(windows) if windows.len() > WINDOWS_MAX => {
+        match Form::parse(part, rule_text)? {
+            Form::Schedule(windows) if windows.len() > WINDOWS_MAX => {
                 Err(AutomationError::TooManyWindows)
             }
-            rule => Ok(Automation { rule, gates, is_paused }),
+            Form::Named(_) if gates.is_empty() => Err(AutomationError::EmptyRule),
+            form => Ok(Automation { form, gates, is_paused }),
         }
     }
 
     /// The devices that the automation in this key reads.
     pub fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
-        part.input().into_iter().chain(self.gates.iter().filter_map(Gate::device))
+        part.input().into_iter().chain(self.gates.iter().flat_map(Gate::devices))
+    }
+
+    /// Tells whether it sends a command for each press, instead of wanting a level.
+    pub fn is_button(&self) -> bool {
+        matches!(self.form, Form::Wire(wire) if wire.trigger.is_command())
+    }
+
+    /// Returns the rule that the automation in this key stands for, or `None` for a button. The
+    /// input of a wire or a threshold, or the windows of a schedule, become the first condition.
+    ///
+    /// A wire can also do things that no rule does: debounce its input, copy a dimmer's level, and
+    /// forget a press that came while a condition was false.
+    pub fn to_rule(&self, part: &KeyPart) -> Option<Rule> {
+        let mut rule = match &self.form {
+            Form::Named(options) => Rule { options: *options, ..Rule::default() },
+            Form::Wire(wire) => wire_rule(wire, part.input()?)?,
+            Form::Threshold(threshold) => threshold_rule(threshold, part.input()?),
+            Form::Schedule(windows) => {
+                Rule { gates: vec![Test::Windows(windows.clone()).into()], ..Rule::default() }
+            }
+        };
+        rule.gates.extend_from_slice(&self.gates);
+        Some(rule)
+    }
+}
+
+fn wire_rule(wire: &Wire, input: &DeviceName) -> Option<Rule> {
+    let (timer, default) = match wire.trigger {
+        Trigger::Follow => (None, IfUnknown::Hold),
+        Trigger::Hold(time) => {
+            ((!time.is_zero()).then_some(GateTimer::Within(time)), IfUnknown::Off)
+        }
+        Trigger::Toggle | Trigger::Set(_) => return None,
+    };
+
+    let test = Test::Level { device: input.clone(), is_on: !wire.inverts };
+    let options =
+        RuleOptions { if_unknown: wire.if_unknown.unwrap_or(default), ..RuleOptions::default() };
+    Some(Rule { options, gates: vec![Gate { test, timer }], ..Rule::default() })
+}
+
+fn threshold_rule(threshold: &Threshold, sensor: &DeviceName) -> Rule {
+    let comparison = Comparison {
+        device: sensor.clone(),
+        is_below: threshold.is_below,
+        start: Bound::fixed(threshold.start),
+        end: Bound::fixed(threshold.end),
+    };
+    Rule {
+        options: RuleOptions { if_unknown: threshold.if_unknown, ..RuleOptions::default() },
+        gates: vec![Test::Value(comparison).into()],
+        min_on: threshold.min_on,
+        min_off: threshold.min_off,
     }
 }
 
@@ -86,13 +151,14 @@ impl fmt::Display for Automation {
             f.write_str("paused ")?;
         }
 
-        match &self.rule {
-            Rule::Wire(wire) => wire.fmt(f)?,
-            Rule::Threshold(threshold) => threshold.fmt(f)?,
-            Rule::Schedule(windows) => {
-                let windows: Vec<String> = windows.iter().map(Window::to_string).collect();
-                f.write_str(&windows.join("; "))?;
+        match &self.form {
+            Form::Named(options) => {
+                options.fmt(f)?;
+                return self.gates.iter().try_for_each(|gate| write!(f, " while {gate}"));
             }
+            Form::Wire(wire) => wire.fmt(f)?,
+            Form::Threshold(threshold) => threshold.fmt(f)?,
+            Form::Schedule(windows) => write_windows(f, windows)?,
         }
 
         write_conditions(f, &self.gates)
@@ -104,8 +170,8 @@ fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
     parse_gates(text).or_else(|error| {
         // Version 0.2 has only one condition, so it allows the word "while" in the device's name.
         let is_v0_2_form = text.ends_with(" on") || text.ends_with(" off");
-        match parse_level_gate(text) {
-            Some(gate) if is_v0_2_form => Ok(vec![gate]),
+        match parse_level_test(text) {
+            Some(test) if is_v0_2_form => Ok(vec![test.into()]),
             _ => Err(error),
         }
     })
@@ -118,28 +184,32 @@ fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
 fn write_conditions(f: &mut fmt::Formatter<'_>, gates: &[Gate]) -> fmt::Result {
     // A window never ends in a level, so windows come last.
     let mut ordered: Vec<&Gate> = gates.iter().collect();
-    ordered.sort_by_key(|gate| gate.device().is_none());
+    ordered.sort_by_key(|gate| gate.windows().is_some());
     for gate in ordered {
         write!(f, " while {gate}")?;
     }
 
     // `0` and `1` are levels, but `0.0` and `1.0` are not.
-    if let [Gate::Value { end: 0.0 | 1.0, .. }] = gates {
+    if let [Gate { test: Test::Value(comparison), timer: None }] = gates
+        && let Some((_, 0.0 | 1.0)) = comparison.fixed_bounds()
+    {
         f.write_str(".0")?;
     }
     Ok(())
 }
 
-impl Rule {
+impl Form {
     /// Parses the lowercase text between `paused` and `while`.
-    fn parse(part: &KeyPart, text: &str) -> Result<Rule, AutomationError> {
-        if *part == KeyPart::Schedule {
+    fn parse(part: &KeyPart, text: &str) -> Result<Form, AutomationError> {
+        if part.rule_name().is_some() {
+            Ok(Form::Named(RuleOptions::parse(text)?))
+        } else if *part == KeyPart::Schedule {
             let windows = input::unquote(text).split(';').map(Window::parse);
-            Ok(Rule::Schedule(windows.collect::<Result<_, _>>()?))
+            Ok(Form::Schedule(windows.collect::<Result<_, _>>()?))
         } else if text.starts_with("below") || text.starts_with("above") {
-            Ok(Rule::Threshold(Threshold::parse(text)?))
+            Ok(Form::Threshold(Threshold::parse(text)?))
         } else {
-            Ok(Rule::Wire(Wire::parse(text)?))
+            Ok(Form::Wire(Wire::parse(text)?))
         }
     }
 }

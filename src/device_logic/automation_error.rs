@@ -4,7 +4,8 @@ use solder_base::input::DurationError;
 
 use super::automation::WINDOWS_MAX;
 use super::gate::GATES_MAX;
-use super::{Gesture, TimeOfDay};
+use super::rule::NAME_CHARS_MAX;
+use super::{Bound, Gesture, TimeOfDay};
 
 /// An invalid automation. An `excerpt` is the start of the offending text.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -26,6 +27,32 @@ pub enum AutomationError {
     TooManyGates,
     #[error("a limit needs a condition: write for example while attic/window off")]
     EmptyLimit,
+    #[error(
+        "{excerpt:?} is not a number or a device: write for example 20.5, without a unit, or \
+             pool/temp + 5"
+    )]
+    InvalidBound { excerpt: String },
+    #[error("the time after `for` or `within` is zero: write for example 'hall/door open for 5m'")]
+    ZeroTimer,
+    #[error("a condition has either `for` or `within`. To use both, put a virtual switch between")]
+    TwoTimers,
+    #[error("a window cannot have `for` or `within`: write its end instead, as in 06:00 to 06:20")]
+    TimerOnWindow,
+
+    // Named rules.
+    #[error("{excerpt:?} is not a rule: write for example on while hall/door open for 5m")]
+    InvalidRule { excerpt: String },
+    #[error("a rule needs a condition: write for example on while sunset to 23:00")]
+    EmptyRule,
+    #[error("a rule only switches its output on. To keep it off, use `solder gpio limit`")]
+    RuleForOff,
+    #[error(
+        "{excerpt:?} is not a rule name: use up to {NAME_CHARS_MAX} letters, digits and \
+             dashes, such as day or frost-guard"
+    )]
+    InvalidRuleName { excerpt: String },
+    #[error("{name} is a safety setting, so a rule cannot have that name")]
+    ReservedRuleName { name: String },
 
     // Wires.
     #[error(
@@ -56,15 +83,14 @@ pub enum AutomationError {
     InvalidThresholdOption { excerpt: String },
     #[error(
         "a threshold needs the value at which the output goes off again: write for example {}",
-        example_threshold(*is_below, *start)
-    )]
+        example_threshold(*is_below, &Bound::fixed(*start))
+)]
     MissingHysteresis { is_below: bool, start: f64 },
     #[error(
-        "the output goes off at {end}, which must be {} {start}: write for example {}",
-        if *is_below { "above" } else { "below" },
-        example_threshold(*is_below, *start)
+        "the output goes off at {end}, which must be {} {start}: write for example {example}",
+        if *is_below { "above" } else { "below" }
     )]
-    ReversedHysteresis { is_below: bool, start: f64, end: f64 },
+    ReversedHysteresis { is_below: bool, start: String, end: String, example: String },
 
     // Schedules.
     #[error(
@@ -84,10 +110,20 @@ pub enum AutomationError {
     TooManyWindows,
 }
 
-fn example_threshold(is_below: bool, start: f64) -> String {
-    if is_below {
-        format!("below {start} until {}", (start + 1.0).round())
-    } else {
-        format!("above {start} until {}", (start - 1.0).round())
+impl AutomationError {
+    pub(super) fn reversed_hysteresis(is_below: bool, start: &Bound, end: &Bound) -> Self {
+        let example = example_threshold(is_below, start);
+        Self::ReversedHysteresis {
+            is_below,
+            start: start.to_string(),
+            end: end.to_string(),
+            example,
+        }
     }
+}
+
+fn example_threshold(is_below: bool, start: &Bound) -> String {
+    let (side, gap) = if is_below { ("below", 1.0) } else { ("above", -1.0) };
+    let end = Bound { number: (start.number + gap).round(), ..start.clone() };
+    format!("{side} {start} until {end}")
 }

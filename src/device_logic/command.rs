@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use solder_base::input::{self, DurationError};
 
-use super::{Action, ActionError, KeyPart, Level};
+use super::{Action, ActionError, KeyPart, Level, Number};
 
 /// How long `press` holds a button by default.
 const PRESS_DEFAULT: Duration = Duration::from_millis(200);
@@ -26,6 +26,8 @@ pub enum Command {
     Input(Bias),
     /// Presses a simulated input for this time.
     Press(Duration),
+    /// Sets a virtual number.
+    Number(Number),
 }
 
 /// A text that is not a valid command.
@@ -72,7 +74,9 @@ impl Command {
     pub fn key_part(self) -> KeyPart {
         match self {
             Command::Press(_) => KeyPart::Press,
-            Command::Action(_) | Command::Toggle | Command::Input(_) => KeyPart::Set,
+            Command::Action(_) | Command::Toggle | Command::Input(_) | Command::Number(_) => {
+                KeyPart::Set
+            }
         }
     }
 }
@@ -82,6 +86,7 @@ impl fmt::Display for Command {
         match self {
             Command::Action(action) => action.fmt(f),
             Command::Toggle => f.write_str("toggle"),
+            Command::Number(value) => StoredCommand::Number(*value).fmt(f),
             Command::Input(bias) => f.write_str(bias.as_command()),
             Command::Press(duration) => write!(f, "press {}ms", duration.as_millis()),
         }
@@ -98,6 +103,9 @@ pub enum StoredCommand {
     /// Makes a free line an input.
     #[display("{}", _0.as_command())]
     Input(Bias),
+    /// Sets a virtual number. It is written with a fraction, because `0` and `1` are also levels.
+    #[display("{:?}", _0.0)]
+    Number(Number),
 }
 
 impl StoredCommand {
@@ -108,7 +116,9 @@ impl StoredCommand {
 
         match Bias::from_command(raw) {
             Some(bias) => Ok(StoredCommand::Input(bias)),
-            None => Action::parse(raw).map(StoredCommand::Action),
+            None => Action::parse(raw)
+                .map(StoredCommand::Action)
+                .or_else(|error| Number::parse(raw).map(StoredCommand::Number).map_err(|_| error)),
         }
     }
 }
@@ -118,6 +128,7 @@ impl From<StoredCommand> for Command {
         match stored {
             StoredCommand::Action(action) => Command::Action(action),
             StoredCommand::Toggle => Command::Toggle,
+            StoredCommand::Number(value) => Command::Number(value),
             StoredCommand::Input(bias) => Command::Input(bias),
         }
     }

@@ -3,7 +3,9 @@
 //! The field `protocol` of a [`BoardList`] grows with the features of the board's version. *Early
 //! 0.2.0* is the first of the two releases with that version number.
 
-use super::{Automation, BoardList, Gate, Gesture, ListedLine, Priority, Report, Rule, Trigger};
+use super::{
+    Automation, BoardList, Form, Gate, Gesture, ListedLine, Priority, Report, Test, Trigger,
+};
 
 /// A feature that older versions lack. It is displayed as the CLI names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
@@ -34,6 +36,10 @@ pub enum Feature {
     /// The output's board resolves a toggle.
     #[display("toggle")]
     Toggles,
+    #[display("named rules")]
+    NamedRules,
+    #[display("conditions with `for`, `within` or a second device")]
+    RichConditions,
 }
 
 impl Feature {
@@ -49,6 +55,7 @@ impl Feature {
             | Feature::OutputWires
             | Feature::SetWires => 4,
             Feature::Toggles => 5,
+            Feature::NamedRules | Feature::RichConditions => 6,
         }
     }
 }
@@ -57,10 +64,11 @@ impl Automation {
     /// Returns the features that a board needs in order to parse this automation.
     pub(super) fn features(&self) -> Vec<Feature> {
         let mut features = Vec::new();
-        match &self.rule {
-            Rule::Threshold(_) => features.push(Feature::Thresholds),
-            Rule::Schedule(_) => features.push(Feature::Schedules),
-            Rule::Wire(wire) => {
+        match &self.form {
+            Form::Named(_) => features.push(Feature::NamedRules),
+            Form::Threshold(_) => features.push(Feature::Thresholds),
+            Form::Schedule(_) => features.push(Feature::Schedules),
+            Form::Wire(wire) => {
                 if matches!(wire.trigger, Trigger::Set(_)) {
                     features.push(Feature::SetWires);
                 }
@@ -73,14 +81,25 @@ impl Automation {
             }
         }
 
-        match (&self.rule, self.gates.as_slice()) {
-            (_, []) | (Rule::Threshold(_) | Rule::Schedule(_), [Gate::Level { .. }]) => {}
+        match (&self.form, self.gates.as_slice()) {
+            (_, [])
+            | (Form::Threshold(_) | Form::Schedule(_), [Gate { test: Test::Level { .. }, .. }]) => {
+            }
             _ => features.push(Feature::Conditions),
         }
+        features.extend(self.gates.iter().find_map(Gate::feature));
         if self.is_paused {
             features.push(Feature::Pausing);
         }
         features
+    }
+}
+
+impl Gate {
+    /// Returns the feature that a board needs for this condition, beyond [`Feature::Conditions`].
+    pub(super) fn feature(&self) -> Option<Feature> {
+        let is_rich = self.timer.is_some() || self.devices().count() > 1;
+        is_rich.then_some(Feature::RichConditions)
     }
 }
 

@@ -42,6 +42,10 @@ pub struct Control {
     /// A window is waiting for the board's clock to be set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_clock: bool,
+    /// Since 0.4.0: the rules want "off" only because a condition's `for` has begun again, after a
+    /// restart, an edit or an outage. Its cause may never have ended, so this is no all-clear.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
     /// The setting `longest-on`, if it will switch the output off before its override's timer ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,

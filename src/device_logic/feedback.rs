@@ -11,6 +11,7 @@
 //! - Outputs that each need the other to be off form an interlock, however many such pairs there
 //!   are.
 //! - A toggle, set or hold wire remembers a press, so it can lock out its own input.
+//! - A condition with `for` or `within` sets the pace of its cycle.
 //!
 //! `wiring` rejects cycles that consist only of wires. A cycle that is already stored, or that a
 //! client writes directly to the keys, runs under the rate limit for switching.
@@ -18,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
-    Automation, DeviceName, DeviceState, Gate, KeyPart, Limit, Rule, Trigger, WiringError,
+    Automation, DeviceName, DeviceState, Form, Gate, KeyPart, Limit, Test, Trigger, WiringError,
 };
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,10 +91,10 @@ fn links_in(output: &DeviceName, part: &KeyPart, value: &str) -> Vec<Link> {
     let Ok(automation) = Automation::parse(part, value) else { return Vec::new() };
     let mut links = condition_links(output, automation.gates);
 
-    match (automation.rule, part.input()) {
+    match (automation.form, part.input()) {
         // Its conditions only select the presses that count, and never switch the output.
-        (Rule::Wire(wire), _) if wire.trigger.is_command() => links.clear(),
-        (Rule::Wire(wire), Some(input)) if wire.trigger == Trigger::Follow => {
+        (Form::Wire(wire), _) if wire.trigger.is_command() => links.clear(),
+        (Form::Wire(wire), Some(input)) if wire.trigger == Trigger::Follow => {
             let kind = if wire.inverts { LinkKind::FollowInverted } else { LinkKind::Follow };
             links.push(Link { from: input.clone(), to: output.clone(), kind });
         }
@@ -105,7 +106,7 @@ fn links_in(output: &DeviceName, part: &KeyPart, value: &str) -> Vec<Link> {
 fn condition_links(output: &DeviceName, gates: Vec<Gate>) -> Vec<Link> {
     let mut links = Vec::new();
     for gate in gates {
-        if let Gate::Level { device, is_on } = gate {
+        if let Gate { test: Test::Level { device, is_on }, timer: None } = gate {
             let kind = if is_on { LinkKind::WhileOn } else { LinkKind::WhileOff };
             links.push(Link { from: device, to: output.clone(), kind });
         }

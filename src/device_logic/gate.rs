@@ -3,16 +3,18 @@
 //!
 //! ```text
 //!   hall/window off        bath/floor below 28 until 30        sunset to 23:00 on mon-fri
+//!   hall/door on for 5m    yard/motion on within 2m
 //! ```
 //!
 //! A device's name may contain spaces, so a condition is parsed from the right.
 
 use std::fmt;
+use std::time::Duration;
 
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{AutomationError, DeviceName, Level, Threshold, TimeOfDay, Window, parse_level};
+use super::{AutomationError, Comparison, DeviceName, Level, TimeOfDay, Window, parse_level};
 
 /// Bounds the devices that one key makes a board watch, and the size of the output's report.
 pub(super) const GATES_MAX: usize = 8;
@@ -21,65 +23,176 @@ const SEPARATOR: &str = " while ";
 
 /// A condition of a rule or a limit.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Gate {
+pub struct Gate {
+    pub test: Test,
+    pub timer: Option<GateTimer>,
+}
+
+/// What a condition tests.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Test {
     /// True while an input or an output has this state.
-    Level { device: DeviceName, is_on: bool },
-    /// Becomes true when a sensor's value passes `start`, and false when it returns to `end`.
-    Value { device: DeviceName, is_below: bool, start: f64, end: f64 },
-    /// True while the window is open.
-    Window(Window),
+    Level {
+        device: DeviceName,
+        is_on: bool,
+    },
+    Value(Comparison),
+    /// True while any of the windows is open. Only a schedule has more than one.
+    Windows(Vec<Window>),
+}
+
+/// Delays the start or the end of a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum GateTimer {
+    /// The condition is true once its test has been true for this long.
+    #[display("for {}", input::write_duration(*_0))]
+    For(Duration),
+    /// The condition is true while its test is, and for this long afterwards.
+    #[display("within {}", input::write_duration(*_0))]
+    Within(Duration),
 }
 
 impl Gate {
     /// Parses one condition, without the word `while`.
     pub fn parse(raw: &str) -> Result<Gate, AutomationError> {
         let text = input::unquote(raw);
-        if !text.contains('/') {
-            return parse_window(text).map(Gate::Window);
-        }
+        let Some((test, timer)) = split_timer(text) else {
+            return Test::parse(text).map(Gate::from);
+        };
 
-        // A comparison comes first, because `above 0` also ends in a valid level.
-        match Comparison::split(text) {
-            Some(comparison) => comparison.parse(),
-            None => parse_level_gate(text).ok_or_else(|| invalid(text)),
+        if split_timer(test).is_some_and(|(test, _)| Test::parse(test).is_ok()) {
+            return Err(AutomationError::TwoTimers);
+        }
+        match (Test::parse(test), timer) {
+            (Ok(Test::Windows(_)), _) => Err(AutomationError::TimerOnWindow),
+            (Ok(test), Ok(timer)) => Ok(Gate { test, timer: Some(timer) }),
+            // In `yard/pump for pond on`, "for" belongs to the device's name.
+            (Err(error), _) | (_, Err(error)) => {
+                Test::parse(text).map(Gate::from).map_err(|_| error)
+            }
         }
     }
 
-    pub fn device(&self) -> Option<&DeviceName> {
-        match self {
-            Gate::Level { device, .. } | Gate::Value { device, .. } => Some(device),
-            Gate::Window(_) => None,
-        }
+    /// The device that the condition is about. `None` for a window.
+    pub fn subject(&self) -> Option<&DeviceName> {
+        self.devices().next()
+    }
+
+    /// All devices that the condition reads, starting with its subject.
+    pub fn devices(&self) -> impl Iterator<Item = &DeviceName> {
+        let devices = match &self.test {
+            Test::Level { device, .. } => [Some(device), None, None],
+            Test::Value(Comparison { device, start, end, .. }) => {
+                [Some(device), start.device.as_ref(), end.device.as_ref()]
+            }
+            Test::Windows(_) => [None, None, None],
+        };
+        devices.into_iter().flatten()
+    }
+
+    pub fn devices_mut(&mut self) -> impl Iterator<Item = &mut DeviceName> {
+        let devices = match &mut self.test {
+            Test::Level { device, .. } => [Some(device), None, None],
+            Test::Value(Comparison { device, start, end, .. }) => {
+                [Some(device), start.device.as_mut(), end.device.as_mut()]
+            }
+            Test::Windows(_) => [None, None, None],
+        };
+        devices.into_iter().flatten()
+    }
+
+    pub fn reads(&self, device: &DeviceName) -> bool {
+        self.devices().any(|read| read == device)
+    }
+
+    pub fn comparison(&self) -> Option<&Comparison> {
+        if let Test::Value(comparison) = &self.test { Some(comparison) } else { None }
+    }
+
+    pub fn windows(&self) -> Option<&[Window]> {
+        if let Test::Windows(windows) = &self.test { Some(windows) } else { None }
     }
 
     /// Tells whether both conditions test the same device, or both are windows. A sensor's upper
-    /// and lower bounds are different subjects.
+    /// and lower bounds are different subjects, and so are its comparisons with different devices.
     pub fn same_subject(&self, other: &Gate) -> bool {
-        let is_same_side = match (self, other) {
-            (Gate::Value { is_below: left, .. }, Gate::Value { is_below: right, .. }) => {
-                left == right
+        let is_same_bound =
+            self.comparison().zip(other.comparison()).is_none_or(|(left, right)| {
+                left.is_below == right.is_below && left.start.device == right.start.device
+            });
+        is_same_bound && self.subject() == other.subject()
+    }
+}
+
+impl From<Test> for Gate {
+    fn from(test: Test) -> Gate {
+        Gate { test, timer: None }
+    }
+}
+
+impl Test {
+    fn parse(raw: &str) -> Result<Test, AutomationError> {
+        let text = input::unquote(raw);
+        if !text.contains('/') {
+            return Ok(Test::Windows(vec![parse_window(text)?]));
+        }
+
+        // A comparison comes first, because `above 0` also ends in a valid level.
+        match Comparison::parse(text) {
+            Some(Ok(comparison)) => Ok(Test::Value(comparison)),
+            // In `hall/hatch above door open`, "above" belongs to the device's name.
+            Some(Err(AutomationError::InvalidBound { excerpt })) if excerpt.contains(' ') => {
+                parse_level_test(text).ok_or(AutomationError::InvalidBound { excerpt })
             }
-            _ => true,
-        };
-        is_same_side && self.device() == other.device()
+            Some(Err(error)) => Err(error),
+            None => parse_level_test(text).ok_or_else(|| invalid(text)),
+        }
     }
 }
 
 impl fmt::Display for Gate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.test.fmt(f)?;
+        if let Some(timer) = self.timer {
+            write!(f, " {timer}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Gate::Level { device, is_on } => write!(f, "{device} {}", Level::from(*is_on)),
-            Gate::Value { device, is_below, start, end } => {
-                let side = if *is_below { "below" } else { "above" };
-                write!(f, "{device} {side} {start}")?;
-                if end != start {
-                    write!(f, " until {end}")?;
-                }
-                Ok(())
-            }
-            Gate::Window(window) => window.fmt(f),
+            Test::Level { device, is_on } => write!(f, "{device} {}", Level::from(*is_on)),
+            Test::Value(comparison) => comparison.fmt(f),
+            Test::Windows(windows) => write_windows(f, windows),
         }
     }
+}
+
+pub(super) fn write_windows(f: &mut fmt::Formatter<'_>, windows: &[Window]) -> fmt::Result {
+    let windows: Vec<String> = windows.iter().map(Window::to_string).collect();
+    f.write_str(&windows.join("; "))
+}
+
+/// Splits a text at its last `for` or `within`, and parses the time after that word.
+fn split_timer(text: &str) -> Option<(&str, Result<GateTimer, AutomationError>)> {
+    let with_for = split_at_last(text, " for ")
+        .map(|(test, time)| (test, parse_time(time).map(GateTimer::For)));
+    let with_within = split_at_last(text, " within ")
+        .map(|(test, time)| (test, parse_time(time).map(GateTimer::Within)));
+    with_for.into_iter().chain(with_within).max_by_key(|(test, _)| test.len())
+}
+
+fn parse_time(text: &str) -> Result<Duration, AutomationError> {
+    let time = input::parse_duration(&excerpt(text), input::SECOND)?;
+    if time < Duration::from_millis(1) { Err(AutomationError::ZeroTimer) } else { Ok(time) }
+}
+
+/// Splits a text around the last occurrence of a lowercase word, in upper or lower case.
+pub(super) fn split_at_last<'a>(text: &'a str, word: &str) -> Option<(&'a str, &'a str)> {
+    let index = text.to_ascii_lowercase().rfind(word)?;
+    Some((&text[..index], &text[index + word.len()..]))
 }
 
 /// Splits a text around its first ` while `, in upper or lower case.
@@ -106,10 +219,10 @@ pub(super) fn parse_gates(text: &str) -> Result<Vec<Gate>, AutomationError> {
 }
 
 /// Parses `hall/window off` or `hall/window=closed`.
-pub(super) fn parse_level_gate(text: &str) -> Option<Gate> {
+pub(super) fn parse_level_test(text: &str) -> Option<Test> {
     let (name, state) = text.rsplit_once([' ', '='])?;
     let device = parse_device(name.trim_end_matches([' ', '=']))?;
-    Some(Gate::Level { device, is_on: parse_state(state)? })
+    Some(Test::Level { device, is_on: parse_state(state)? })
 }
 
 fn parse_state(word: &str) -> Option<bool> {
@@ -122,59 +235,8 @@ fn parse_state(word: &str) -> Option<bool> {
     }
 }
 
-fn parse_device(name: &str) -> Option<DeviceName> {
+pub(super) fn parse_device(name: &str) -> Option<DeviceName> {
     DeviceName::parse(input::unquote(name))
-}
-
-/// The parts of `bath/floor below 28 until 30`.
-struct Comparison<'a> {
-    device: DeviceName,
-    is_below: bool,
-    start: &'a str,
-    end: &'a str,
-}
-
-impl Comparison<'_> {
-    /// Returns `None` if the text has another form.
-    fn split(text: &str) -> Option<Comparison<'_>> {
-        // In `hall/lamp above on`, "above" belongs to the device's name.
-        if text.ends_with(" on") || text.ends_with(" off") {
-            return None;
-        }
-
-        let (rest, end) = match split_last_option(text, "until") {
-            Some((rest, end)) => (rest, Some(end)),
-            None => (text, None),
-        };
-        let below = split_last_option(rest, "below");
-        let (name, start) = below.or_else(|| split_last_option(rest, "above"))?;
-
-        Some(Comparison {
-            device: parse_device(name)?,
-            is_below: below.is_some(),
-            start,
-            end: end.unwrap_or(start),
-        })
-    }
-
-    fn parse(self) -> Result<Gate, AutomationError> {
-        let Comparison { device, is_below, .. } = self;
-        let start = Threshold::parse_limit(self.start)?;
-        let end = Threshold::parse_limit(self.end)?;
-
-        let is_reversed = if is_below { end < start } else { end > start };
-        if is_reversed {
-            return Err(AutomationError::ReversedHysteresis { is_below, start, end });
-        }
-        Ok(Gate::Value { device, is_below, start, end })
-    }
-}
-
-/// Splits `REST option VALUE` into the rest and the value.
-fn split_last_option<'a>(text: &'a str, option: &str) -> Option<(&'a str, &'a str)> {
-    let (rest, value) = text.trim_end().rsplit_once(' ')?;
-    let (rest, word) = rest.trim_end().rsplit_once(' ')?;
-    word.eq_ignore_ascii_case(option).then_some((rest, value))
 }
 
 /// Parses a schedule's window, `from 22:00 to 06:00` or `22:00-06:00`.

@@ -11,7 +11,7 @@
 //! - `reason`: what switched the device last, written by the board. While this key is older than
 //!   `set`, the command is new.
 //! - `saved`: a [`controller::SavedState`], written by the board.
-//! - `wire/hall/button` and `schedule`: each an [`Automation`], written by clients.
+//! - `rule/day`, `wire/hall/button` and `schedule`: each an [`Automation`], written by clients.
 //! - `combine`: a [`Combine`] mode for those automations, written by clients.
 //! - `limit`: a [`Limit`], written by clients with unrestricted access.
 //!
@@ -22,9 +22,9 @@
 //! # Terms
 //!
 //! - A board's *list* is its [`BoardList`], and a device's *report* is its [`Report`].
-//! - A *wire* ([`Wire`]) switches an output by an input or another output, on any board. A
-//!   *threshold* ([`Threshold`]) switches it by a sensor's value, with one value for on and one for
-//!   off. A *schedule* switches it by the time of day.
+//! - A [`Rule`] switches an output on, and a [`Limit`] keeps it off. Both are lists of conditions.
+//! - A *button* is a toggle or set [`Wire`], which sends a command for each press of its input.
+//! - Other wires, a [`Threshold`] and a *schedule* are older forms of rules.
 //! - A *free line* is a GPIO line that the config does not name. A command can turn it into a
 //!   device.
 //! - An output's *safe level* is the level of its [`Failsafe`], or else "off".
@@ -37,6 +37,7 @@ mod automation_error;
 mod calendar;
 mod combine;
 mod command;
+mod comparison;
 mod compat;
 mod control;
 pub mod controller;
@@ -45,7 +46,9 @@ mod gate;
 mod level;
 mod limit;
 mod name;
+mod number;
 mod outcome;
+mod output_rules;
 mod overview;
 mod protected;
 mod references;
@@ -53,7 +56,7 @@ mod registry;
 pub mod remote;
 mod report;
 mod row;
-mod rules;
+mod rule;
 mod schedule;
 mod state;
 mod sun;
@@ -66,18 +69,21 @@ mod wire;
 mod wiring;
 
 pub use self::action::{Action, ActionError, parse_level};
-pub use self::automation::{Automation, AutomationStatus, Rule};
+pub use self::automation::{Automation, AutomationStatus, Form};
 pub use self::automation_error::AutomationError;
 pub use self::calendar::Calendar;
 pub use self::combine::Combine;
 pub use self::command::{Bias, Command, LineMode, ParseCommandError, StoredCommand};
+pub use self::comparison::{Bound, Comparison};
 pub use self::compat::Feature;
 pub use self::control::{Blocked, Control, GateStatus, Opinion, Priority};
-pub use self::gate::Gate;
+pub use self::gate::{Gate, GateTimer, Test};
 pub use self::level::Level;
 pub use self::limit::Limit;
 pub use self::name::{DEVICES, DeviceName, KeyPart};
+pub use self::number::{Number, NumberRange};
 pub use self::outcome::{EffectError, Failure, InvalidCommand, Outcome};
+pub use self::output_rules::{Failsafe, Interlock, OutputRules, RulesError};
 pub use self::overview::{BoardOverview, Orphan, Overview};
 pub use self::protected::{protected_from_delete, protected_from_write};
 pub use self::references::{inputs_of, rename_in_conditions};
@@ -86,7 +92,7 @@ pub use self::report::{
     BoardList, DeviceKind, ListedDevice, ListedLine, Report, ReportClock, UNKNOWN, direction,
 };
 pub use self::row::KeyRow;
-pub use self::rules::{Failsafe, Interlock, OutputRules, RulesError};
+pub use self::rule::{Rule, RuleOptions};
 pub use self::schedule::{Days, TimeOfDay, Window};
 pub use self::state::{DeviceState, Health, Label, PendingLevel};
 pub use self::sun::{Location, LocationError, SunEvent};

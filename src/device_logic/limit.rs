@@ -42,7 +42,7 @@ impl Limit {
 
     /// The devices that the limit reads.
     pub fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        self.gates.iter().filter_map(Gate::device)
+        self.gates.iter().flat_map(Gate::devices)
     }
 }
 

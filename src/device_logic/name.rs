@@ -36,34 +36,50 @@ pub enum KeyPart {
     Combine,
     /// The wire from this device.
     Wire(DeviceName),
+    /// The rule with this name.
+    Rule(String),
 }
 
 impl KeyPart {
     pub fn is_automation(&self) -> bool {
-        matches!(self, KeyPart::Schedule | KeyPart::Wire(_))
+        matches!(self, KeyPart::Schedule | KeyPart::Wire(_) | KeyPart::Rule(_))
     }
 
     pub fn input(&self) -> Option<&DeviceName> {
         if let KeyPart::Wire(input) = self { Some(input) } else { None }
     }
 
-    /// The name of an automation in reports and saved states: its input, or `schedule`.
+    pub fn rule_name(&self) -> Option<&str> {
+        if let KeyPart::Rule(name) = self { Some(name) } else { None }
+    }
+
+    /// Identifies an automation in reports and saved states: `rule NAME`, an input, or `schedule`.
     pub fn automation_id(&self) -> String {
-        match self.input() {
-            Some(input) => input.to_string(),
-            None => "schedule".to_owned(),
+        match self {
+            KeyPart::Rule(name) => format!("rule {name}"),
+            KeyPart::Wire(input) => input.to_string(),
+            _ => "schedule".to_owned(),
         }
     }
 
     /// The inverse of [`KeyPart::automation_id`].
     pub fn from_automation_id(source: &str) -> KeyPart {
-        DeviceName::parse(source).map_or(KeyPart::Schedule, KeyPart::Wire)
+        match (DeviceName::parse(source), source.strip_prefix("rule ")) {
+            (Some(input), _) => KeyPart::Wire(input),
+            (None, Some(name)) => KeyPart::Rule(name.to_owned()),
+            (None, None) => KeyPart::Schedule,
+        }
     }
 
     /// Parses what follows `devices/<board>/<name>/` in a key.
     fn from_suffix(suffix: &str) -> Option<KeyPart> {
         if let Some(input) = suffix.strip_prefix("wire/") {
             return DeviceName::parse(input).map(KeyPart::Wire);
+        }
+
+        if let Some(name) = suffix.strip_prefix("rule/") {
+            let is_name = !name.is_empty() && !name.contains('/');
+            return is_name.then(|| KeyPart::Rule(name.to_owned()));
         }
 
         let (part, _) = KEY_SUFFIXES.iter().find(|(_, known)| *known == suffix)?;
@@ -101,6 +117,8 @@ impl DeviceName {
     pub fn key(&self, part: &KeyPart) -> Bytes {
         let key = if let KeyPart::Wire(input) = part {
             format!("{DEVICES}{self}/wire/{input}")
+        } else if let KeyPart::Rule(name) = part {
+            format!("{DEVICES}{self}/rule/{name}")
         } else if let Some((_, suffix)) = KEY_SUFFIXES.iter().find(|(known, _)| known == part) {
             format!("{DEVICES}{self}/{suffix}")
         } else {
@@ -146,6 +164,7 @@ mod tests {
             (KeyPart::Limit, "devices/kitchen/lamp/limit"),
             (KeyPart::Combine, "devices/kitchen/lamp/combine"),
             (wire, "devices/kitchen/lamp/wire/hall/button"),
+            (KeyPart::Rule("dusk".into()), "devices/kitchen/lamp/rule/dusk"),
         ] {
             assert_eq!(lamp.key(&part)[..], *key.as_bytes());
             assert_eq!(DeviceName::from_key(key.as_bytes()), Some((lamp.clone(), part)));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use solder_base::input;
 
-use super::{ActionError, DeviceName, Level};
+use super::{ActionError, DeviceName, Level, Number};
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -120,6 +120,12 @@ pub enum InvalidCommand {
     NotMomentary,
     #[error("it is a momentary output. Use `solder gpio pulse` instead")]
     IsMomentary,
+    #[error("it takes a number from {min} to {max}, not {value}")]
+    OutOfRange { value: Number, min: Number, max: Number },
+    #[error("it is a virtual number. Set it to a value from {min} to {max}, without a unit")]
+    NeedsNumber { min: Number, max: Number },
+    #[error("it is not a virtual number. An output takes on, off or a percentage such as 40%")]
+    NotANumber,
     #[error("it is a sensor, which cannot be pressed")]
     PressOnSensor,
     #[error("it is an output, which cannot be pressed. Use `solder gpio set` instead")]

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::is_zero;
+use super::rule::RULES_MAX;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
-    Action, Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    KeyPart, Limit, ListedLine, PendingLevel, WiringError, feedback,
+    Action, Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState,
+    Feature, Form, KeyPart, Level, Limit, ListedLine, PendingLevel, WiringError, feedback,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -37,7 +38,7 @@ pub struct Overview {
 #[serde(default)]
 pub struct Orphan {
     pub output: String,
-    /// The input of a wire, `schedule` or `limit`.
+    /// A [`KeyPart::automation_id`], or `limit`.
     pub source: String,
     pub value: String,
 }
@@ -107,10 +108,67 @@ impl Overview {
 
         if !only_pauses {
             check.automation(part, automation)?;
+            if let Form::Named(options) = &automation.form {
+                self.check_named_rule(output, part, options.level)?;
+            }
             return feedback::check(&self.devices, output, part, &automation.to_string());
         }
         if self.boards.contains_key(&output.board) {
             check.require(output, Feature::Pausing)?;
+        }
+        Ok(())
+    }
+
+    fn check_named_rule(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        level: Level,
+    ) -> Result<(), WiringError> {
+        let Some(state) = self.devices.get(&output.to_string()) else { return Ok(()) };
+        let output = output.clone();
+
+        // A program may accept percentages without being listed as a dimmer.
+        if level != Level::ON && !state.dims && !state.line.starts_with('/') {
+            return Err(WiringError::NotDimmable { output, level });
+        }
+        if state.automation_keys().filter(|(other, _)| other != part).count() >= RULES_MAX {
+            return Err(WiringError::TooManyRules(output));
+        }
+        match state.conflicting_mode() {
+            Some(mode) => Err(WiringError::DependsOnMode { output, mode }),
+            None => Ok(()),
+        }
+    }
+
+    /// Tells whether the transaction that stores this automation must also set the output's key
+    /// `combine` to `any`. That keeps the mode from changing when its last named rule is removed.
+    pub fn must_store_any(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> bool {
+        let Some(state) = self.devices.get(&output.to_string()) else { return false };
+        if state.conflicting_mode().is_some() || automation.is_button() {
+            return false;
+        }
+
+        match (&state.combine, part.rule_name()) {
+            (Some(_), Some(_)) => state.mode() != Combine::Any,
+            (Some(_), None) => false,
+            (None, Some(_)) => state.unnamed_rule_count() > 0,
+            (None, None) => !state.rules.is_empty(),
+        }
+    }
+
+    /// Like `check_combine`, and rejects a mode that does not fit the output's rules.
+    pub fn check_mode(&self, output: &DeviceName, mode: Combine) -> Result<(), WiringError> {
+        self.check_combine(output)?;
+
+        let state = self.devices.get(&output.to_string());
+        if mode != Combine::Any && state.is_some_and(|state| !state.rules.is_empty()) {
+            return Err(WiringError::ModeWithNamedRules(output.clone()));
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Decides which keys below `devices/` a client with limited permissions may not change.
 //!
-//! Such a client may write a device's keys `set`, `press`, `label`, `combine`, `schedule` and
-//! `wire/...`. The key `limit` is protected, because it restrains that client's own commands. All
-//! other keys belong to the device's board, and Solder trusts them to hold what the board reported.
+//! Such a client may write a device's keys `set`, `press`, `label` and `combine`, and its
+//! automations. The key `limit` is protected, because it restrains that client's own commands.
+//! All other keys belong to the device's board, and Solder trusts them to hold what it reported.
 
 use solder_base::types::KeyRange;
 
@@ -24,8 +24,11 @@ pub fn protected_from_write(range: &KeyRange) -> Option<KeyRange> {
 /// keys that are not protected.
 pub fn protected_from_delete(range: &KeyRange) -> Option<KeyRange> {
     let overlap = range.intersection(&KeyRange::prefix(DEVICES.as_bytes()))?;
-    let is_writable =
-        if overlap.is_single() { is_client_key(&overlap.key) } else { covers_only_wires(&overlap) };
+    let is_writable = if overlap.is_single() {
+        is_client_key(&overlap.key)
+    } else {
+        covers_only_automations(&overlap)
+    };
 
     if is_writable { None } else { Some(overlap) }
 }
@@ -40,17 +43,18 @@ fn is_client_key(key: &[u8]) -> bool {
             | KeyPart::Combine
             | KeyPart::Schedule
             | KeyPart::Wire(_)
+            | KeyPart::Rule(_)
     )
 }
 
-/// Tells whether the whole range lies below `devices/<board>/<name>/wire/` of one output.
-fn covers_only_wires(range: &KeyRange) -> bool {
+/// Tells whether the whole range lies below `wire/` or `rule/` of one output.
+fn covers_only_automations(range: &KeyRange) -> bool {
     let key = &range.key;
     let mut slashes = (0..key.len()).filter(|&index| key[index] == b'/');
     let Some(fourth_slash) = slashes.nth(3) else { return false };
 
     let prefix = &key[..=fourth_slash];
-    if !prefix.ends_with(b"/wire/") {
+    if !prefix.ends_with(b"/wire/") && !prefix.ends_with(b"/rule/") {
         return false;
     }
     range.intersection(&KeyRange::prefix(prefix)).as_ref() == Some(range)

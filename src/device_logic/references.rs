@@ -7,14 +7,14 @@ use super::{Automation, DeviceName, Gate, KeyPart, Limit};
 pub fn inputs_of(part: &KeyPart, value: &str) -> Vec<DeviceName> {
     let gates = match part {
         KeyPart::Limit => Limit::parse(value).map(|limit| limit.gates),
-        KeyPart::Schedule | KeyPart::Wire(_) => {
+        _ if part.is_automation() => {
             Automation::parse(part, value).map(|automation| automation.gates)
         }
         _ => return Vec::new(),
     };
 
     let mut inputs = Vec::from_iter(part.input().cloned());
-    for device in gates.unwrap_or_default().iter().filter_map(Gate::device) {
+    for device in gates.unwrap_or_default().iter().flat_map(Gate::devices) {
         if !inputs.contains(device) {
             inputs.push(device.clone());
         }
@@ -34,7 +34,7 @@ pub fn rename_in_conditions(
             let gates = renamed(&Limit::parse(value).ok()?.gates, rename)?;
             Some(Limit { gates }.to_string())
         }
-        KeyPart::Schedule | KeyPart::Wire(_) => {
+        _ if part.is_automation() => {
             let automation = Automation::parse(part, value).ok()?;
             let gates = renamed(&automation.gates, rename)?;
             Some(Automation { gates, ..automation }.to_string())
@@ -48,10 +48,8 @@ fn renamed(
     rename: &dyn Fn(&DeviceName) -> Option<DeviceName>,
 ) -> Option<Vec<Gate>> {
     let mut new_gates = gates.to_vec();
-    for gate in &mut new_gates {
-        if let Gate::Level { device, .. } | Gate::Value { device, .. } = gate
-            && let Some(new_name) = rename(device)
-        {
+    for device in new_gates.iter_mut().flat_map(Gate::devices_mut) {
+        if let Some(new_name) = rename(device) {
             *device = new_name;
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{AutomationStatus, Control, DEVICES, Outcome, Trust};
+use super::{AutomationStatus, Control, DEVICES, NumberRange, Outcome, Trust};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -169,7 +169,8 @@ impl BoardList {
     /// 4. It supports limits, `combine`, `keep`, `auto`, all conditions, set wires and wires from
     ///    outputs.
     /// 5. It resolves `toggle` in the key `set`.
-    pub const PROTOCOL: u64 = 5;
+    /// 6. It supports named rules, `for`, `within` and comparisons of two devices.
+    pub const PROTOCOL: u64 = 6;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
         serde_json::from_slice(value).ok()
@@ -230,9 +231,15 @@ pub struct ListedDevice {
     /// After early 0.2.0: it is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// Since 0.3.0: it is an output without hardware. Its `line` is `virtual`.
+    /// Since 0.3.0: it has no hardware. Its `line` is `virtual`.
     #[serde(rename = "virtual", skip_serializing_if = "std::ops::Not::not")]
     pub is_virtual: bool,
+    /// Since 0.4.0: it is a virtual number, which older versions take for a sensor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<NumberRange>,
+    /// Since 0.4.0: it is a virtual switch that raises an alert while it is on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub alert: bool,
     /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::report::UNKNOWN;
 use super::{
-    Action, Automation, AutomationStatus, Control, DeviceKind, KeyPart, Level, ListedDevice,
-    Report, Rule,
+    Action, Automation, AutomationStatus, Combine, Control, DeviceKind, Form, KeyPart, Level,
+    ListedDevice, NumberRange, Report,
 };
 
 /// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps
@@ -35,9 +35,15 @@ pub struct DeviceState {
     /// It is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// It is an output without hardware.
+    /// It is a switch or a number without hardware.
     #[serde(rename = "virtual", skip_serializing_if = "std::ops::Not::not")]
     pub is_virtual: bool,
+    /// It is a virtual number. Its `kind` is `sensor`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub number: Option<NumberRange>,
+    /// It is a virtual switch that raises an alert while it is on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub alert: bool,
     /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
@@ -64,6 +70,9 @@ pub struct DeviceState {
     /// The label, if a user has set one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<Label>,
+    /// The named rules of this output, in text form, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rules: BTreeMap<String, String>,
     /// The wires and thresholds that switch this output, in text form, by input.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, String>,
@@ -72,7 +81,7 @@ pub struct DeviceState {
     /// What its rules are doing, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
-    /// The value of the key `combine`. `None`: nobody has chosen a mode, so `latest` applies.
+    /// The value of the key `combine`. See [`DeviceState::mode`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub combine: Option<String>,
     /// The value of the key `limit`.
@@ -160,6 +169,8 @@ impl DeviceState {
             momentary: listed.momentary,
             counter: listed.counter,
             is_virtual: listed.is_virtual,
+            number: listed.number,
+            alert: listed.alert,
             class: listed.class.clone(),
             line: listed.line.clone(),
             unit: listed.unit.clone(),
@@ -221,25 +232,44 @@ impl DeviceState {
         }
     }
 
+    /// How the output merges its rules.
+    pub fn mode(&self) -> Combine {
+        Combine::of_output(self.combine.as_deref(), !self.rules.is_empty())
+    }
+
+    /// Returns the mode if the output's automations depend on it, so that it can have no named rule.
+    pub fn conflicting_mode(&self) -> Option<Combine> {
+        let is_needed = match self.mode() {
+            Combine::Any => false,
+            Combine::All => self.unnamed_rule_count() > 0 || self.rules.len() > 1,
+            Combine::Latest => self.unnamed_rule_count() + self.rules.len() > 1,
+        };
+        is_needed.then(|| self.mode())
+    }
+
+    /// Counts the wires, thresholds and schedules that are not buttons, even if paused or invalid.
+    pub(super) fn unnamed_rule_count(&self) -> usize {
+        let unnamed = self.automation_keys().filter(|(part, _)| part.rule_name().is_none());
+        unnamed
+            .filter(|(part, value)| !Automation::parse(part, value).is_ok_and(|it| it.is_button()))
+            .count()
+    }
+
     /// Tells whether a threshold competes with another rule, and nobody has chosen how they
     /// combine.
     pub fn needs_combine(&self) -> bool {
-        let rules: Vec<Rule> = self
-            .active_automations()
-            .map(|(_, automation)| automation.rule)
-            .filter(|rule| !matches!(rule, Rule::Wire(wire) if wire.trigger.is_command()))
-            .collect();
-
-        let has_threshold = rules.iter().any(|rule| matches!(rule, Rule::Threshold(_)));
-        self.combine.is_none() && has_threshold && rules.len() > 1
+        let rules: Vec<_> = self.active_automations().filter(|(_, it)| !it.is_button()).collect();
+        let has_threshold = rules.iter().any(|(_, rule)| matches!(rule.form, Form::Threshold(_)));
+        self.combine.is_none() && self.rules.is_empty() && has_threshold && rules.len() > 1
     }
 
-    /// Returns the keys and values of the wires, the thresholds and the schedule.
-    pub(super) fn automation_keys(&self) -> impl Iterator<Item = (KeyPart, &String)> {
+    /// Returns the keys and values of all automations.
+    pub fn automation_keys(&self) -> impl Iterator<Item = (KeyPart, &String)> {
         let wires =
             self.wires.iter().map(|(input, value)| (KeyPart::from_automation_id(input), value));
         let schedule = self.schedule.iter().map(|value| (KeyPart::Schedule, value));
-        wires.chain(schedule)
+        let rules = self.rules.iter().map(|(name, value)| (KeyPart::Rule(name.clone()), value));
+        rules.chain(wires).chain(schedule)
     }
 
     /// Returns the automations that are valid and not paused.

@@ -8,10 +8,7 @@ use std::time::Duration;
 use solder_base::input;
 
 use super::action::excerpt;
-use super::{AutomationError, IfUnknown};
-
-/// Up to this magnitude, an `f64` holds every whole number exactly.
-const LIMIT_MAX: f64 = 1e15;
+use super::{AutomationError, Bound, IfUnknown, Number};
 
 const OPTIONS: [&str; 6] = ["below", "above", "until", "min-on", "min-off", "if-unknown"];
 
@@ -28,24 +25,16 @@ pub struct Threshold {
 }
 
 impl Threshold {
-    /// Parses a number such as `20`, `-18.5` or `20,5`.
-    pub fn parse_limit(raw: &str) -> Result<f64, AutomationError> {
-        let digits = input::unquote(raw).replace('−', "-");
-        // "1,000" may mean a thousand.
-        let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
-
-        match digits.replace(',', ".").parse::<f64>() {
-            Ok(limit) if limit.abs() < LIMIT_MAX && !is_ambiguous => Ok(limit),
-            _ => Err(AutomationError::InvalidLimit { excerpt: excerpt(raw) }),
-        }
-    }
-
     /// Checks that there is a hysteresis, and that it points the right way.
     pub fn new(is_below: bool, start: f64, end: Option<f64>) -> Result<Threshold, AutomationError> {
         let end = end.ok_or(AutomationError::MissingHysteresis { is_below, start })?;
         let is_ordered = if is_below { end > start } else { end < start };
         if !is_ordered {
-            return Err(AutomationError::ReversedHysteresis { is_below, start, end });
+            return Err(AutomationError::reversed_hysteresis(
+                is_below,
+                &Bound::fixed(start),
+                &Bound::fixed(end),
+            ));
         }
 
         Ok(Threshold {
@@ -65,9 +54,9 @@ impl Threshold {
         let is_below = text.starts_with("below");
         let side = if is_below { "below" } else { "above" };
         let start = options.get(side).ok_or(AutomationError::AmbiguousSide)?;
-        let start = Threshold::parse_limit(start)?;
-        let end = options.get("until").map(|end| Threshold::parse_limit(end)).transpose()?;
-        let mut threshold = Threshold::new(is_below, start, end)?;
+        let Number(start) = Number::parse(start)?;
+        let end = options.get("until").map(|end| Number::parse(end)).transpose()?;
+        let mut threshold = Threshold::new(is_below, start, end.map(|Number(end)| end))?;
 
         if let Some(time) = options.get("min-on") {
             threshold.min_on = input::parse_duration(&excerpt(time), input::SECOND)?;
@@ -79,12 +68,6 @@ impl Threshold {
             threshold.if_unknown = IfUnknown::parse(choice)?;
         }
         Ok(threshold)
-    }
-
-    /// Applies the hysteresis.
-    pub(super) fn wants_on(&self, value: f64, was_on: bool) -> bool {
-        let limit = if was_on { self.end } else { self.start };
-        if self.is_below { value < limit } else { value > limit }
     }
 }
 

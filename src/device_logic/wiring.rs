@@ -6,7 +6,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::gate::GATES_MAX;
-use super::{Automation, DeviceKind, DeviceName, Feature, Gate, KeyPart, Limit, Rule, Window};
+use super::rule::RULES_MAX;
+use super::{
+    Automation, Combine, DeviceKind, DeviceName, Feature, Form, Gate, KeyPart, Level, Limit, Test,
+    Window,
+};
 
 /// Why a rule, a limit or a command does not fit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +61,24 @@ pub enum WiringError {
     ValueWithoutSensor(DeviceName),
     #[error("a rule or a limit has at most {GATES_MAX} conditions")]
     TooManyGates,
+    #[error("{0} is compared with itself: compare it with a number or another device")]
+    ComparedWithItself(DeviceName),
+
+    // Named rules.
+    #[error("{output} can only be on or off, so a rule cannot want {level}")]
+    NotDimmable { output: DeviceName, level: Level },
+    #[error("{0} has {RULES_MAX} rules, which is the limit for one output. Remove one first")]
+    TooManyRules(DeviceName),
+    #[error(
+        "{output} combines its automations with `{mode}`, but an output with named rules is on \
+         while any of them wants that. Replace its automations with rules first"
+    )]
+    DependsOnMode { output: DeviceName, mode: Combine },
+    #[error(
+        "{0} has named rules, so it is on while any rule wants that. To require several \
+         conditions, repeat --while in one rule"
+    )]
+    ModeWithNamedRules(DeviceName),
 
     // Boards.
     #[error(
@@ -97,7 +119,7 @@ impl WiringCheck<'_> {
         automation: &Automation,
     ) -> Result<(), WiringError> {
         if let Some(input) = part.input() {
-            self.input_kind(input, &automation.rule)?;
+            self.input_kind(input, &automation.form)?;
         }
         self.output_kind()?;
 
@@ -105,13 +127,13 @@ impl WiringCheck<'_> {
             self.require(self.output, feature)?;
         }
         if let Some(input) = part.input() {
-            self.input_features(input, &automation.rule)?;
+            self.input_features(input, &automation.form)?;
             if let Some(cycle) = self.find_cycle(input) {
                 return Err(WiringError::Cycle(cycle));
             }
         }
 
-        if let Rule::Schedule(windows) = &automation.rule {
+        if let Form::Schedule(windows) = &automation.form {
             for window in windows {
                 self.location(window)?;
             }
@@ -146,7 +168,7 @@ impl WiringCheck<'_> {
         }
     }
 
-    fn input_kind(&self, input: &DeviceName, rule: &Rule) -> Result<(), WiringError> {
+    fn input_kind(&self, input: &DeviceName, rule: &Form) -> Result<(), WiringError> {
         use DeviceKind::{Input, Output, Sensor};
 
         let input = input.clone();
@@ -158,9 +180,9 @@ impl WiringCheck<'_> {
         }
 
         match (kind, rule) {
-            (Sensor, Rule::Wire(_)) => Err(WiringError::SensorWithoutThreshold(input)),
-            (Input | Output, Rule::Threshold(_)) => Err(WiringError::ThresholdWithoutSensor(input)),
-            (Output, Rule::Wire(wire)) if wire.gesture.counter_index().is_some() => {
+            (Sensor, Form::Wire(_)) => Err(WiringError::SensorWithoutThreshold(input)),
+            (Input | Output, Form::Threshold(_)) => Err(WiringError::ThresholdWithoutSensor(input)),
+            (Output, Form::Wire(wire)) if wire.gesture.counter_index().is_some() => {
                 Err(WiringError::GestureOfOutput(input))
             }
             _ => Ok(()),
@@ -168,8 +190,8 @@ impl WiringCheck<'_> {
     }
 
     /// Checks the features that depend on a wire's input.
-    fn input_features(&self, input: &DeviceName, rule: &Rule) -> Result<(), WiringError> {
-        let Rule::Wire(wire) = rule else { return Ok(()) };
+    fn input_features(&self, input: &DeviceName, rule: &Form) -> Result<(), WiringError> {
+        let Form::Wire(wire) = rule else { return Ok(()) };
 
         // The input's board times the gestures.
         if wire.gesture.counter_index().is_some() {
@@ -221,20 +243,31 @@ impl WiringCheck<'_> {
     }
 
     fn gate(&self, gate: &Gate) -> Result<(), WiringError> {
-        let device = match gate {
-            Gate::Level { device, .. } | Gate::Value { device, .. } => device.clone(),
-            Gate::Window(window) => return self.location(window),
-        };
+        if let Some(feature) = gate.feature() {
+            self.require(self.output, feature)?;
+        }
+        for window in gate.windows().unwrap_or_default() {
+            self.location(window)?;
+        }
+        if let Some(comparison) = gate.comparison()
+            && comparison.references().any(|device| *device == comparison.device)
+        {
+            return Err(WiringError::ComparedWithItself(comparison.device.clone()));
+        }
+        gate.devices().try_for_each(|device| self.gate_device(&gate.test, device.clone()))
+    }
+
+    fn gate_device(&self, test: &Test, device: DeviceName) -> Result<(), WiringError> {
         if device == *self.output {
             return Err(WiringError::GateOnItself(device));
         }
 
-        match (gate, self.inventory.kind(&device)) {
+        match (test, self.inventory.kind(&device)) {
             (_, None) => Err(WiringError::GateWithoutDevice(device)),
-            (Gate::Level { .. }, Some(DeviceKind::Sensor)) => {
+            (Test::Level { .. }, Some(DeviceKind::Sensor)) => {
                 Err(WiringError::LevelOfSensor(device))
             }
-            (Gate::Value { .. }, Some(DeviceKind::Input | DeviceKind::Output)) => {
+            (Test::Value(_), Some(DeviceKind::Input | DeviceKind::Output)) => {
                 Err(WiringError::ValueWithoutSensor(device))
             }
             _ => Ok(()),

@@ -559,6 +559,9 @@ impl DeviceAgent {
             LocalCommand::PinLevel(level) => {
                 self.controller.write_pin(now, name, level, &by.name, id)?
             }
+            LocalCommand::Number(value) => {
+                self.controller.set_number(now, name, value, &by.name, id)?
+            }
             LocalCommand::Press(is_on) => {
                 let _ = reply.try_send(Ok(self.press(name, is_on.into())?));
                 return Ok(());

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::signal::within;
 use solder_device_logic::controller::Controller;
-use solder_device_logic::{Action, Bias, Command, Failure, Level, Report};
+use solder_device_logic::{Action, Bias, Command, Failure, Level, Number, Report};
 
 use super::agent::{DeviceAgent, ReplySender};
 use super::command_result::{CommandError, CommandReply, Rejection, Uncertainty};
@@ -36,6 +36,7 @@ pub(super) enum LocalCommand {
     Press(bool),
     /// A pigpio client's write. It is saved only once the client pauses.
     PinLevel(Level),
+    Number(Number),
 }
 
 impl LocalCommand {
@@ -45,6 +46,7 @@ impl LocalCommand {
             LocalCommand::Action(action) => action,
             LocalCommand::Toggle => controller.toggle_action(name),
             LocalCommand::Press(is_on) => return !is_on,
+            LocalCommand::Number(_) => return false,
             LocalCommand::PinLevel(level) => Action::Level(level),
         };
         Command::Action(action).makes_safe(controller.safe_level(name))

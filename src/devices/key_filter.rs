@@ -3,7 +3,7 @@
 //! - An oversized value is replaced with a value that does not parse. So an oversized limit counts
 //!   as tripped, and an oversized report makes its device unknown.
 //! - A device is *known* if its board is a member and lists it. It always gets its keys, except
-//!   that its wires have a quota.
+//!   that its rules and wires have a quota.
 //! - The keys of all unknown devices share a few quotas.
 //!
 //! Memory thus depends on the boards' configuration, and not on what clients write. A board's list
@@ -31,7 +31,7 @@ const UNREADABLE: &[u8] = b"(oversized)";
 /// Keys that share a quota. Limited access tokens can fill only the first two kinds.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
-    WiresOf(DeviceName),
+    AutomationsOf(DeviceName),
     UnknownClientKeys,
     UnknownLimits,
     UnknownBoardKeys,
@@ -50,8 +50,8 @@ impl Group {
 
     fn bytes_max(&self) -> usize {
         match self {
-            // About 200 wires.
-            Group::WiresOf(_) => 64 << 10,
+            // About 200 wires or short rules.
+            Group::AutomationsOf(_) => 64 << 10,
             // About 1700 keys of removed devices, or of boards that have yet to join.
             Group::UnknownClientKeys | Group::UnknownLimits => 512 << 10,
             // Version 0.1 does not list its devices, so all of its reports count here.
@@ -106,9 +106,11 @@ impl KeyFilter {
             return false;
         }
 
-        if let Some((output, KeyPart::Wire(_))) = DeviceName::from_key(change.key) {
+        if let Some((output, KeyPart::Wire(_) | KeyPart::Rule(_))) =
+            DeviceName::from_key(change.key)
+        {
             let may_free_space = change.tombstone || change.version > 1;
-            return may_free_space && self.overflowed.contains(&Group::WiresOf(output));
+            return may_free_space && self.overflowed.contains(&Group::AutomationsOf(output));
         }
 
         let Some(board) = BoardList::board_from_key(change.key) else { return false };
@@ -165,7 +167,7 @@ impl KeyFilter {
 
         let group = match part {
             _ if !is_known => Some(Group::of_unknown(part)),
-            KeyPart::Wire(_) => Some(Group::WiresOf(device)),
+            KeyPart::Wire(_) | KeyPart::Rule(_) => Some(Group::AutomationsOf(device)),
             _ => None,
         };
         self.charge(record, group)
@@ -194,7 +196,7 @@ impl KeyFilter {
         }
 
         let output =
-            if let Group::WiresOf(output) = &group { Some(output.to_string()) } else { None };
+            if let Group::AutomationsOf(output) = &group { Some(output.to_string()) } else { None };
         let is_first = self.overflowed.insert(group.clone());
 
         // An output must learn that it lacks rules, because `combine all` would otherwise switch it

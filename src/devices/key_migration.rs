@@ -210,9 +210,11 @@ async fn read_keys(
 ) -> Result<(Vec<KeyRow>, Revision), Error> {
     let others = other_member_names(cluster);
     let is_needed = |key: &[u8]| match DeviceName::from_key(key) {
-        None | Some((_, KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Set)) => {
-            true
-        }
+        None
+        | Some((
+            _,
+            KeyPart::Rule(_) | KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Set,
+        )) => true,
         Some((device, _)) => device.board == cluster.name() || !others.contains(&device.board),
     };
 

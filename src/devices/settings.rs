@@ -150,7 +150,13 @@ impl DeviceConfig {
             }
         };
 
-        DeviceSpec { line: self.line.clone(), role, dimming, class: self.class.clone() }
+        DeviceSpec {
+            line: self.line.clone(),
+            role,
+            dimming,
+            class: self.class.clone(),
+            alert: false,
+        }
     }
 
     /// Returns the unit of a sensor or a counter. It is empty for other devices.

@@ -3,7 +3,7 @@
 //!
 //! `calendar(zone, location)` takes a POSIX TZ string, and "latitude, longitude".
 
-use solder_device_logic::{Automation, Calendar, KeyPart, Rule};
+use solder_device_logic::{Automation, Calendar, Form, KeyPart};
 
 use crate::time::{BERLIN, calendar, unix_s};
 
@@ -14,7 +14,7 @@ struct ScheduleState {
 
 fn state_at(calendar: &Calendar, schedule: &str, now_s: i64) -> ScheduleState {
     let automation = Automation::parse(&KeyPart::Schedule, schedule).unwrap();
-    let Rule::Schedule(windows) = automation.rule else { panic!("{schedule} is not a schedule") };
+    let Form::Schedule(windows) = automation.form else { panic!("{schedule} is not a schedule") };
     let (is_on, next_change_s) = calendar.state_at(&windows, now_s);
     ScheduleState { is_on, next_change_s }
 }

@@ -102,7 +102,7 @@ fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> 
 
 fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
     let limit = Limit::parse(limit).ok()?;
-    let gate = limit.gates.iter().find(|gate| gate.device() == Some(device))?;
+    let gate = limit.gates.iter().find(|gate| gate.reads(device))?;
     Some(shell_word(&gate.to_string()))
 }
 

@@ -20,7 +20,7 @@ pub(super) enum Cause {
     /// The client's name, and the revision of `set` unless the command was given on this board.
     Command(String, Option<Revision>),
     Wire(DeviceName),
-    /// The threshold or schedule in this key.
+    /// The named rule, threshold or schedule in this key.
     Automation(KeyPart),
     /// The automation that had switched the output on was paused or removed.
     AutomationEnded,
@@ -45,7 +45,7 @@ impl Cause {
             Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
             Cause::Wire(input) => format!("{WIRE_PREFIX}{input}"),
             Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
-            Cause::Automation(_) => "schedule".to_owned(),
+            Cause::Automation(part) => part.automation_id(),
             Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::Deadline => "timer".to_owned(),
             Cause::Limit => "a limit".to_owned(),

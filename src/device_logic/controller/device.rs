@@ -9,6 +9,7 @@ use super::cause::Cause;
 use super::driver::LINE_RETRY;
 use super::guard_file::OffRecord;
 use super::input::{Counter, CounterSpec, GestureDetector};
+use super::number::{NumberSpec, NumberState};
 use super::outbox::{Outbox, UtcClock};
 use super::output::Output;
 use super::readings::Reading;
@@ -17,8 +18,8 @@ use super::sensor::{SensorSpec, SensorState};
 use super::status::{DeviceStatus, Fault};
 use crate::report::SENSOR;
 use crate::{
-    Action, Bias, DeviceName, Failure, Level, ListedDevice, Outcome, OutputRules, Report, Trust,
-    UNKNOWN, direction,
+    Action, Bias, DeviceName, Failure, Level, ListedDevice, Number, Outcome, OutputRules, Report,
+    Trust, UNKNOWN, direction,
 };
 
 /// The maximum number of unpublished command results. A client is waiting for each result.
@@ -40,11 +41,13 @@ pub struct DeviceSpec {
     pub dimming: Dimming,
     /// See `ListedDevice::class`.
     pub class: String,
+    /// See `ListedDevice::alert`.
+    pub alert: bool,
 }
 
 impl DeviceSpec {
     pub fn new(line: &str, role: Role, dimming: Dimming) -> DeviceSpec {
-        DeviceSpec { line: line.to_owned(), role, dimming, class: String::new() }
+        DeviceSpec { line: line.to_owned(), role, dimming, class: String::new(), alert: false }
     }
 
     pub(super) fn is_virtual(&self) -> bool {
@@ -62,6 +65,7 @@ pub enum Role {
     Sensor(SensorSpec),
     /// An input whose pulses are counted.
     Counter(CounterSpec),
+    Number(NumberSpec),
     /// A name that a client has used, although there is no such device. Its report holds the error.
     Missing,
 }
@@ -108,6 +112,7 @@ pub(super) struct Device {
     pub(super) output: Option<Output>,
     pub(super) sensor: Option<SensorState>,
     pub(super) counter: Option<Counter>,
+    pub(super) number: Option<NumberState>,
     pub(super) mailbox: Mailbox,
     pub(super) outbox: Outbox,
     /// What must survive a restart.
@@ -161,13 +166,19 @@ pub(super) struct Mailbox {
 /// A command that starts once this board has rewritten `set`.
 pub(super) struct PendingClaim {
     pub(super) revision: Revision,
-    pub(super) action: Action,
-    /// `action` is only a prediction, because the output may change before the command starts.
-    pub(super) is_toggle: bool,
+    pub(super) command: Claimed,
     pub(super) cause: Cause,
     pub(super) received_at: Duration,
     /// Identical commands that this one has overwritten. They share its result.
     pub(super) duplicates: Vec<Revision>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Claimed {
+    Action(Action),
+    /// The action is only a prediction, because the output may change before the command starts.
+    Toggle(Action),
+    Number(Number),
 }
 
 impl Device {
@@ -187,6 +198,7 @@ impl Device {
             output: None,
             sensor: None,
             counter: None,
+            number: None,
             mailbox: Mailbox::default(),
             outbox: Outbox { due: Some(Urgency::Immediate), quiet_until: now, ..Outbox::default() },
             saved: SavedState::default(),
@@ -215,6 +227,7 @@ impl Device {
                 device.counter = Some(Counter::new(spec.clone()));
                 device.input.open_at = Some(now);
             }
+            Role::Number(spec) => device.number = Some(NumberState::new(spec.clone())),
             Role::Missing => {}
         }
         device
@@ -241,7 +254,7 @@ impl Device {
 
     /// Tells whether it has a state that must survive a restart.
     pub(super) fn is_persistent(&self) -> bool {
-        self.output.is_some() || self.counter.is_some()
+        self.output.is_some() || self.counter.is_some() || self.number.is_some()
     }
 
     /// `None`: the hardware has not responded yet.
@@ -351,11 +364,15 @@ impl Device {
             dims: self.spec.dimming == Dimming::Supported,
             counter: self.counter.is_some(),
             class: self.spec.class.clone(),
+            is_virtual: self.spec.is_virtual(),
+            number: self.number.as_ref().map(NumberState::range),
+            alert: self.spec.alert,
             ..ListedDevice::default()
         };
 
-        if let Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) =
-            &self.spec.role
+        if let Role::Sensor(SensorSpec { unit, .. })
+        | Role::Counter(CounterSpec { unit, .. })
+        | Role::Number(NumberSpec { unit, .. }) = &self.spec.role
         {
             listed.kind = SENSOR.to_owned();
             listed.unit = unit.clone();
@@ -363,7 +380,7 @@ impl Device {
 
         if let Some(output) = &self.output {
             listed.momentary = output.rules.pulse.is_some();
-            listed.is_virtual = self.spec.is_virtual();
+
             let safe_level = output.rules.safe_level();
             if safe_level.is_on() {
                 listed.safe = safe_level.to_string();

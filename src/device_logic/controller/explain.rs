@@ -13,7 +13,7 @@ use super::decision::{Sources, decide};
 use super::output::Output;
 use super::readings::WallClock;
 use super::status::Note;
-use crate::{Action, AutomationStatus, Blocked, Control, KeyPart, Level, Opinion, Priority};
+use crate::{Action, AutomationStatus, Blocked, Control, Level, Opinion, Priority};
 
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
@@ -56,6 +56,7 @@ impl Output {
             limits: self.limit.gates.statuses(),
             blocked: self.blocked(&sources),
             needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
+            provisional: sources.manual.is_none() && self.automations.is_provisional(),
             longest_on_ms: self.longest_on_before_deadline().map(|time| time.as_millis() as u64),
         })
     }
@@ -218,13 +219,14 @@ impl Output {
         };
 
         let mut row = opinion(Priority::Rules, level, cause.name());
-        if let Some((part, rule)) = rules.source.as_ref().zip(rules.source_rule()) {
+        if rules.lingering.is_some() {
+            row.reason = format!("{}: {}", row.reason, Note::MinOn);
+        } else if let Some((part, rule)) = rules.source.as_ref().zip(rules.source_rule()) {
             let progress = rule.progress(part);
-            let awaits_min_off =
-                rules.is_waiting && rule.is_threshold() && progress.wants.is_some();
-            if let Some(note) = progress.note.or(awaits_min_off.then_some(Note::MinOff)) {
+
+            if let Some(note) = progress.note.or(rules.awaits_min_off.then_some(Note::MinOff)) {
                 row.reason = format!("{}: {note}", row.reason);
-            } else if *part == KeyPart::Schedule && rules.rules().count() == 1 {
+            } else if !rule.is_threshold() && rules.rules().count() == 1 {
                 row.until_time = progress.until;
             }
         }
@@ -233,7 +235,9 @@ impl Output {
 
     /// The status of each rule. If the output differs from what a rule wants, a note says why.
     pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
-        let is_on = self.wanted().is_on();
+        let decision = decide(&self.sources());
+        let is_on = decision.level.is_on();
+        let cause = self.cause();
         let mut statuses = BTreeMap::new();
 
         for (part, rule) in self.automations.rules() {
@@ -241,11 +245,13 @@ impl Output {
             let Some(wants) = progress.wants else { continue };
 
             let differs = rule.level() == Some(wants) && wants.is_on() != is_on;
+            // Named rules do not override each other.
+            let is_by_rules = *cause == rule.cause(part)
+                || (part.rule_name().is_some() && decision.priority == Priority::Rules);
             let note = if !differs || self.is_momentary() {
                 progress.note
-            } else if *self.cause() == rule.cause(part) {
-                let distrust = progress.note.filter(|_| !rule.trust.may_switch_on());
-                distrust.or(rule.is_threshold().then_some(Note::MinOff))
+            } else if is_by_rules {
+                self.automations.delay_of(part).or(progress.note)
             } else {
                 Some(self.explain_difference())
             };

@@ -45,6 +45,9 @@ impl Controller {
         name: &str,
         mode: LineMode,
     ) -> Result<(), InvalidCommand> {
+        if let Some(number) = self.devices.get(name).and_then(|device| device.number.as_ref()) {
+            return Err(number.needs_number());
+        }
         if self.config.devices.contains_key(name) {
             return match (self.output(name), mode) {
                 (None, LineMode::Input(_)) => Ok(()),

@@ -4,10 +4,14 @@
 use std::collections::BTreeSet;
 
 use super::MAX_EVENT_AGE;
+use super::gate_timer::{Sample, TestHistory};
 use super::readings::{AutomationInputs, Reading};
+use super::sensor::rounded;
 use super::status::Note;
 use super::timer::Deadlines;
-use crate::{DeviceName, Gate, GateStatus, Level, Trust, Window};
+use crate::{
+    Bound, Comparison, DeviceName, Gate, GateStatus, GateTimer, Level, Test, Trust, Window,
+};
 
 /// The result of a gate. Several gates together have the lowest of their results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,15 +31,23 @@ struct GateState {
     trust: Trust,
     /// The gate belongs to a virtual switch, and its device depends on that switch.
     closes_cycle: bool,
-    /// The last known result. A gate on a value keeps it between its two limits.
+    /// The last known result of its test. A comparison keeps it between its two bounds.
     was_true: bool,
+    history: TestHistory,
     /// Why the gate is false or unknown.
     note: Option<Note>,
-    /// The Unix time at which a window opens or closes next.
+    plan: WindowPlan,
+}
+
+/// When the windows of a gate change next.
+#[derive(Clone, Copy, Debug, Default)]
+struct WindowPlan {
+    is_open: bool,
+    /// In Unix time.
     next_change_s: Option<i64>,
-    /// The version of the clock from which `next_change_s` was computed.
+    /// The version of the clock from which the plan was computed.
     clock_version: Option<u64>,
-    /// The window's last change was not seen when it happened.
+    /// The last change was not seen when it happened.
     is_late: bool,
 }
 
@@ -55,12 +67,16 @@ pub(super) enum Owner {
 }
 
 impl Gates {
-    /// Replaces the gates. A gate on the same subject as an earlier gate keeps its hysteresis.
+    /// Replaces the gates. An unchanged test keeps its state, and a new test on the same subject
+    /// as an earlier test keeps its hysteresis.
     pub(super) fn replace(&mut self, gates: &[Gate]) {
         let previous = std::mem::take(&mut self.states);
         for gate in gates {
-            if let Some(unchanged) = previous.iter().find(|state| state.gate == *gate) {
-                self.states.push(unchanged.clone());
+            let unchanged = previous.iter().find(|state| state.gate == *gate);
+            if let Some(state) =
+                unchanged.or(previous.iter().find(|state| state.gate.test == gate.test))
+            {
+                self.states.push(GateState { gate: gate.clone(), ..state.clone() });
                 continue;
             }
 
@@ -70,10 +86,9 @@ impl Gates {
                 trust: Trust::Unread,
                 closes_cycle: false,
                 was_true: previous.iter().any(|old| old.was_true && old.gate.same_subject(gate)),
+                history: TestHistory::default(),
                 note: None,
-                next_change_s: None,
-                clock_version: None,
-                is_late: false,
+                plan: WindowPlan::default(),
             });
         }
     }
@@ -83,17 +98,17 @@ impl Gates {
     }
 
     pub(super) fn devices(&self) -> impl Iterator<Item = &DeviceName> {
-        self.states.iter().filter_map(|state| state.gate.device())
+        self.states.iter().flat_map(|state| state.gate.devices())
     }
 
     pub(super) fn has_window(&self) -> bool {
-        self.states.iter().any(|state| matches!(state.gate, Gate::Window(_)))
+        self.states.iter().any(|state| state.gate.windows().is_some())
     }
 
     /// Marks the gates on these devices, which depend on the gates' own output.
     pub(super) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
         for state in &mut self.states {
-            state.closes_cycle = state.gate.device().is_some_and(|it| dependents.contains(it));
+            state.closes_cycle = state.gate.subject().is_some_and(|it| dependents.contains(it));
         }
     }
 
@@ -111,7 +126,7 @@ impl Gates {
             state.evaluate(inputs, owner, timer);
             if state.truth != previous {
                 has_changed = true;
-                is_late |= state.is_late || (previous == Truth::False && !was_current);
+                is_late |= state.plan.is_late || (previous == Truth::False && !was_current);
             }
         }
 
@@ -131,10 +146,22 @@ impl Gates {
         Trust::of_terms(self.states.iter().map(|state| (state.trust, state.truth == Truth::False)))
     }
 
+    /// The result of those gates that have been read.
+    pub(super) fn truth_so_far(&self) -> Truth {
+        let read = self.states.iter().map(|state| state.truth).filter(|&it| it != Truth::Unread);
+        read.min().unwrap_or(Truth::True)
+    }
+
     /// Tells whether some gates have not been read yet, and all others are true.
     pub(super) fn is_only_unread(&self) -> bool {
-        self.truth() == Truth::Unread
-            && self.states.iter().all(|state| matches!(state.truth, Truth::Unread | Truth::True))
+        self.truth() == Truth::Unread && self.truth_so_far() == Truth::True
+    }
+
+    /// Tells whether the result is false only because a `for` has begun again.
+    pub(super) fn is_provisional(&self) -> bool {
+        let mut closed = self.states.iter().filter(|state| state.truth == Truth::False);
+        self.truth() == Truth::False
+            && closed.all(|state| state.was_true && state.history.may_have_missed_start())
     }
 
     /// The gate that keeps the result from being true, and why.
@@ -162,7 +189,7 @@ impl Gates {
     /// Adds the gates on values that are true to `saved`, for the rule with this ID.
     pub(super) fn save(&self, rule_id: &str, saved: &mut BTreeSet<String>) {
         for state in &self.states {
-            if state.was_true && matches!(state.gate, Gate::Value { .. }) {
+            if state.was_true && state.gate.comparison().is_some() {
                 saved.insert(saved_name(rule_id, &state.gate));
             }
         }
@@ -170,10 +197,34 @@ impl Gates {
 
     pub(super) fn restore(&mut self, rule_id: &str, saved: &BTreeSet<String>) {
         for state in &mut self.states {
-            if matches!(state.gate, Gate::Value { .. }) {
+            if state.gate.comparison().is_some() {
                 state.was_true = saved.contains(&saved_name(rule_id, &state.gate));
             }
         }
+    }
+}
+
+/// The first gate of a rule is what a threshold or a schedule tests before its `while`.
+impl Gates {
+    pub(super) fn first_truth(&self) -> Truth {
+        self.states[0].truth
+    }
+
+    pub(super) fn are_others_true(&self) -> bool {
+        self.states[1..].iter().all(|state| state.truth == Truth::True)
+    }
+
+    pub(super) fn was_first_true(&self) -> bool {
+        self.states[0].was_true
+    }
+
+    pub(super) fn set_first_hysteresis(&mut self, was_true: bool) {
+        self.states[0].was_true = was_true;
+    }
+
+    /// The Unix time at which the first gate's windows change next.
+    pub(super) fn first_change_s(&self) -> Option<i64> {
+        self.states[0].plan.next_change_s
     }
 }
 
@@ -183,29 +234,47 @@ fn saved_name(rule_id: &str, gate: &Gate) -> String {
 
 impl GateState {
     fn evaluate(&mut self, inputs: &AutomationInputs, owner: Owner, timer: &mut Deadlines) {
-        self.trust = match self.gate.device() {
-            Some(device) if self.closes_cycle => inputs.trust_in_reading(device),
-            Some(device) => inputs.trust(device),
-            None => inputs.clock.trust(),
-        };
+        let trusts = self.gate.devices().map(|device| self.trust_in(device, inputs));
+        self.trust = trusts.max().unwrap_or_else(|| inputs.clock.trust());
 
-        let result = self.test(inputs, owner, timer);
+        let mut result = self.test(inputs, owner, timer);
         match result {
             Ok(is_true) => self.was_true = is_true,
             Err(_) => self.trust = self.trust.max(Trust::Unknown),
         }
 
+        let sample = result.as_ref().ok().map(|&is_true| self.sample(is_true, inputs, owner));
+        self.history.record(timer.now, sample);
+        if let Some(gate_timer) = self.gate.timer
+            && result.is_ok()
+        {
+            result = Ok(self.history.apply(gate_timer, timer));
+        }
+
         (self.truth, self.note) = match result {
-            Ok(true) => self.weigh_trust(owner),
+            Ok(true) => self.weigh_trust(inputs, owner),
             Ok(false) => (Truth::False, Some(self.why_false())),
             Err(note) if self.trust == Trust::Unread => (Truth::Unread, Some(note)),
             Err(note) => (Truth::Unknown, Some(note)),
         };
     }
 
-    /// The result of a gate that the last value of its device makes true.
-    fn weigh_trust(&self, owner: Owner) -> (Truth, Option<Note>) {
-        let stale = || self.gate.device().cloned().map(Note::StaleInput);
+    fn trust_in(&self, device: &DeviceName, inputs: &AutomationInputs) -> Trust {
+        if self.closes_cycle { inputs.trust_in_reading(device) } else { inputs.trust(device) }
+    }
+
+    fn sample(&self, is_true: bool, inputs: &AutomationInputs, owner: Owner) -> Sample {
+        let presses = self.gate.subject().map(|device| inputs.presses(device)).unwrap_or_default();
+        // What cannot satisfy a limit must not count towards its times either.
+        let is_unproven = owner != Owner::Rule && self.trust == Trust::Assumed;
+        Sample { is_true, trust: if is_unproven { Trust::Stale } else { self.trust }, presses }
+    }
+
+    /// The result of a gate that the last values of its devices make true.
+    fn weigh_trust(&self, inputs: &AutomationInputs, owner: Owner) -> (Truth, Option<Note>) {
+        let oldest =
+            || self.gate.devices().find(|device| self.trust_in(device, inputs) == self.trust);
+        let stale = || oldest().cloned().map(Note::StaleInput);
         match owner {
             Owner::Limit { is_output_on } if !self.trust.satisfies_limit(is_output_on) => {
                 (Truth::Unknown, stale())
@@ -215,65 +284,99 @@ impl GateState {
         }
     }
 
-    /// Returns whether the condition holds, or why that is unknown.
+    /// Returns whether the test is true, or why that is unknown.
     fn test(
         &mut self,
         inputs: &AutomationInputs,
         owner: Owner,
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
-        let reading = |device| inputs.reading(device).filter(|_| self.trust.is_known());
-        match &self.gate {
-            Gate::Level { device, is_on } => match reading(device) {
-                Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),
-                Some(Reading::Uncertain(level)) if level.is_on() != *is_on => Ok(false),
-                Some(Reading::Uncertain(_)) if owner == Owner::Rule => Ok(true),
-                _ => Err(Note::UnknownInput(device.clone())),
-            },
-            Gate::Value { device, is_below, start, end } => {
-                let Some(Reading::Number(value)) = reading(device) else {
-                    return Err(Note::UnknownInput(device.clone()));
-                };
-                let limit = if self.was_true { *end } else { *start };
-                Ok(if *is_below { value < limit } else { value > limit })
+        match &self.gate.test {
+            Test::Level { device, is_on } => {
+                match inputs.reading(device).filter(|_| self.trust.is_known()) {
+                    Some(Reading::Level(level)) => Ok(level.is_on() == *is_on),
+                    Some(Reading::Uncertain(level)) if level.is_on() != *is_on => Ok(false),
+                    Some(Reading::Uncertain(_)) if owner == Owner::Rule => Ok(true),
+                    // The report of a short press must not trip the limit that the press prolongs.
+                    Some(Reading::Uncertain(_))
+                        if matches!(self.gate.timer, Some(GateTimer::Within(_))) =>
+                    {
+                        Ok(false)
+                    }
+                    _ => Err(Note::UnknownInput(device.clone())),
+                }
             }
-            Gate::Window(window) => self.test_window(*window, inputs, timer),
+            Test::Value(comparison) => compare(comparison, self.was_true, inputs),
+            Test::Windows(windows) => self.plan.update(windows, inputs, timer),
         }
     }
 
-    fn test_window(
+    fn why_false(&self) -> Note {
+        if let Some(GateTimer::For(time)) = self.gate.timer
+            && self.was_true
+        {
+            return Note::NotLongEnough { test: self.gate.test.to_string(), time };
+        }
+
+        match &self.gate.test {
+            Test::Level { device, is_on } => {
+                Note::GateClosed { device: device.clone(), level: Level::from(!is_on) }
+            }
+            Test::Value(Comparison { device, is_below: true, .. }) => Note::TooHigh(device.clone()),
+            Test::Value(Comparison { device, .. }) => Note::TooLow(device.clone()),
+            Test::Windows(_) if self.plan.next_change_s.is_none() => Note::NeverOpens,
+            Test::Windows(windows) => Note::OutsideWindow(windows[0]),
+        }
+    }
+}
+
+fn compare(
+    comparison: &Comparison,
+    was_true: bool,
+    inputs: &AutomationInputs,
+) -> Result<bool, Note> {
+    let number = |device: &DeviceName| match inputs.reading(device) {
+        Some(Reading::Number(value)) if inputs.trust(device).is_known() => Ok(value),
+        _ => Err(Note::UnknownInput(device.clone())),
+    };
+    let bound = |bound: &Bound, gap: f64| match &bound.device {
+        Some(device) => number(device).map(|value| rounded(value + bound.number + gap)),
+        None => Ok(bound.number),
+    };
+
+    let gap = comparison.gap_devices().find_map(|device| inputs.gap(device)).unwrap_or(0.0);
+    let value = number(&comparison.device)?;
+    let start = bound(&comparison.start, 0.0)?;
+    let end = bound(&comparison.end, if comparison.is_below { gap } else { -gap })?;
+
+    // Bounds from different devices can cross. `end` then decides, so that nothing oscillates.
+    let has_passed = |bound| if comparison.is_below { value < bound } else { value > bound };
+    Ok(has_passed(end) && (was_true || has_passed(start)))
+}
+
+impl WindowPlan {
+    /// Returns whether a window is open. Makes a new plan if a change is due, or the clock was set.
+    fn update(
         &mut self,
-        window: Window,
+        windows: &[Window],
         inputs: &AutomationInputs,
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
         let calendar = inputs.clock.calendar().ok_or(Note::NoClock)?;
         let now_s = inputs.clock.unix_s(timer.now).ok_or(Note::NoClock)?;
-        if window.needs_location() && calendar.location.is_none() {
+        if calendar.location.is_none() && windows.iter().any(Window::needs_location) {
             return Err(Note::NoLocation);
         }
 
-        let mut is_open = self.was_true;
         let due_s = self.next_change_s.filter(|&change_s| change_s <= now_s);
         if due_s.is_some() || self.clock_version != Some(inputs.clock_version) {
-            (is_open, self.next_change_s) = calendar.state_at(&[window], now_s);
+            (self.is_open, self.next_change_s) = calendar.state_at(windows, now_s);
             self.clock_version = Some(inputs.clock_version);
             self.is_late =
                 due_s.is_none_or(|due_s| now_s.abs_diff(due_s) > MAX_EVENT_AGE.as_secs());
         }
 
         inputs.clock.wake_at(self.next_change_s, timer);
-        Ok(is_open)
-    }
-
-    fn why_false(&self) -> Note {
-        match &self.gate {
-            Gate::Level { device, is_on } => {
-                Note::GateClosed { device: device.clone(), level: Level::from(!is_on) }
-            }
-            Gate::Value { device, is_below: true, .. } => Note::TooHigh(device.clone()),
-            Gate::Value { device, .. } => Note::TooLow(device.clone()),
-            Gate::Window(window) => Note::OutsideWindow(*window),
-        }
+        Ok(self.is_open)
     }
 }

@@ -53,6 +53,9 @@ pub struct Guard {
     pub board: String,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub newer_rules: NewerRules,
+    /// Those of `newer_rules` that version 0.3.0 lacks too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub v0_4_rules: NewerRules,
 }
 
 /// By output name.

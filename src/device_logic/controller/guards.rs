@@ -150,6 +150,7 @@ impl Controller {
             guard.limit = None;
             guard.limit_revision = 0;
             guard.newer_rules.clear();
+            guard.v0_4_rules.clear();
             guard.off.is_some() && self.keys.device(name).rows.keys().any(KeyPart::is_automation)
         });
     }

@@ -6,8 +6,7 @@
 //!   `reason`.
 //! - `press`: a simulated press of an input.
 //! - `info`: the board's report. `saved`: the state that survives a restart.
-//! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this
-//!   output. `combine` says how several automations are merged.
+//! - `rule/<name>`, `wire/<input>` and `schedule`: automations. `combine` says how they are merged.
 //! - `limit`: the conditions without which the output stays off.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +18,8 @@ use super::cause::{ANONYMOUS_CLIENT, StoredCause};
 use super::device::{DeviceSpec, Urgency};
 use super::saved::SavedState;
 use crate::{
-    Action, ActionError, Automation, BoardList, DeviceName, Gate, KeyPart, KeyRow, Limit, Rule,
-    StoredCommand, inputs_of,
+    Action, ActionError, Automation, BoardList, Comparison, DeviceName, Form, KeyPart, KeyRow,
+    Limit, Number, StoredCommand, inputs_of,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -47,8 +46,9 @@ struct InputConsumer {
     is_remote: bool,
     /// The input whose long and double presses it needs.
     gesture_input: Option<String>,
-    /// The values at which a limit trips or clears, each with the name of its sensor.
-    bounds: Vec<(String, f64)>,
+    /// The values at which its conditions change, each with the name of its sensor. `None` stands
+    /// for any value, because a limit compares that sensor with another device.
+    bounds: Vec<(String, Option<f64>)>,
 }
 
 /// The keys of one device.
@@ -96,10 +96,14 @@ impl KeyCache {
         self.consumers.values().any(|consumer| consumer.gesture_input.as_deref() == Some(input))
     }
 
-    /// The values of this sensor at which a limit trips or clears.
-    pub(super) fn limit_bounds(&self, sensor: &str) -> impl Iterator<Item = f64> {
+    /// Tells whether the difference between two values of a sensor may matter to a limit or a named
+    /// rule.
+    pub(super) fn crosses_bound(&self, sensor: &str, old: f64, new: f64) -> bool {
         let bounds = self.consumers.values().flat_map(|consumer| &consumer.bounds);
-        bounds.filter(move |(name, _)| name == sensor).map(|(_, bound)| *bound)
+        bounds.filter(|(name, _)| name == sensor).any(|(_, bound)| {
+            let bound = bound.unwrap_or(old);
+            old.partial_cmp(&bound) != new.partial_cmp(&bound)
+        })
     }
 
     /// The outputs that read this device, directly or through other outputs.
@@ -146,14 +150,14 @@ impl KeyCache {
         }
 
         let needs_gestures = match Automation::parse(part, &value) {
-            Ok(Automation { rule: Rule::Wire(wire), is_paused: false, .. }) => {
+            Ok(Automation { form: Form::Wire(wire), is_paused: false, .. }) => {
                 wire.gesture.counter_index().is_some()
             }
             _ => false,
         };
         let gesture_input = part.input().filter(|_| needs_gestures).and_then(local_name);
         let is_remote = output.board != board;
-        let bounds = if *part == KeyPart::Limit { parse_bounds(board, &value) } else { Vec::new() };
+        let bounds = parse_bounds(board, part, &value);
         self.consumers.insert(key, InputConsumer { inputs, is_remote, gesture_input, bounds });
     }
 
@@ -167,16 +171,23 @@ impl KeyCache {
     }
 }
 
-/// Returns the values with which a limit compares the sensors of `board`.
-fn parse_bounds(board: &str, limit: &str) -> Vec<(String, f64)> {
-    let Ok(limit) = Limit::parse(limit) else { return Vec::new() };
+/// Returns the values with which a limit or a named rule compares the sensors of `board`.
+fn parse_bounds(board: &str, part: &KeyPart, value: &str) -> Vec<(String, Option<f64>)> {
+    let gates = match part {
+        KeyPart::Limit => Limit::parse(value).map(|limit| limit.gates),
+        KeyPart::Rule(_) => Automation::parse(part, value).map(|rule| rule.gates),
+        _ => return Vec::new(),
+    };
 
     let mut bounds = Vec::new();
-    for gate in limit.gates {
-        if let Gate::Value { device, start, end, .. } = gate
-            && device.board == board
-        {
-            bounds.extend([(device.name.clone(), start), (device.name, end)]);
+    for gate in gates.unwrap_or_default() {
+        let values = match gate.comparison().map(Comparison::fixed_bounds) {
+            Some(Some((start, end))) => vec![Some(start), Some(end)],
+            Some(None) if *part == KeyPart::Limit => vec![None],
+            _ => continue,
+        };
+        for device in gate.devices().filter(|device| device.board == board) {
+            bounds.extend(values.iter().map(|&value| (device.name.clone(), value)));
         }
     }
     bounds
@@ -219,6 +230,11 @@ impl DeviceKeys {
             Some(Ok(StoredCommand::Action(action))) => Some(action),
             _ => None,
         }
+    }
+
+    /// The value of `set`, as a virtual number reads it.
+    pub(super) fn number(&self) -> Option<Number> {
+        Number::parse(&self.text(KeyPart::Set)?).ok()
     }
 
     pub(super) fn saved_version(&self) -> u64 {

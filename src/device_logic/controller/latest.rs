@@ -3,7 +3,7 @@
 //! There are three additions:
 //!
 //! - A *hold wire* keeps the output on for a time after a press. Its end waits for other holds.
-//! - After a hold or a timer, the output stays on only if a threshold or the schedule wants that.
+//! - After a hold, the output stays on only if a threshold or the schedule wants that.
 //! - If the source is paused or removed, another rule may replace it.
 //!
 //! `takeover` returns the result to the thresholds after an hour.
@@ -88,6 +88,13 @@ impl RuleSet {
         if self.is_latest() && self.result.is_some() {
             let part = self.find(|rule| rule.wire().is_none() && rule.wants_on());
             self.follow_or_off(now, part, cause);
+        }
+    }
+
+    /// At the end of `on for`, a rule that had the output on continues.
+    pub(super) fn end_timed_command(&mut self, now: Duration) {
+        if !self.source_rule().is_some_and(RunningAutomation::wants_on) {
+            self.end_timer(now, Cause::Deadline);
         }
     }
 

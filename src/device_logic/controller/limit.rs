@@ -12,6 +12,7 @@ use super::cause::Cause;
 use super::gates::{Gates, Owner, Truth};
 use super::output::Output;
 use super::readings::AutomationInputs;
+use super::status::Note;
 use super::timer::Deadlines;
 use crate::{Failure, Limit, Outcome, Trust};
 
@@ -61,7 +62,10 @@ impl LimitState {
             };
         };
 
-        let device = gate.device().filter(|device| inputs.trust(device) == Trust::Current);
+        // A reading explains nothing if another device is unknown, or if only a time is missing.
+        let is_current = gate.devices().all(|device| inputs.trust(device) == Trust::Current);
+        let device =
+            gate.subject().filter(|_| is_current && !matches!(note, Note::NotLongEnough { .. }));
         let state = match device.and_then(|device| Some((device, inputs.reading(device)?))) {
             Some((device, reading)) => format!("{device} is {reading}"),
             None => note.to_string(),

@@ -15,38 +15,65 @@ use super::device::{Device, Dimming, Urgency};
 use super::keys::DeviceKeys;
 use super::link::SyncState;
 use super::output::Output;
-use super::rule::{Runner, RunningAutomation};
+use super::rule::RunningAutomation;
 use super::saved::SavedState;
 use super::status::{IgnoreReason, IgnoredAutomation};
-use crate::{Automation, Combine, DeviceName, KeyPart, Level, Rule, Trigger};
+use crate::{Automation, Combine, DeviceName, Form, KeyPart, Level, RuleOptions, Trigger, Wire};
 
 type Definitions = BTreeMap<KeyPart, Automation>;
 
-/// Returns the automations that should run, and those that cannot.
-fn parse_automations(keys: &DeviceKeys, device: &Device) -> (Definitions, Vec<IgnoredAutomation>) {
-    let mut definitions = Definitions::new();
-    let mut ignored = Vec::new();
+/// The automations in the keys of one device.
+#[derive(Default)]
+struct Parsed {
+    active: Definitions,
+    paused: Vec<Automation>,
+    ignored: Vec<IgnoredAutomation>,
+}
 
-    for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
-        let mut ignore = |reason| ignored.push(IgnoredAutomation { part: part.clone(), reason });
-        match Automation::parse(part, &String::from_utf8_lossy(&row.value)) {
-            Err(error) => ignore(IgnoreReason::Invalid(error)),
-            Ok(_) if device.output.is_none() => ignore(IgnoreReason::NotAnOutput),
-            Ok(automation) if automation.is_paused => {}
-            Ok(automation) if dims(&automation) && device.spec.dimming == Dimming::Unsupported => {
-                ignore(IgnoreReason::NotDimmable);
-            }
-            Ok(automation) => {
-                definitions.insert(part.clone(), automation);
+impl Parsed {
+    fn new(keys: &DeviceKeys, device: &Device) -> Parsed {
+        let mut parsed = Parsed::default();
+        for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
+            let mut ignore =
+                |reason| parsed.ignored.push(IgnoredAutomation { part: part.clone(), reason });
+            match Automation::parse(part, &String::from_utf8_lossy(&row.value)) {
+                Err(error) => ignore(IgnoreReason::Invalid(error)),
+                Ok(_) if device.output.is_none() => ignore(IgnoreReason::NotAnOutput),
+                Ok(automation) if automation.is_paused => parsed.paused.push(automation),
+                Ok(automation)
+                    if dims(&automation) && device.spec.dimming == Dimming::Unsupported =>
+                {
+                    ignore(IgnoreReason::NotDimmable);
+                }
+                Ok(automation) => {
+                    parsed.active.insert(part.clone(), automation);
+                }
             }
         }
+        parsed
     }
-    (definitions, ignored)
+
+    fn has_inactive_rule(&self) -> bool {
+        !self.ignored.is_empty() || self.paused.iter().any(|paused| !paused.is_button())
+    }
+
+    fn longest_min_off(&self) -> Duration {
+        let min_off = |automation: &Automation| match automation.form {
+            Form::Threshold(threshold) => threshold.min_off,
+            _ => Duration::ZERO,
+        };
+        self.active.values().chain(&self.paused).map(min_off).max().unwrap_or_default()
+    }
 }
 
 fn dims(automation: &Automation) -> bool {
-    let Rule::Wire(wire) = &automation.rule else { return false };
-    matches!(wire.trigger, Trigger::Set(level) if level.is_on() && level != Level::ON)
+    match automation.form {
+        Form::Named(RuleOptions { level, .. })
+        | Form::Wire(Wire { trigger: Trigger::Set(level), .. }) => {
+            level.is_on() && level != Level::ON
+        }
+        _ => false,
+    }
 }
 
 impl Controller {
@@ -72,21 +99,26 @@ impl Controller {
     fn load_rules(&mut self, name: &str) -> Vec<DeviceName> {
         let Some(device) = self.devices.get_mut(name) else { return Vec::new() };
         let keys = self.keys.device(name);
-        let (definitions, ignored) = parse_automations(keys, device);
+        let parsed = Parsed::new(keys, device);
+        let has_inactive = parsed.has_inactive_rule();
+        let min_off = parsed.longest_min_off();
+        let Parsed { active: definitions, ignored, .. } = parsed;
         if device.status.ignored != ignored {
             device.status.ignored = ignored;
             device.mark_changed(Urgency::Control);
         }
         let Some(output) = &mut device.output else { return Vec::new() };
 
-        // Of all modes, `all` switches on least, so it stands in for an invalid mode.
+        let has_named_rules = keys.rows.keys().any(|part| part.rule_name().is_some());
         let combine =
-            keys.text(KeyPart::Combine).map(|text| Combine::parse(&text).unwrap_or(Combine::All));
-        output.set_combine(match combine {
-            Some(Combine::Any) if self.config.bugs.has(Bug::AnyActsAsLatest) => Combine::Latest,
-            combine => combine.unwrap_or_default(),
-        });
-        output.automations.has_invalid = !device.status.ignored.is_empty();
+            match Combine::of_output(keys.text(KeyPart::Combine).as_deref(), has_named_rules) {
+                Combine::Any if self.config.bugs.has(Bug::AnyActsAsLatest) => Combine::Latest,
+                combine => combine,
+            };
+        output.note_withdrawal(&definitions, has_inactive, combine);
+        output.set_combine(combine);
+        output.automations.has_inactive = has_inactive;
+        output.automations.min_off = min_off;
 
         // Just after a start, this board's own store may have lacked an automation. So one that
         // seems new may have a saved state.
@@ -120,6 +152,18 @@ impl Controller {
 }
 
 impl Output {
+    /// Records whether the edits since the last poll have only removed or paused rules.
+    fn note_withdrawal(&mut self, definitions: &Definitions, has_inactive: bool, combine: Combine) {
+        let rules = &mut self.automations;
+        let is_running = |(part, definition): (&KeyPart, &Automation)| {
+            rules.members.get(part).is_some_and(|it| it.definition == *definition)
+        };
+        let has_additions = combine != rules.combine || !definitions.iter().all(is_running);
+        let has_removals =
+            definitions.len() < rules.members.len() || (rules.has_inactive && !has_inactive);
+        rules.is_withdrawn = !has_additions && (rules.is_withdrawn || has_removals);
+    }
+
     /// Leaving `latest` ends a plain "on" override. Under `latest`, that may only be the level that
     /// a removed wire has left behind, which must not beat the rules in the other modes.
     fn set_combine(&mut self, combine: Combine) {
@@ -136,17 +180,17 @@ impl Output {
         let mut renamed = Vec::new();
 
         for (part, definition) in definitions {
-            if rules.members.contains_key(part) {
+            if part.input().is_none() || rules.members.contains_key(part) {
                 continue;
             }
             let old = rules.members.iter().find(|(old_part, member)| {
-                !definitions.contains_key(old_part) && member.definition.rule == definition.rule
+                !definitions.contains_key(old_part) && member.definition.form == definition.form
             });
             let Some(old_part) = old.map(|(old_part, _)| old_part.clone()) else { continue };
             let mut member = rules.members.remove(&old_part).expect("it was just found");
 
-            if let Runner::Wire(runner) = &mut member.runner {
-                runner.forget_presses();
+            member.move_to(part);
+            if member.wire().is_some() {
                 renamed.extend(part.input().cloned());
             }
             if rules.source == Some(old_part)
@@ -200,16 +244,16 @@ impl Output {
     ) -> Vec<DeviceName> {
         let mut unread = Vec::new();
         for (part, definition) in definitions {
-            let wire_input = part.input().filter(|_| matches!(definition.rule, Rule::Wire(_)));
+            let wire_input = part.input().filter(|_| matches!(definition.form, Form::Wire(_)));
             if let Some(member) = self.automations.members.get_mut(&part) {
                 if member.definition != definition {
-                    member.edit(definition, is_requested);
+                    member.edit(&part, definition, is_requested);
                     unread.extend(wire_input.cloned());
                 }
                 continue;
             }
 
-            let mut member = RunningAutomation::new(definition, is_requested);
+            let mut member = RunningAutomation::new(&part, definition, is_requested);
             if let Some(input) = wire_input {
                 member.set_overridden(has_newer_command(keys, input, keys.revision(part.clone())));
                 unread.push(input.clone());

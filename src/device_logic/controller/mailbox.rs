@@ -25,7 +25,7 @@ use solder_base::types::{Bug, Revision};
 
 use super::attempt::Waiter;
 use super::cause::Cause;
-use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
+use super::device::{Claimed, Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
 use super::observation::Timing;
 use super::{Controller, MAX_EVENT_AGE};
 use crate::{Action, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome, StoredCommand};
@@ -82,41 +82,92 @@ impl Controller {
         let mailbox = &mut self.devices.get_mut(name)?.mailbox;
         let claim = mailbox.claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
 
-        let PendingClaim { revision, action, is_toggle, cause, received_at, duplicates } = claim;
+        let PendingClaim { revision, command, cause, received_at, duplicates } = claim;
         let mut revisions = duplicates;
         revisions.push(revision);
 
         let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
-        let is_repeated = keys.has_new_command() && keys.action() == Some(action);
-        let is_level = !is_toggle && matches!(action, Action::Level(_));
-        if !is_claimed && is_repeated && is_level && revisions.len() <= DUPLICATES_MAX {
+        let is_repeated = keys.has_new_command()
+            && matches!(command, Claimed::Action(action @ Action::Level(_)) if keys.action() == Some(action));
+        if !is_claimed && is_repeated && revisions.len() <= DUPLICATES_MAX {
             return Some(revisions);
         }
 
-        let action = if is_toggle {
-            self.devices[name].interpret(self.toggle_action(name)).unwrap_or(action)
-        } else {
-            action
-        };
-
         let is_too_old = timing == Timing::Late || now > received_at + MAX_EVENT_AGE;
-        let may_switch_on =
-            action.level().is_on() || action == Action::Auto || self.ends_lasting_off(name, action);
         for revision in revisions {
-            let started = if !is_claimed {
-                Err(Outcome::Failed(Failure::Replaced))
-            } else if is_too_old && may_switch_on {
-                Err(Outcome::Late)
+            let outcome = if is_claimed {
+                self.start_claimed(now, name, command, cause.clone(), revision, is_too_old)
             } else {
-                let waiter = Some(Waiter::Remote(revision));
-                self.start_command(now, name, action, cause.clone(), waiter, Timing::Live)
-                    .map_err(Outcome::Failed)
+                Some(Outcome::Failed(Failure::Replaced))
             };
-
-            if let Err(outcome) = started {
+            if let Some(outcome) = outcome {
                 self.devices.get_mut(name)?.record_outcome(revision, outcome);
             }
         }
+        None
+    }
+
+    /// Starts a command whose claim has succeeded. Returns its outcome, if that is known already.
+    fn start_claimed(
+        &mut self,
+        now: Duration,
+        name: &str,
+        command: Claimed,
+        cause: Cause,
+        revision: Revision,
+        is_too_old: bool,
+    ) -> Option<Outcome> {
+        let action = match command {
+            Claimed::Action(action) => action,
+            Claimed::Toggle(predicted) => {
+                self.devices[name].interpret(self.toggle_action(name)).unwrap_or(predicted)
+            }
+            Claimed::Number(_) if is_too_old => return Some(Outcome::Late),
+            Claimed::Number(value) => {
+                return Some(
+                    self.apply_number(now, name, value, &cause.name(), Some(revision)).into(),
+                );
+            }
+        };
+
+        let may_switch_on =
+            action.level().is_on() || action == Action::Auto || self.ends_lasting_off(name, action);
+        if is_too_old && may_switch_on {
+            return Some(Outcome::Late);
+        }
+        let waiter = Some(Waiter::Remote(revision));
+        self.start_command(now, name, action, cause, waiter, Timing::Live)
+            .err()
+            .map(Outcome::Failed)
+    }
+
+    /// Like `accept_command`, for a virtual number.
+    fn accept_number(&mut self, now: Duration, name: &str, timing: Timing) -> Option<Outcome> {
+        let keys = self.keys.device(name);
+        let device = self.devices.get_mut(name)?;
+        let value = match device.number.as_ref()?.interpret(keys) {
+            Ok(value) => value,
+            Err(error) => return Some(Outcome::Failed(error.into())),
+        };
+
+        let has_unknown_age = timing == Timing::Late || device.mailbox.distrusts_snapshot;
+        if has_unknown_age && (keys.is_leased() || !device.is_set_point()) {
+            return Some(Outcome::Late);
+        }
+
+        let revision = keys.revision(KeyPart::Set);
+        let client = keys.client();
+        if !keys.is_leased() {
+            return Some(self.apply_number(now, name, value, &client, Some(revision)).into());
+        }
+        device.mailbox.claim = Some(PendingClaim {
+            revision,
+            command: Claimed::Number(value),
+            cause: Cause::Command(client, Some(revision)),
+            received_at: now,
+            duplicates: Vec::new(),
+        });
+        device.mark_changed(Urgency::Immediate);
         None
     }
 
@@ -128,6 +179,10 @@ impl Controller {
         timing: Timing,
         duplicates: &[Revision],
     ) -> Option<Outcome> {
+        if self.devices.get(name).is_some_and(|device| device.number.is_some()) {
+            return self.accept_number(now, name, timing);
+        }
+
         let parsed = match self.keys.device(name).command.clone()? {
             Ok(StoredCommand::Action(action)) => Ok(action),
             Ok(StoredCommand::Toggle) if timing == Timing::Late => return Some(Outcome::Late),
@@ -135,6 +190,7 @@ impl Controller {
             Ok(StoredCommand::Input(bias)) => {
                 return Some(self.make_input(now, name, bias).into());
             }
+            Ok(StoredCommand::Number(_)) => Err(InvalidCommand::NotANumber),
             Err(error) => Err(InvalidCommand::MalformedSet(error)),
         };
 
@@ -225,8 +281,7 @@ impl Controller {
             let duplicates = duplicates.to_vec();
             device.mailbox.claim = Some(PendingClaim {
                 revision,
-                action,
-                is_toggle,
+                command: if is_toggle { Claimed::Toggle(action) } else { Claimed::Action(action) },
                 cause,
                 received_at: now,
                 duplicates,

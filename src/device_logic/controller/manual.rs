@@ -175,6 +175,7 @@ impl Output {
     pub(super) fn adopt_command(&mut self, now: Duration, action: Action, cause: Cause) {
         self.decisions += 1;
         self.manual.is_commanded = true;
+        self.automations.lingering.take_if(|_| action != Action::Auto);
         self.automations.schedule_takeover(now);
         if action == Action::Auto || action.level().is_on() {
             self.safety.block = None;
@@ -196,8 +197,9 @@ impl Output {
         }
     }
 
-    /// Discards all commands for a level above off.
+    /// Discards all commands for a level above off, and what is left of `min-on`.
     pub(super) fn cancel_manual_on(&mut self, cause: Cause) {
+        self.automations.lingering = None;
         if self.is_attempting_on() {
             self.abort_attempt(Failure::Overridden { by: cause.name() });
         }
@@ -273,7 +275,7 @@ impl Output {
         self.manual.base = Demand::off(Cause::Deadline);
 
         let was_on = expired.action.level().is_on();
-        self.automations.end_override_of_unread(!was_on && !expired.is_plain());
+        self.automations.end_override_of_unread(!expired.is_plain());
 
         if expired.is_plain() {
             self.automations.return_to_thresholds(timer.now, was_on);
@@ -281,7 +283,7 @@ impl Output {
         } else if !was_on {
             self.resume_rules(timer.now, true);
         } else if !expired.is_joined_by_rules && !self.is_momentary() {
-            self.automations.end_timer(timer.now, Cause::Deadline);
+            self.automations.end_timed_command(timer.now);
             self.block_after_timer(timer.now);
         }
     }

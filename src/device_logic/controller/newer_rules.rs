@@ -1,4 +1,4 @@
-//! Finds the rules of an output that version 0.2.0 would ignore.
+//! Finds the rules of an output that an older version would ignore.
 //!
 //! The guard file lists them, because a downgrade must be checked without a login, and while the
 //! server has the store locked.
@@ -6,16 +6,32 @@
 use std::collections::BTreeSet;
 
 use super::Controller;
-use crate::{Automation, BoardList, Combine, DeviceName, Feature, KeyPart, KeyRow, Report};
+use crate::{
+    Automation, BoardList, Combine, DeviceName, Feature, Gate, KeyPart, KeyRow, Limit, Report,
+};
 
 /// The `BoardList::PROTOCOL` of 0.2.0, the oldest version that can open this version's data.
 const OLDEST_PROTOCOL: u64 = 2;
+const V0_3_PROTOCOL: u64 = 4;
 
 /// A description of each rule, for the operator.
 pub type NewerRules = BTreeSet<String>;
 
-/// `rows` are the keys of one output.
+/// Returns the rules that version 0.2.0 would ignore. `rows` are the keys of one output.
 pub fn newer_rules<'a>(
+    rows: impl IntoIterator<Item = &'a KeyRow>,
+    outputs: &BTreeSet<DeviceName>,
+) -> NewerRules {
+    rules_beyond(OLDEST_PROTOCOL, rows, outputs)
+}
+
+/// Returns the rules that version 0.3.0 would ignore, and a limit that it could not read.
+pub fn v0_4_rules<'a>(rows: impl IntoIterator<Item = &'a KeyRow>) -> NewerRules {
+    rules_beyond(V0_3_PROTOCOL, rows, &BTreeSet::new())
+}
+
+fn rules_beyond<'a>(
+    protocol: u64,
     rows: impl IntoIterator<Item = &'a KeyRow>,
     outputs: &BTreeSet<DeviceName>,
 ) -> NewerRules {
@@ -23,6 +39,8 @@ pub fn newer_rules<'a>(
     for row in rows {
         let Some((_, part)) = DeviceName::from_key(&row.key) else { continue };
         let description = match &part {
+            KeyPart::Rule(name) => format!("its rule {name}"),
+            KeyPart::Limit => "a condition of its limit".to_owned(),
             KeyPart::Combine => "`gpio combine`".to_owned(),
             KeyPart::Schedule => "its schedule".to_owned(),
             KeyPart::Wire(input) => format!("its wire from {input}"),
@@ -30,7 +48,7 @@ pub fn newer_rules<'a>(
         };
 
         let features = features_of(&part, &String::from_utf8_lossy(&row.value), outputs);
-        if features.iter().any(|feature| feature.first_protocol() > OLDEST_PROTOCOL) {
+        if features.iter().any(|feature| feature.first_protocol() > protocol) {
             rules.insert(description);
         }
     }
@@ -41,6 +59,11 @@ fn features_of(part: &KeyPart, text: &str, outputs: &BTreeSet<DeviceName>) -> Ve
     if *part == KeyPart::Combine {
         let is_default = matches!(Combine::parse(text), Ok(Combine::Latest));
         return if is_default { Vec::new() } else { vec![Feature::Combining] };
+    }
+
+    if *part == KeyPart::Limit {
+        let gates = Limit::parse(text).map(|limit| limit.gates).unwrap_or_default();
+        return gates.iter().filter_map(Gate::feature).collect();
     }
 
     // No version runs an invalid or paused rule.
@@ -92,10 +115,12 @@ impl Controller {
         }
 
         // Until the board has reached the cluster, its own store may lack a rule.
-        let recorded = &mut self.guards.entry(name).newer_rules;
+        let guard = self.guards.entry(name);
         if self.link.has_synced {
-            recorded.clear();
+            guard.newer_rules.clear();
+            guard.v0_4_rules.clear();
         }
-        recorded.extend(rules);
+        guard.newer_rules.extend(rules);
+        guard.v0_4_rules.extend(v0_4_rules(rows.values()));
     }
 }

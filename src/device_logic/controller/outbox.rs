@@ -13,9 +13,9 @@ use solder_base::logging::format_utc;
 use solder_base::types::{Bytes, LeaseId};
 
 use super::MAX_EVENT_AGE;
-use super::device::{Device, Urgency};
+use super::device::{Claimed, Device, Urgency};
 use super::keys::DeviceKeys;
-use crate::{Action, KeyPart, Report, UNKNOWN};
+use crate::{Action, KeyPart, Number, Report, StoredCommand, UNKNOWN};
 
 const ERROR_STORE_FULL: &str = "its state is not published while the store is full";
 
@@ -84,17 +84,27 @@ impl Device {
     }
 
     /// Returns the value to write to `set` in order to claim a command or to show the intent.
-    pub(super) fn next_set(&self, keys: &DeviceKeys) -> Option<Action> {
-        let output = self.output.as_ref()?;
-        if let Some(claim) = &self.mailbox.claim {
+    pub(super) fn next_set(&self, keys: &DeviceKeys) -> Option<StoredCommand> {
+        let action = match self.mailbox.claim.as_ref().map(|claim| claim.command) {
+            Some(Claimed::Number(value)) => return Some(StoredCommand::Number(value)),
             // Older versions read this key too, and know neither `keep` nor `auto`.
-            return Some(match claim.action {
-                Action::Keep(level) => Action::Level(level),
-                Action::Auto => output.intent_as_action(),
-                action => action,
-            });
-        }
+            Some(Claimed::Action(Action::Keep(level))) => Action::Level(level),
+            Some(Claimed::Action(Action::Auto)) => self.output.as_ref()?.intent_as_action(),
+            Some(Claimed::Action(action) | Claimed::Toggle(action)) => action,
+            None if self.number.is_some() => {
+                return self.unshown_set_point(keys).map(StoredCommand::Number);
+            }
+            None => self.unshown_intent(keys)?,
+        };
+        Some(StoredCommand::Action(action))
+    }
 
+    fn unshown_set_point(&self, keys: &DeviceKeys) -> Option<Number> {
+        self.saved.value.filter(|&value| keys.is_leased() || keys.number() != Some(value))
+    }
+
+    fn unshown_intent(&self, keys: &DeviceKeys) -> Option<Action> {
+        let output = self.output.as_ref()?;
         let action = output.intent_as_action();
         let is_outdated = if keys.rows.contains_key(&KeyPart::Set) {
             keys.is_leased() || keys.action() != Some(action)

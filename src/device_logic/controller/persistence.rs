@@ -161,6 +161,23 @@ impl Persistence {
         self.is_required = true;
     }
 
+    /// Gives a set point's state a new version, and writes it to both files. `starts_epoch`: this
+    /// is its first change, and the board has not reached the cluster yet.
+    pub(super) fn save_set_point(
+        &mut self,
+        now: Duration,
+        saved: &mut SavedState,
+        starts_epoch: bool,
+    ) {
+        saved.version = if starts_epoch {
+            self.next_epoch(saved.version)
+        } else {
+            saved.version.saturating_add(1)
+        };
+        saved.incarnation.clone_from(&self.incarnation);
+        self.save_now(now);
+    }
+
     pub(super) fn durable_version(&self, name: &str) -> u64 {
         self.durable.get(name).copied().unwrap_or(0)
     }
@@ -227,7 +244,8 @@ impl Controller {
         states
     }
 
-    /// The unreplicated state of counters and of outputs that resume their level.
+    /// The unreplicated state of counters and of outputs that resume their level, and all set
+    /// points.
     fn unreplicated_states(&self) -> SavedOutputs {
         let mut states = self.persistence.absent_counters.clone();
         states.retain(|name, saved| saved.version > self.keys.device(name).saved_version());
@@ -242,7 +260,8 @@ impl Controller {
             // may lack the latest writes after a power cut.
             let is_retired = device.output.as_ref().is_some_and(Output::is_retired);
 
-            if is_retired || (is_restored && (is_unreplicated || must_stay)) {
+            let has_set_point = device.saved.value.is_some();
+            if is_retired || has_set_point || (is_restored && (is_unreplicated || must_stay)) {
                 states.insert(name.clone(), device.saved.clone());
             }
         }
@@ -265,7 +284,9 @@ impl Controller {
         let unreplicated = self.unreplicated_states();
         // All of these devices are holding back their reports, as an output does while a pigpio
         // client blinks it.
-        let is_blinking = unreplicated.keys().all(|name| {
+        let mut others = unreplicated.iter().filter(|(_, saved)| saved.value.is_none());
+        let is_all_replicated = others.clone().next().is_none();
+        let is_blinking = others.all(|(name, _)| {
             self.devices.get(name).is_some_and(|it| !timer.is_due(it.outbox.quiet_until))
         });
 
@@ -286,7 +307,7 @@ impl Controller {
         let since = *persistence.changed_at.get_or_insert(timer.now);
         let can_publish = self.link.has_quorum && !self.link.has_alarm;
         let is_overdue = !can_publish && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
-        let is_urgent = is_required || self.is_stopping || unreplicated.is_empty();
+        let is_urgent = is_required || self.is_stopping || is_all_replicated;
         let may_write = is_urgent || (is_overdue && self.publisher.throttle.may_write_file(timer));
         if !may_write {
             return None;

@@ -8,7 +8,7 @@ use super::Controller;
 use super::observation::Timing;
 use super::output::Output;
 use super::timer::Deadlines;
-use crate::{Calendar, DeviceName, Level, Report, Trust};
+use crate::{Calendar, DeviceName, Level, Number, Report, Trust};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
@@ -106,10 +106,26 @@ pub(super) struct Value {
     pub(super) reading: Reading,
     /// The trust of a virtual switch in its own level.
     switch_trust: Trust,
+    presses: PressCounts,
+    /// The hysteresis that a virtual number defines.
+    gap: Option<Number>,
+}
+
+/// How often a device has come on. Only a rise between two readings has a meaning.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct PressCounts {
+    pub(super) all: u64,
+    /// Leaves out the presses that were old when this board learned of them.
+    pub(super) live: u64,
 }
 
 impl Value {
-    const UNKNOWN: Value = Value { reading: Reading::Unknown, switch_trust: Trust::Current };
+    const UNKNOWN: Value = Value {
+        reading: Reading::Unknown,
+        switch_trust: Trust::Current,
+        presses: PressCounts { all: 0, live: 0 },
+        gap: None,
+    };
 }
 
 #[derive(Clone, Default)]
@@ -128,14 +144,35 @@ pub(super) struct AutomationInputs {
 impl AutomationInputs {
     /// Stores the report of another board's device. `None`: the device is unknown.
     pub(super) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
-        let value = report.map_or(Value::UNKNOWN, |report| Value {
-            reading: Reading::from_report(report),
-            switch_trust: report.trust.min(Trust::Unknown),
+        let counted = self.presses(device);
+        let value = report.map_or(Value { presses: counted, ..Value::UNKNOWN }, |report| {
+            let is_pressed = timing == Timing::Live && report.presses > counted.all;
+            Value {
+                reading: Reading::from_report(report),
+                switch_trust: report.trust.min(Trust::Unknown),
+                presses: PressCounts {
+                    all: report.presses,
+                    live: counted.live + u64::from(is_pressed),
+                },
+                gap: report.device.number.map(|range| range.gap),
+            }
         });
+
         let previous = self.readings.insert(device.clone(), value);
-        if timing == Timing::Late && previous != Some(value) {
+        let is_same = previous
+            .is_some_and(|it| it.reading == value.reading && it.switch_trust == value.switch_trust);
+        if timing == Timing::Late && !is_same {
             self.is_late = true;
         }
+    }
+
+    pub(super) fn presses(&self, device: &DeviceName) -> PressCounts {
+        self.readings.get(device).map(|value| value.presses).unwrap_or_default()
+    }
+
+    pub(super) fn gap(&self, device: &DeviceName) -> Option<f64> {
+        let Number(gap) = self.readings.get(device)?.gap?;
+        Some(gap.max(0.0))
     }
 
     pub(super) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
@@ -222,9 +259,12 @@ impl Controller {
         }
 
         match self.devices.get(&name.name) {
-            Some(device) => {
-                Some(Value { reading: device.reading()?, switch_trust: device.status.trust })
-            }
+            Some(device) => Some(Value {
+                reading: device.reading()?,
+                switch_trust: device.status.trust,
+                presses: PressCounts { all: device.status.presses, live: device.status.presses },
+                gap: device.number.as_ref().map(|number| number.range().gap),
+            }),
             None => Some(Value::UNKNOWN),
         }
     }

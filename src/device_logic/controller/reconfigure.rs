@@ -99,7 +99,8 @@ impl Controller {
 
         for (name, spec) in &new.devices {
             let Some(device) = self.devices.get_mut(name) else { continue };
-            if device.spec.class != spec.class {
+            if device.spec.class != spec.class || device.spec.alert != spec.alert {
+                device.spec.alert = spec.alert;
                 device.spec.class.clone_from(&spec.class);
                 device.mark_changed(Urgency::Immediate);
                 self.publisher.list_changed();
@@ -161,6 +162,7 @@ impl Controller {
                 if let Some(old) = old {
                     self.remember_count(name, &old);
                     device.input.is_simulated = old.input.is_simulated;
+                    device.saved.value = old.saved.value.filter(|_| device.number.is_some());
                     device.inherit(old);
                 }
                 self.start_device(now, device, rows);
@@ -214,6 +216,14 @@ impl Controller {
         if let Some(counter) = &mut device.counter {
             counter.restore(self.persistence.absent_counters.remove(&name).as_ref());
             counter.restore(keys.saved.as_ref());
+        } else if device.number.is_some() {
+            // What its predecessor had outranks what an earlier device has left under this name.
+            if device.saved.value.is_some() {
+                device.saved.version = device.saved.version.max(keys.saved_version());
+                self.persistence.save_set_point(now, &mut device.saved, false);
+            }
+            device.mailbox.distrusts_snapshot = true;
+            device.restore_number(now, None, keys);
         } else if device.output.is_some() {
             self.persistence.absent_counters.remove(&name);
             self.start_added_output(now, &name);

@@ -16,7 +16,7 @@ use super::readings::WallClock;
 use super::status::Pending;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
-use crate::{Control, Failure, Outcome};
+use crate::{Control, Failure, Number, Outcome};
 
 /// How long a local command waits for the cluster before it is saved in a file instead.
 const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -66,6 +66,39 @@ impl PendingReply {
 }
 
 impl Controller {
+    /// Sets a virtual number for a client of this board. [`Effect::Reply`] answers the command,
+    /// unless it is rejected here.
+    pub fn set_number(
+        &mut self,
+        now: Duration,
+        name: &str,
+        value: Number,
+        by: &str,
+        id: u64,
+    ) -> Result<(), Failure> {
+        self.apply_number(now, name, value, by, None)?;
+
+        let device = &self.devices[name];
+        let version = device.saved.version;
+        let reply = PendingReply {
+            id,
+            name: name.to_owned(),
+            state: device.state(),
+            control: None,
+            version,
+            since: now,
+        };
+        if device.is_set_point() {
+            self.pending_replies.push(reply);
+        } else {
+            // A reading is published within the budget, as a sensor's value is. Nobody waits for that.
+            let durability =
+                if self.link.has_quorum { Durability::Replicated } else { Durability::Local };
+            self.effects.push(reply.into_effect(durability));
+        }
+        Ok(())
+    }
+
     /// Brings the reports of outputs up to date, and delivers the results of commands.
     pub(super) fn poll_replies(&mut self, timer: &mut Deadlines) {
         self.collect_results(timer);
@@ -141,7 +174,8 @@ impl Controller {
             return None;
         }
 
-        if !self.resumes_level(&reply.name) {
+        let is_set_point = self.devices.get(&reply.name).is_some_and(Device::is_set_point);
+        if !is_set_point && !self.resumes_level(&reply.name) {
             return Some(Durability::Local);
         }
         let is_in_file = self.persistence.require_durable(&reply.name, reply.version);

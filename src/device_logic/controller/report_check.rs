@@ -101,8 +101,6 @@ impl Controller {
             && self.link.is_connected()
             && device.outbox.in_flight.is_none()
             && !device.outbox.has_failed;
-        let mut bounds = self.keys.limit_bounds(&device.name.name);
-        awaits_only_budget
-            && bounds.all(|bound| value.partial_cmp(&bound) == published.partial_cmp(&bound))
+        awaits_only_budget && !self.keys.crosses_bound(&device.name.name, published, value)
     }
 }

@@ -144,10 +144,12 @@ impl Output {
         ends_with_process || starts_at_initial || self.restarts.has_lost_level
     }
 
-    /// An output that does not catch up still obeys `initial` and `if-unknown`.
+    /// An output that does not catch up still obeys `initial`, `if-unknown` and `for`.
     fn may_start_unasked(&self) -> bool {
         let mut rules = self.automations.rules();
-        let has_fallback = rules.any(|(_, rule)| rule.wants_on() && rule.trust != Trust::Current);
+        let has_fallback = rules.any(|(_, rule)| {
+            rule.wants_on() && (rule.trust != Trust::Current || rule.starts_by_timer())
+        });
         let has_own_level = self.rules.initial.is_on() || self.rules.safe_level().is_on();
         !self.is_momentary() && (self.rules.catches_up() || has_own_level || has_fallback)
     }

@@ -23,7 +23,8 @@ impl Output {
     pub(super) fn has_deadline(&self) -> bool {
         let intent = self.intent();
         let is_by_rule = intent.priority == Priority::Rules
-            && self.automations.supporters().any(RunningAutomation::needs_process);
+            && (self.automations.lingering.is_some()
+                || self.automations.supporters().any(RunningAutomation::needs_process));
 
         (intent.level.is_on() && (is_by_rule || self.automations.has_threshold()))
             || self.manual.is_timed_on()
@@ -70,7 +71,7 @@ impl Output {
         let mut saved =
             SavedState { millionths, timed, limited, off, rules, ..SavedState::default() };
         for (part, member) in &self.automations.members {
-            member.save(part, &mut saved);
+            member.save(part, self.automations.source.as_ref() == Some(part), &mut saved);
         }
         saved
     }

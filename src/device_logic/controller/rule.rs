@@ -1,7 +1,7 @@
 //! One running automation of an output, with its conditions (`gates`).
 //!
-//! Thresholds, schedules, follow wires and hold wires are *rules*: each wants a level now. Toggle
-//! and set wires are not, because they only give commands.
+//! A *rule* wants a level now. A *button* only gives commands. A *threshold* is any rule that
+//! compares a value, except for a schedule.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use super::driver::DriverState;
 use super::gates::{Gates, Owner, Truth};
 use super::observation::Origin;
 use super::readings::AutomationInputs;
-use super::runner::{AutomationRunner, Progress};
+use super::runner::{Progress, RuleKind, RuleRunner};
 use super::saved::SavedState;
 use super::status::Note;
 use super::timer::Deadlines;
 use super::wire::WireRunner;
-use crate::{Automation, IfUnknown, KeyPart, Level, Rule, Trigger, Trust};
+use crate::{Automation, Form, GateTimer, IfUnknown, KeyPart, Level, Trigger, Trust};
 
 /// A rule's new level. A new press counts too, even if the level stays the same.
 #[derive(Clone, Debug)]
@@ -29,8 +29,8 @@ pub(super) struct RuleChange {
 pub(super) enum Runner {
     /// A wire acts on each edge of its input.
     Wire(WireRunner),
-    /// A threshold or a schedule is evaluated in each poll.
-    Polled(AutomationRunner),
+    /// Any other rule depends only on its conditions.
+    Polled(RuleRunner),
 }
 
 #[derive(Clone, Debug)]
@@ -44,29 +44,61 @@ pub(super) struct RunningAutomation {
 
 impl RunningAutomation {
     /// `is_requested`: a client has just created it.
-    pub(super) fn new(definition: Automation, is_requested: bool) -> RunningAutomation {
+    pub(super) fn new(
+        part: &KeyPart,
+        definition: Automation,
+        is_requested: bool,
+    ) -> RunningAutomation {
         let mut gates = Gates::default();
-        gates.replace(&definition.gates);
+        let mut start_rule = |kind| {
+            let rule = definition.to_rule(part).expect("only a wire can be a button");
+            gates.replace(&rule.gates);
+            Runner::Polled(RuleRunner::new(rule, kind, is_requested))
+        };
 
-        let runner = match &definition.rule {
-            Rule::Wire(wire) => Runner::Wire(WireRunner::new(*wire, gates.truth())),
-            rule => Runner::Polled(AutomationRunner::new(rule.clone(), is_requested)),
+        let runner = match definition.form {
+            Form::Named(_) => start_rule(RuleKind::Named),
+            Form::Threshold(_) => start_rule(RuleKind::Threshold),
+            Form::Schedule(_) => start_rule(RuleKind::Schedule),
+            Form::Wire(wire) => {
+                gates.replace(&definition.gates);
+                Runner::Wire(WireRunner::new(wire, gates.truth()))
+            }
         };
         RunningAutomation { definition, gates, runner, trust: Trust::Unread }
     }
 
     /// Applies an edit. The rule keeps its level until it has been evaluated again.
-    pub(super) fn edit(&mut self, definition: Automation, is_requested: bool) {
-        match (&mut self.runner, &definition.rule) {
-            (Runner::Wire(runner), Rule::Wire(wire)) => runner.edit(*wire),
-            (Runner::Polled(runner), Rule::Threshold(_) | Rule::Schedule(_)) => {
-                runner.edit(&definition.rule, is_requested);
+    pub(super) fn edit(&mut self, part: &KeyPart, definition: Automation, is_requested: bool) {
+        match (&mut self.runner, &definition.form, definition.to_rule(part)) {
+            (Runner::Wire(runner), Form::Wire(wire), _) => {
+                runner.edit(*wire);
+                self.gates.replace(&definition.gates);
             }
-            _ => *self = RunningAutomation::new(definition.clone(), is_requested),
+            (Runner::Polled(runner), form, Some(rule)) if !matches!(form, Form::Wire(_)) => {
+                self.gates.replace(&rule.gates);
+                runner.edit(rule, *form != self.definition.form, is_requested);
+            }
+            _ => *self = RunningAutomation::new(part, definition.clone(), is_requested),
+        }
+        self.definition = definition;
+    }
+
+    /// Continues under this key, because the input of the wire or threshold has been renamed.
+    pub(super) fn move_to(&mut self, part: &KeyPart) {
+        if let Runner::Wire(runner) = &mut self.runner {
+            runner.forget_presses();
+            return;
         }
 
-        self.gates.replace(&definition.gates);
-        self.definition = definition;
+        let was_true = self.gates.was_first_true();
+        self.edit(part, self.definition.clone(), false);
+        self.gates.set_first_hysteresis(was_true);
+    }
+
+    /// Tells whether it can change to "on" after a restart without any change of its inputs.
+    pub(super) fn starts_by_timer(&self) -> bool {
+        self.definition.gates.iter().any(|gate| matches!(gate.timer, Some(GateTimer::For(_))))
     }
 
     pub(super) fn wire(&self) -> Option<&WireRunner> {
@@ -78,7 +110,7 @@ impl RunningAutomation {
     }
 
     pub(super) fn is_threshold(&self) -> bool {
-        matches!(self.definition.rule, Rule::Threshold(_))
+        matches!(&self.runner, Runner::Polled(runner) if runner.is_threshold())
     }
 
     pub(super) fn hold_time(&self) -> Option<Duration> {
@@ -99,7 +131,7 @@ impl RunningAutomation {
     pub(super) fn level(&self) -> Option<Level> {
         match &self.runner {
             Runner::Wire(runner) => runner.last_level,
-            Runner::Polled(runner) => runner.last_level.map(Level::from),
+            Runner::Polled(runner) => runner.last_level,
         }
     }
 
@@ -115,9 +147,10 @@ impl RunningAutomation {
     /// How long the output must have been on before this rule switches it off. A failed sensor and
     /// a condition do not wait.
     pub(super) fn min_on(&self) -> Duration {
-        let is_forced_off = self.is_falling_back() || self.gates.truth() != Truth::True;
-        match &self.definition.rule {
-            Rule::Threshold(threshold) if !is_forced_off => threshold.min_on,
+        match &self.runner {
+            Runner::Polled(runner) if runner.was_known && self.gates.are_others_true() => {
+                runner.rule().min_on
+            }
             _ => Duration::ZERO,
         }
     }
@@ -161,21 +194,18 @@ impl RunningAutomation {
                 if is_late && truth != previous {
                     runner.was_known = false;
                 }
-                changes.extend(runner.poll(part, &self.gates, inputs, driver, timer).map(change));
+                changes.extend(runner.poll(&self.gates, inputs, driver, timer).map(change));
             }
         }
         self.update_trust(part, inputs);
     }
 
     pub(super) fn update_trust(&mut self, part: &KeyPart, inputs: &AutomationInputs) {
-        let input_trust = part.input().map_or(inputs.clock.trust(), |input| inputs.trust(input));
-        let is_input_off = match &self.runner {
-            Runner::Wire(runner) => runner.is_released(),
-            Runner::Polled(runner) => !runner.rule_result,
-        };
-        let is_gate_closed = self.gates.truth() == Truth::False;
-        self.trust =
-            Trust::of_terms([(input_trust, is_input_off), (self.gates.trust(), is_gate_closed)]);
+        self.trust = self.gates.trust();
+        if let Some((runner, input)) = self.wire().zip(part.input()) {
+            let conditions = (self.trust, self.gates.truth() == Truth::False);
+            self.trust = Trust::of_terms([(inputs.trust(input), runner.is_released()), conditions]);
+        }
 
         let has_lost_input = matches!(self.trust, Trust::Stale | Trust::Unknown);
         if has_lost_input && self.is_on_if_unknown() && self.wants_on() {
@@ -184,10 +214,9 @@ impl RunningAutomation {
     }
 
     fn is_on_if_unknown(&self) -> bool {
-        match &self.definition.rule {
-            Rule::Wire(wire) => wire.if_unknown == Some(IfUnknown::On),
-            Rule::Threshold(threshold) => threshold.if_unknown == IfUnknown::On,
-            Rule::Schedule(_) => false,
+        match &self.runner {
+            Runner::Wire(runner) => runner.wire.if_unknown == Some(IfUnknown::On),
+            Runner::Polled(runner) => runner.rule().options.if_unknown == IfUnknown::On,
         }
     }
 
@@ -198,15 +227,13 @@ impl RunningAutomation {
     }
 
     /// Tells whether it may switch on an output that is off. Its level must not be only a memory
-    /// from before the restart, its inputs must be current, and `min-off` must have passed.
-    pub(super) fn may_switch_on(&self, driver: &DriverState, timer: &mut Deadlines) -> bool {
+    /// from before the restart, and its inputs must be current.
+    pub(super) fn may_switch_on(&self) -> bool {
         match &self.runner {
             _ if self.gates.truth() == Truth::Unread => false,
             _ if matches!(self.trust, Trust::Overdue | Trust::Stale | Trust::Unknown) => false,
             Runner::Wire(runner) => !runner.awaits_input,
-            Runner::Polled(runner) => {
-                runner.progress.wants.is_some() && !runner.awaits_minimum_time(true, driver, timer)
-            }
+            Runner::Polled(runner) => runner.progress.wants.is_some(),
         }
     }
 
@@ -221,33 +248,36 @@ impl RunningAutomation {
         };
 
         if progress.note.is_none() && matches!(self.trust, Trust::Overdue | Trust::Stale) {
-            progress.note = self.gates.note().or(part.input().cloned().map(Note::StaleInput));
+            let gate_note = self.gates.note().filter(|_| self.wire().is_some());
+            let input = self.definition.inputs(part).next();
+            progress.note = gate_note.or(input.cloned().map(Note::StaleInput));
         }
         progress
     }
 
     /// The output goes off because Solder stops, so "on" is a change after the restart.
-    pub(super) fn interrupt(&mut self) {
-        if self.wants_on() && self.needs_process() {
+    /// `is_source`: the result of the rules comes from this rule.
+    pub(super) fn interrupt(&mut self, is_source: bool) {
+        if self.wants_on() && (is_source || self.needs_process()) {
             match &mut self.runner {
                 Runner::Wire(runner) => runner.last_level = Some(Level::OFF),
-                Runner::Polled(runner) => runner.last_level = Some(false),
+                Runner::Polled(runner) => runner.last_level = Some(Level::OFF),
             }
         }
     }
 
     /// Adds its state to `saved`. If the output goes off with the process (`saved.timed`), this is
     /// the state after `interrupt`.
-    pub(super) fn save(&self, part: &KeyPart, saved: &mut SavedState) {
+    pub(super) fn save(&self, part: &KeyPart, is_source: bool, saved: &mut SavedState) {
         let id = part.automation_id();
         self.gates.save(&id, &mut saved.gates);
 
         if let Some(level) = self.level() {
-            let is_interrupted = saved.timed && self.needs_process();
+            let is_interrupted = saved.timed && (is_source || self.needs_process());
             saved.set_rule_level(&id, if is_interrupted { Level::OFF } else { level });
         }
         if let Runner::Polled(runner) = &self.runner {
-            runner.save(&id, saved);
+            runner.save(&id, &self.gates, saved);
         }
     }
 
@@ -258,7 +288,7 @@ impl RunningAutomation {
 
         match &mut self.runner {
             Runner::Wire(runner) => runner.restore(&id, saved, resumes),
-            Runner::Polled(runner) => runner.restore(&id, saved, resumes),
+            Runner::Polled(runner) => runner.restore(&id, saved, resumes, &mut self.gates),
         }
     }
 }

@@ -24,7 +24,7 @@ use super::output::Output;
 use super::readings::{AutomationInputs, WallClock};
 use super::rule::{RuleChange, Runner};
 use super::timer::Deadlines;
-use crate::{Action, Level};
+use crate::{Action, KeyPart, Level, Priority};
 
 impl Output {
     pub(super) fn poll_rules(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
@@ -54,6 +54,8 @@ impl Output {
         let was_on = self.is_meant_to_be_on();
         let previous = self.automations.level();
         let is_edited = std::mem::take(&mut self.automations.is_edited);
+        let is_withdrawn = std::mem::take(&mut self.automations.is_withdrawn);
+        let running = if self.rules.min_on.is_zero() { None } else { self.rule_in_control() };
         self.merge_changes(now, &mut changes);
 
         let has_new_level = self.automations.level() != previous;
@@ -67,6 +69,14 @@ impl Output {
                 self.pulse_for(now, &changes, clock);
             }
             return;
+        }
+
+        if is_withdrawn && changes.is_empty() && !was_on && self.automations.wants_on() {
+            self.stay_off_after_withdrawal(now);
+            return;
+        }
+        if running.is_some() && !self.automations.wants_on() && !changes.is_empty() {
+            self.automations.lingering = running;
         }
 
         if previous.is_none() && !is_event && self.automations.is_latest() {
@@ -86,6 +96,28 @@ impl Output {
 
         if changes.iter().any(|change| change.origin == Origin::Live) {
             self.record_press(now);
+        }
+    }
+
+    /// The rule that keeps the output on now, and its demand.
+    fn rule_in_control(&self) -> Option<(KeyPart, Demand)> {
+        let intent = self.intent();
+        let is_by_rules = intent.priority == Priority::Rules
+            && intent.level.is_on()
+            && self.automations.wants_on();
+        if !is_by_rules {
+            return None;
+        }
+        self.automations.source.clone().zip(self.automations.result.clone())
+    }
+
+    /// Removing or pausing a rule never switches an output on. If the other rules would do that,
+    /// the output continues as after a plain "off".
+    fn stay_off_after_withdrawal(&mut self, now: Duration) {
+        self.decisions += 1;
+        if self.safety.block.is_none() && self.manual.current.is_none() {
+            self.manual.base = Demand::off(Cause::AutomationEnded);
+            self.manual.hold_base(now);
         }
     }
 
@@ -226,6 +258,7 @@ impl Output {
         if !self.automations.wants_on() {
             self.safety.block = None;
         }
-        self.automations.update_waiting(&self.driver, timer);
+        self.automations.update_waiting(self.rules.min_off, &self.driver, timer);
+        self.automations.update_lingering(self.rules.min_on, &self.driver, timer);
     }
 }

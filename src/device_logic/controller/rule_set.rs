@@ -10,6 +10,7 @@ use super::cause::Cause;
 use super::decision::Demand;
 use super::driver::DriverState;
 use super::rule::{RuleChange, RunningAutomation};
+use super::status::Note;
 use super::timer::Deadlines;
 use crate::{Combine, DeviceName, KeyPart, Level};
 
@@ -17,7 +18,16 @@ use crate::{Combine, DeviceName, KeyPart, Level};
 pub(super) struct RuleSet {
     /// The automations that are valid and not paused, by their key.
     pub(super) members: BTreeMap<KeyPart, RunningAutomation>,
-    pub(super) has_invalid: bool,
+    /// A rule is paused or invalid. Under `all`, it counts as "off".
+    pub(super) has_inactive: bool,
+    /// The longest `min-off` of the thresholds, even of those that are paused. It binds all rules.
+    pub(super) min_off: Duration,
+    /// The rule whose "on" lasts until the output's `min-on` has passed, and its demand.
+    pub(super) lingering: Option<(KeyPart, Demand)>,
+    /// Since the last poll, rules were removed or paused, and nothing else was edited.
+    pub(super) is_withdrawn: bool,
+    /// `is_waiting` is set only because of `min-off`.
+    pub(super) awaits_min_off: bool,
     pub(super) combine: Combine,
     /// `None`: no rule has an opinion.
     pub(super) result: Option<Demand>,
@@ -44,7 +54,7 @@ impl RuleSet {
         match self.combine {
             _ if !self.has_rules() => self.set_result(None),
             Combine::Latest => self.merge_latest(now, changes, current, is_ignored),
-            Combine::All if self.has_invalid => {
+            Combine::All if self.has_inactive => {
                 self.set_result(Some(Demand::off(Cause::AutomationEnded)));
             }
             Combine::All => {
@@ -91,24 +101,63 @@ impl RuleSet {
         self.takeover_at = None;
     }
 
-    pub(super) fn update_waiting(&mut self, driver: &DriverState, timer: &mut Deadlines) {
+    /// Decides whether a result of "on" must wait. `min_off` is the setting of the output.
+    pub(super) fn update_waiting(
+        &mut self,
+        min_off: Duration,
+        driver: &DriverState,
+        timer: &mut Deadlines,
+    ) {
         self.is_waiting = false;
+        self.awaits_min_off = false;
         if !self.wants_on() || driver.may_be_on() || self.source.is_none() {
             return;
         }
 
-        let is_ready = |rule: &RunningAutomation| rule.may_switch_on(driver, timer);
-        let may_switch_on = match self.combine {
-            Combine::Any => self.supporters().any(is_ready),
-            Combine::All | Combine::Latest => self.supporters().all(is_ready),
+        let is_ready = match self.combine {
+            Combine::Any => self.supporters().any(RunningAutomation::may_switch_on),
+            Combine::All | Combine::Latest => {
+                self.supporters().all(RunningAutomation::may_switch_on)
+            }
         };
-        self.is_waiting = !may_switch_on;
+        let may_start_at = driver.switched_at(timer.now) + min_off.max(self.min_off);
+        self.awaits_min_off = is_ready && !timer.is_due(may_start_at);
+        self.is_waiting = !is_ready || self.awaits_min_off;
+    }
+
+    /// Ends the wait for the output's `min_on`. A rule that was withdrawn or has lost an input does
+    /// not wait.
+    pub(super) fn update_lingering(
+        &mut self,
+        min_on: Duration,
+        driver: &DriverState,
+        timer: &mut Deadlines,
+    ) {
+        let Some((part, _)) = &self.lingering else { return };
+        let is_sound = self.members.get(part).is_some_and(|rule| rule.trust.is_known());
+        let is_needed = is_sound && !self.wants_on() && driver.may_be_on();
+        if !is_needed || timer.is_due(driver.switched_at(timer.now) + min_on) {
+            self.lingering = None;
+        }
+    }
+
+    /// The minimum time that keeps the output from the level of this rule, if any.
+    pub(super) fn delay_of(&self, part: &KeyPart) -> Option<Note> {
+        if self.lingering.as_ref().is_some_and(|(lingering, _)| lingering == part) {
+            return Some(Note::MinOn);
+        }
+        self.awaits_min_off.then_some(Note::MinOff)
+    }
+
+    /// See `Control::provisional`.
+    pub(super) fn is_provisional(&self) -> bool {
+        !self.wants_on() && self.rules().any(|(_, rule)| rule.gates.is_provisional())
     }
 
     /// Switches the result off because Solder stops.
     pub(super) fn interrupt(&mut self) {
-        for member in self.members.values_mut() {
-            member.interrupt();
+        for (part, member) in &mut self.members {
+            member.interrupt(self.source.as_ref() == Some(part));
         }
         if self.result.is_some() {
             self.set_result(Some(Demand::off(Cause::Shutdown)));
@@ -132,8 +181,7 @@ impl RuleSet {
     }
 
     pub(super) fn has_window(&self) -> bool {
-        self.members.contains_key(&KeyPart::Schedule)
-            || self.members.values().any(|member| member.gates.has_window())
+        self.members.values().any(|member| member.gates.has_window())
     }
 
     pub(super) fn is_latest(&self) -> bool {
@@ -150,6 +198,10 @@ impl RuleSet {
 
     /// The rules' row of the priority table.
     pub(super) fn opinion(&self) -> Option<(Level, &Cause)> {
+        if let Some((_, demand)) = self.lingering.as_ref().filter(|_| !self.wants_on()) {
+            return Some((demand.level, &demand.cause));
+        }
+
         let result = self.result.as_ref()?;
         Some((if self.is_waiting { Level::OFF } else { result.level }, &result.cause))
     }
@@ -181,7 +233,7 @@ impl RuleSet {
     }
 
     /// An override has ended, so the first level of a threshold or a schedule counts again. That of
-    /// a wire counts only if `includes_wires`, because the end of `on for` also overrules wires.
+    /// a wire counts only if `includes_wires`.
     pub(super) fn end_override_of_unread(&mut self, includes_wires: bool) {
         for member in self.members.values_mut() {
             if includes_wires || member.wire().is_none() {

@@ -1,25 +1,17 @@
-//! Runs one threshold or schedule. Its *runner* computes the level that it wants now, and reports
-//! when that level changes. Nothing is written to the SD card between two such changes.
+//! Runs one [`Rule`]: derives its level from its conditions, and reports when that level changes.
 //!
-//! - If the [`Automation`](crate::Automation) has gates, they must hold for it to want "on".
-//! - Some outputs never switch on by [catching up](crate#terms).
-//! - A schedule's *plan* is its current level and the time of its next change.
-//!
-//! `timer.is_due` also schedules a wakeup if its time is still ahead.
+//! A threshold and a schedule are rules like any other, apart from their [`RuleKind`].
 
 use std::time::Duration;
 
-use super::MAX_EVENT_AGE;
 use super::driver::DriverState;
 use super::gates::{Gates, Truth};
 use super::observation::Origin;
-use super::readings::{AutomationInputs, Reading, WallClock};
+use super::readings::{AutomationInputs, WallClock};
 use super::saved::SavedState;
 use super::status::Note;
 use super::timer::Deadlines;
-use crate::{
-    Calendar, Days, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold, TimeOfDay, Window,
-};
+use crate::{Comparison, Days, IfUnknown, Level, Rule, TimeOfDay, Window};
 
 /// Windows repeat weekly, so a pulse for a window that ends later than this had a wrong clock.
 const PULSE_MEMORY_S: i64 = 8 * 86_400;
@@ -38,38 +30,30 @@ pub(super) struct Progress {
     pub(super) note: Option<Note>,
 }
 
-/// Whether a rule wants the output on, or the reason why that is unknown.
-type Evaluation = Result<bool, Note>;
-
-/// What the rule and its gates want together.
-struct Verdict {
-    wants_on: bool,
-    /// False if the level is only the fallback for an unknown input.
-    is_known: bool,
-    note: Option<Note>,
+/// The form from which a rule was translated. Older versions read the saved state and the reports
+/// of thresholds and schedules, so those keep their format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RuleKind {
+    Named,
+    Threshold,
+    Schedule,
 }
 
-/// The running state of one threshold or schedule of an output.
 #[derive(Clone, Debug)]
-pub(super) struct AutomationRunner {
+pub(super) struct RuleRunner {
     rule: Rule,
-    /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps
-    /// its hysteresis here.
-    pub(super) rule_result: bool,
-    /// The Unix time of a schedule's next change.
+    kind: RuleKind,
+    /// The Unix time at which the first condition's windows change next.
     next_change_s: Option<i64>,
-    /// The version of the clock from which the plan was computed.
-    clock_version: Option<u64>,
-    /// The Unix time at which the window of the schedule's last pulse ends.
+    /// The Unix time at which the window of the last pulse ends.
     pulsed_until_s: Option<i64>,
     /// The level that the runner last reported.
-    pub(super) last_level: Option<bool>,
+    pub(super) last_level: Option<Level>,
     /// The next level counts as a change, even if it equals `last_level`.
     pub(super) must_report: bool,
     /// The inputs were known at the last poll.
     pub(super) was_known: bool,
-    /// A client has just requested this automation, so its next change does not count as catching
-    /// up.
+    /// A client has just requested this rule, so its next change does not count as catching up.
     is_requested: bool,
     /// A command has succeeded since the last poll. It is newer than any change that the next poll
     /// finds.
@@ -77,13 +61,12 @@ pub(super) struct AutomationRunner {
     pub(super) progress: Progress,
 }
 
-impl AutomationRunner {
-    pub(super) fn new(rule: Rule, is_requested: bool) -> AutomationRunner {
-        AutomationRunner {
+impl RuleRunner {
+    pub(super) fn new(rule: Rule, kind: RuleKind, is_requested: bool) -> RuleRunner {
+        RuleRunner {
             rule,
-            rule_result: false,
+            kind,
             next_change_s: None,
-            clock_version: None,
             pulsed_until_s: None,
             last_level: None,
             must_report: false,
@@ -94,23 +77,28 @@ impl AutomationRunner {
         }
     }
 
-    fn is_threshold(&self) -> bool {
-        matches!(self.rule, Rule::Threshold(_))
+    pub(super) fn rule(&self) -> &Rule {
+        &self.rule
     }
 
-    /// Applies an edit of the rule or its gates. A threshold keeps its hysteresis, unless the edit
-    /// reverses it.
-    pub(super) fn edit(&mut self, rule: &Rule, is_requested: bool) {
-        self.is_requested = is_requested;
-        self.was_known = false;
+    /// Tells whether the rule regulates a value, as a thermostat does.
+    pub(super) fn is_threshold(&self) -> bool {
+        self.kind != RuleKind::Schedule
+            && self.rule.gates.iter().any(|gate| gate.comparison().is_some())
+    }
 
-        if self.rule != *rule {
-            *self = AutomationRunner {
-                rule_result: self.rule_result && is_below(&self.rule) == is_below(rule),
+    /// Applies an edit. `is_new_form`: more than the conditions after `while` has changed.
+    pub(super) fn edit(&mut self, rule: Rule, is_new_form: bool, is_requested: bool) {
+        if is_new_form {
+            *self = RuleRunner {
                 last_level: self.last_level,
                 must_report: true,
-                ..AutomationRunner::new(rule.clone(), is_requested)
+                ..RuleRunner::new(rule, self.kind, is_requested)
             };
+        } else {
+            self.rule = rule;
+            self.is_requested = is_requested;
+            self.was_known = false;
         }
     }
 
@@ -118,32 +106,39 @@ impl AutomationRunner {
     ///
     /// A threshold's first level is always a change, because the board cannot tell how old an
     /// override is.
-    pub(super) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
-        let was_on = saved.rule_level(id).map(Level::is_on);
-        *self = AutomationRunner::new(self.rule.clone(), false);
-        self.rule_result = was_on == Some(true);
+    pub(super) fn restore(
+        &mut self,
+        id: &str,
+        saved: &SavedState,
+        resumes: bool,
+        gates: &mut Gates,
+    ) {
+        *self = RuleRunner::new(self.rule.clone(), self.kind, false);
         self.pulsed_until_s = saved.pulsed_until;
 
+        let level = saved.rule_level(id);
+        if self.kind == RuleKind::Threshold {
+            gates.set_first_hysteresis(level == Some(Level::ON));
+        }
         if resumes && !self.is_threshold() {
-            self.last_level = was_on.map(|is_on| is_on && !saved.timed);
-            self.next_change_s = saved.until;
+            self.last_level = level.map(|level| if saved.timed { Level::OFF } else { level });
+            self.next_change_s = saved.until.filter(|_| self.kind == RuleKind::Schedule);
         }
     }
 
-    /// Saves a schedule's times, or a threshold's hysteresis in place of its level.
-    pub(super) fn save(&self, id: &str, saved: &mut SavedState) {
-        if self.is_threshold() {
-            saved.set_rule_level(id, self.rule_result.into());
-        } else {
-            saved.until = self.next_change_s;
-            saved.pulsed_until = self.pulsed_until_s;
+    pub(super) fn save(&self, id: &str, gates: &Gates, saved: &mut SavedState) {
+        saved.pulsed_until = saved.pulsed_until.max(self.pulsed_until_s);
+        match self.kind {
+            RuleKind::Named => {}
+            RuleKind::Threshold => saved.set_rule_level(id, gates.was_first_true().into()),
+            RuleKind::Schedule => saved.until = self.next_change_s,
         }
     }
 
-    /// Records a pulse of a momentary output. Returns false if the schedule's open window has had
-    /// its pulse already.
+    /// Records a pulse of a momentary output. Returns false if the clock alone triggers the rule, and
+    /// the open window has had its pulse already.
     pub(super) fn claim_pulse(&mut self, now: Duration, clock: &WallClock) -> bool {
-        let Rule::Schedule(windows) = &self.rule else { return true };
+        let Some(windows) = self.pulse_windows() else { return true };
         let Some((calendar, now_s)) = clock.calendar().zip(clock.unix_s(now)) else { return false };
         let window_end = |windows| calendar.window_end(windows, now_s);
         let Some(end_s) = window_end(windows).or_else(|| window_end(&[ONE_DAY])) else {
@@ -158,33 +153,36 @@ impl AutomationRunner {
         true
     }
 
+    fn pulse_windows(&self) -> Option<&[Window]> {
+        let reads_devices = self.rule.gates.iter().any(|gate| gate.subject().is_some());
+        self.rule.gates[0].windows().filter(|_| self.kind == RuleKind::Schedule || !reads_devices)
+    }
+
     /// Returns the level, if it has changed. Does nothing until its inputs have been read.
     pub(super) fn poll(
         &mut self,
-        part: &KeyPart,
         gates: &Gates,
         inputs: &AutomationInputs,
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> Option<(Level, Origin)> {
-        let awaits_gates = gates.truth() == Truth::Unread;
-        if awaits_gates && self.last_level != Some(true) {
+        let truth = gates.truth_so_far();
+        let wants_on =
+            truth == Truth::True || (truth == Truth::Unknown && self.is_on_if_unknown(gates));
+        let level = if wants_on { self.rule.options.level } else { Level::OFF };
+
+        // A rule that is on does not wait for all of its inputs in order to go off.
+        let is_going_off = !wants_on && self.last_level.is_some_and(Level::is_on);
+        if gates.truth() == Truth::Unread && !is_going_off {
             return None;
         }
-
-        // A rule that is on does not wait for its gates in order to go off.
-        let rule = self.evaluate_rule(part, inputs, timer)?;
-        if awaits_gates && *rule.as_ref().unwrap_or(&self.is_on_if_unknown()) {
-            return None;
-        }
-
-        let Verdict { wants_on, is_known, note } = self.apply_gates(&rule, gates);
-        self.progress.wants = Some(wants_on.into());
-        self.progress.note = note;
+        self.follow_windows(gates, &inputs.clock, timer.now);
+        self.update_progress(level, gates, &inputs.clock);
 
         // A failed sensor and `while` do not wait for `min-on`.
-        let is_forced_off = !wants_on && (rule.is_err() || gates.truth() != Truth::True);
-        let has_changed = self.must_report || self.last_level != Some(wants_on);
+        let is_known = truth != Truth::Unknown;
+        let is_forced_off = !wants_on && (!is_known || !gates.are_others_true());
+        let has_changed = self.must_report || self.last_level != Some(level);
         let may_wait = has_changed && !is_forced_off && !self.is_overridden;
         if may_wait && self.awaits_minimum_time(wants_on, driver, timer) {
             self.progress.note = Some(if wants_on { Note::MinOff } else { Note::MinOn });
@@ -196,52 +194,68 @@ impl AutomationRunner {
         self.is_requested = false;
         self.is_overridden = false;
         self.must_report = false;
-        self.last_level = Some(wants_on);
-
-        has_changed.then_some((wants_on.into(), origin))
+        self.last_level = Some(level);
+        has_changed.then_some((level, origin))
     }
 
-    /// A rule that says "off" or a false gate decides alone. Otherwise all must be known.
-    fn apply_gates(&self, rule: &Evaluation, gates: &Gates) -> Verdict {
-        match (rule, gates.truth()) {
-            (Ok(true), Truth::True) => Verdict { wants_on: true, is_known: true, note: None },
-            (Ok(false), _) => Verdict { wants_on: false, is_known: true, note: None },
-            (_, Truth::False) => Verdict { wants_on: false, is_known: true, note: gates.note() },
-            _ => Verdict {
-                wants_on: self.is_on_if_unknown(),
-                is_known: false,
-                note: rule.clone().err().or_else(|| gates.note()),
-            },
+    fn is_on_if_unknown(&self, gates: &Gates) -> bool {
+        match (self.rule.options.if_unknown, self.last_level) {
+            (IfUnknown::Off, _) => false,
+            (IfUnknown::On, _) => true,
+            (IfUnknown::Hold, Some(level)) => level.is_on(),
+            (IfUnknown::Hold, None) => self.kind == RuleKind::Threshold && gates.was_first_true(),
         }
     }
 
-    /// With an unknown input, a threshold follows its `if_unknown`, and a schedule wants "off".
-    fn is_on_if_unknown(&self) -> bool {
-        let Rule::Threshold(threshold) = &self.rule else { return false };
-        match threshold.if_unknown {
-            IfUnknown::Off => false,
-            IfUnknown::On => true,
-            IfUnknown::Hold => self.last_level.unwrap_or(self.rule_result),
+    /// Lets a schedule report a change that it has missed, because an outage has hidden a whole
+    /// window or the clock is lost. A schedule whose conditions do not hold has missed nothing.
+    fn follow_windows(&mut self, gates: &Gates, clock: &WallClock, now: Duration) {
+        let is_lost = match gates.first_truth() {
+            Truth::Unread => return,
+            truth => truth == Truth::Unknown,
+        };
+        let planned = gates.first_change_s().filter(|_| !is_lost);
+        let previous = std::mem::replace(&mut self.next_change_s, planned);
+
+        let has_passed = previous.is_some() && (is_lost || previous <= clock.unix_s(now));
+        if has_passed && self.kind == RuleKind::Schedule && gates.are_others_true() {
+            self.must_report = true;
+            // Without a change of the level, the boundary cannot have been seen in time.
+            self.was_known &= self.last_level.map(Level::is_on) != Some(gates.was_first_true());
         }
+    }
+
+    fn update_progress(&mut self, level: Level, gates: &Gates, clock: &WallClock) {
+        let first = &self.rule.gates[0];
+        let is_first_known = matches!(gates.first_truth(), Truth::True | Truth::False);
+        let is_first_decisive =
+            self.kind != RuleKind::Named || (self.rule.gates.len() == 1 && first.timer.is_none());
+
+        let until = if !is_first_known || !is_first_decisive {
+            None
+        } else if let Some((start, end)) = first.comparison().and_then(Comparison::fixed_bounds) {
+            Some(if gates.was_first_true() { end } else { start }.to_string())
+        } else {
+            clock.calendar().zip(self.next_change_s).map(|(calendar, at_s)| calendar.format(at_s))
+        };
+
+        let is_explained = until.is_some() && gates.first_truth() == Truth::False;
+        let note = gates.note().filter(|_| !is_explained);
+        self.progress = Progress { wants: Some(level), until: until.unwrap_or_default(), note };
     }
 
     /// A threshold delays a change until the output has had its level for `min-on` or `min-off`.
-    pub(super) fn awaits_minimum_time(
+    fn awaits_minimum_time(
         &self,
         wants_on: bool,
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> bool {
-        let Rule::Threshold(threshold) = &self.rule else { return false };
-        if driver.may_be_on() == wants_on {
-            return false;
-        }
-
-        let minimum = if wants_on { threshold.min_off } else { threshold.min_on };
-        !timer.is_due(driver.switched_at(timer.now) + minimum)
+        let minimum = if wants_on { self.rule.min_off } else { self.rule.min_on };
+        driver.may_be_on() != wants_on && !timer.is_due(driver.switched_at(timer.now) + minimum)
     }
 
-    /// A new automation and an unknown input give a fallback. Any other change is timely if the
+    /// A new rule and an unknown input give a fallback. Any other change is timely if the
     /// previous poll knew the inputs too, and no reading was late.
     fn origin(&self, is_known: bool, inputs: &AutomationInputs) -> Origin {
         if self.is_overridden {
@@ -254,108 +268,4 @@ impl AutomationRunner {
             Origin::CatchUp
         }
     }
-
-    /// Returns whether the rule wants "on", or `None` until its sensor or the clock has been read.
-    fn evaluate_rule(
-        &mut self,
-        part: &KeyPart,
-        inputs: &AutomationInputs,
-        timer: &mut Deadlines,
-    ) -> Option<Evaluation> {
-        match self.rule.clone() {
-            Rule::Threshold(threshold) => {
-                let sensor = part.input()?;
-                let reading = inputs.reading(sensor)?;
-                Some(self.evaluate_threshold(&threshold, sensor, reading))
-            }
-            Rule::Schedule(windows) => self.evaluate_schedule(&windows, inputs, timer),
-            Rule::Wire(_) => None,
-        }
-    }
-
-    /// Compares a reading with the threshold, and returns whether the output should be on.
-    fn evaluate_threshold(
-        &mut self,
-        threshold: &Threshold,
-        sensor: &DeviceName,
-        reading: Reading,
-    ) -> Evaluation {
-        self.progress.until.clear();
-        let Reading::Number(value) = reading else {
-            return Err(Note::UnknownInput(sensor.clone()));
-        };
-
-        self.rule_result = threshold.wants_on(value, self.rule_result);
-        let next_limit = if self.rule_result { threshold.end } else { threshold.start };
-        self.progress.until = next_limit.to_string();
-        Ok(self.rule_result)
-    }
-
-    /// Returns whether a window is open, or `None` until the clock has been checked.
-    fn evaluate_schedule(
-        &mut self,
-        windows: &[Window],
-        inputs: &AutomationInputs,
-        timer: &mut Deadlines,
-    ) -> Option<Evaluation> {
-        let clock = &inputs.clock;
-        let calendar = match clock {
-            WallClock::Unchecked => return None,
-            WallClock::Untrusted => return Some(self.drop_plan(Note::NoClock)),
-            WallClock::Trusted(_, calendar) => calendar,
-        };
-        if calendar.location.is_none() && windows.iter().any(Window::needs_location) {
-            return Some(self.drop_plan(Note::NoLocation));
-        }
-
-        self.update_plan(windows, calendar, clock.unix_s(timer.now)?, inputs.clock_version);
-        clock.wake_at(self.next_change_s, timer);
-
-        let ever_opens = self.rule_result || self.next_change_s.is_some();
-        Some(if ever_opens { Ok(self.rule_result) } else { Err(Note::NeverOpens) })
-    }
-
-    /// Makes a new plan if the next change is due, or if there is no plan for the current clock.
-    fn update_plan(
-        &mut self,
-        windows: &[Window],
-        calendar: &Calendar,
-        now_s: i64,
-        clock_version: u64,
-    ) {
-        match self.next_change_s {
-            Some(change_s) if change_s <= now_s => {
-                // The change ends an override, even if an outage has hidden a whole window.
-                self.must_report = true;
-                if now_s - change_s > MAX_EVENT_AGE.as_secs() as i64 {
-                    self.was_known = false;
-                }
-            }
-            _ if self.clock_version == Some(clock_version) => return,
-            _ => self.was_known = false,
-        }
-
-        let (is_open, next_change_s) = calendar.state_at(windows, now_s);
-        self.rule_result = is_open;
-        self.next_change_s = next_change_s;
-        self.progress.until = next_change_s.map(|at_s| calendar.format(at_s)).unwrap_or_default();
-        self.clock_version = Some(clock_version);
-    }
-
-    /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed,
-    /// which ends an override.
-    fn drop_plan(&mut self, reason: Note) -> Evaluation {
-        if self.next_change_s.is_some() {
-            self.must_report = true;
-        }
-
-        self.next_change_s = None;
-        self.clock_version = None;
-        self.progress.until.clear();
-        Err(reason)
-    }
-}
-
-fn is_below(rule: &Rule) -> bool {
-    matches!(rule, Rule::Threshold(Threshold { is_below: true, .. }))
 }

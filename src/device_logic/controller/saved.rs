@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::guard_file::OffOverride;
-use crate::Level;
 use crate::report::is_zero;
+use crate::{Level, Number};
 
 /// The state of one output or counter that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -37,6 +37,9 @@ pub struct SavedState {
     /// The pulses of a counter.
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
+    /// The value of a set point, once a client has set it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<Number>,
     /// The output has a limit, so it must be off while Solder does not run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub limited: bool,

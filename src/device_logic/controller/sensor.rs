@@ -78,16 +78,14 @@ impl SensorState {
         &mut self,
         now: Duration,
         value: f64,
-        mut bounds: impl Iterator<Item = f64>,
+        crosses_bound: impl Fn(f64) -> bool,
     ) -> bool {
         self.last_success = now;
         self.failures = 0;
 
         let is_significant = self.published.is_none_or(|published| {
             let change = rounded((value - published).abs());
-            let has_crossed =
-                bounds.any(|bound| value.partial_cmp(&bound) != published.partial_cmp(&bound));
-            has_crossed || (change > 0.0 && change >= self.spec.min_change)
+            crosses_bound(published) || (change > 0.0 && change >= self.spec.min_change)
         });
         if is_significant {
             self.published = Some(value);
@@ -127,6 +125,7 @@ fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
 impl Controller {
     pub(super) fn expire_sensors(&mut self, timer: &mut Deadlines) {
         for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
+            device.expire_number(timer);
             let Some(sensor) = &mut device.sensor else { continue };
             if timer.is_due(sensor.expires_at()) && !self.config.bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
@@ -180,7 +179,9 @@ impl Controller {
 
         match checked_value(result) {
             Ok(value) => {
-                let must_publish = sensor.record_value(now, value, self.keys.limit_bounds(name));
+                let must_publish = sensor.record_value(now, value, |published| {
+                    self.keys.crosses_bound(name, published, value)
+                });
                 if must_publish {
                     device.status.measurement = Some(value.to_string());
                     device.status.since = now;

@@ -42,7 +42,7 @@ impl Controller {
     pub fn check_press(&self, name: &str) -> Result<(), InvalidCommand> {
         match self.devices.get(name).map(|device| &device.spec.role) {
             Some(Role::Input(_) | Role::Counter(_)) => Ok(()),
-            Some(Role::Sensor(_)) => Err(InvalidCommand::PressOnSensor),
+            Some(Role::Sensor(_) | Role::Number(_)) => Err(InvalidCommand::PressOnSensor),
             Some(Role::Output(_) | Role::Program(_)) => Err(InvalidCommand::PressOnOutput),
             Some(Role::Missing) | None => {
                 if self.config.list.lines.iter().any(|line| line.name == name) {

@@ -38,6 +38,7 @@ impl Controller {
         files.retain(|_, file| self.is_own_stamp(&file.incarnation));
         for name in self.device_names() {
             let file = files.remove(&name);
+            self.restore_number(Duration::ZERO, &name, file.clone());
             self.restore_output(&name, file);
         }
         self.observe_at_startup();
@@ -72,6 +73,7 @@ impl Controller {
 
         for name in self.device_names() {
             let is_new = !existing.contains(&name);
+            self.restore_number(now, &name, None);
             self.finish_output_startup(now, &name, is_new);
         }
     }
@@ -124,6 +126,17 @@ impl Controller {
             let Some(counter) = &mut device.counter else { continue };
             counter.restore(files.get(name));
             counter.restore(self.keys.device(name).saved.as_ref());
+        }
+    }
+
+    pub(super) fn restore_number(
+        &mut self,
+        now: Duration,
+        name: &str,
+        earlier: Option<SavedState>,
+    ) {
+        if let Some(device) = self.devices.get_mut(name) {
+            device.restore_number(now, earlier, self.keys.device(name));
         }
     }
 

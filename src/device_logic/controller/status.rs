@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use solder_base::input::write_duration;
+
 use super::cause::{Cause, Delay};
 use crate::{
     AutomationError, AutomationStatus, Control, DeviceName, EffectError, Failure, KeyPart, Level,
-    Trust, Window,
+    Number, Trust, Window,
 };
 
 /// What the report says.
@@ -74,6 +76,12 @@ pub(super) enum Fault {
     SensorTimeout,
     #[error("its value {0:e} is too large")]
     ValueTooLarge(f64),
+    #[error("it has no value yet. Set one with `solder gpio set`")]
+    NumberUnset,
+    #[error("its saved value {0} is outside its range. Set another with `solder gpio set`")]
+    NumberOutOfRange(Number),
+    #[error("it has not been set for {} (max-age). Check the program that sets it", write_duration(*.0))]
+    NumberExpired(Duration),
 }
 
 /// A level that an output does not have yet.
@@ -99,6 +107,8 @@ pub(super) enum Note {
     TooLow(DeviceName),
     #[display("the time is outside {_0}")]
     OutsideWindow(Window),
+    #[display("'{test}' has not been true for {} yet", write_duration(*time))]
+    NotLongEnough { test: String, time: Duration },
     #[display("waiting for min-on")]
     MinOn,
     #[display("waiting for min-off")]
@@ -115,7 +125,7 @@ pub(super) enum Note {
     Overridden(Cause),
 }
 
-/// A wire, threshold or schedule that does not run.
+/// An automation that does not run.
 #[derive(Debug, PartialEq)]
 pub(super) struct IgnoredAutomation {
     pub(super) part: KeyPart,
@@ -133,9 +143,10 @@ pub(super) enum IgnoreReason {
 
 impl fmt::Display for IgnoredAutomation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.part.input() {
-            Some(input) => write!(f, "the wire from {input} is ignored: {}", self.reason),
-            None => write!(f, "the schedule is ignored: {}", self.reason),
+        match &self.part {
+            KeyPart::Rule(name) => write!(f, "the rule {name} is ignored: {}", self.reason),
+            KeyPart::Wire(input) => write!(f, "the wire from {input} is ignored: {}", self.reason),
+            _ => write!(f, "the schedule is ignored: {}", self.reason),
         }
     }
 }

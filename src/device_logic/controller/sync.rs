@@ -6,7 +6,7 @@
 //! - `set`: the latest command.
 //! - `press`: a simulated press of an input.
 //! - `info`: its board's report. For a device of another board, that is an input of automations.
-//! - `wire/<input>`, `schedule`, `combine` and `limit`: what switches an output automatically.
+//! - `rule/<name>`, the other automations, `combine` and `limit`: what switches an output.
 
 use std::mem;
 use std::time::Duration;
@@ -159,7 +159,11 @@ impl Controller {
                     self.handle_press_key(now, name);
                 }
             }
-            KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
+            KeyPart::Rule(_)
+            | KeyPart::Wire(_)
+            | KeyPart::Schedule
+            | KeyPart::Limit
+            | KeyPart::Combine => {
                 // A rename deletes a key and puts another, and both must apply together.
                 let is_last_change = !changes_automation(later_rows, &device, row.rev.main);
                 if is_last_change {

@@ -20,6 +20,8 @@ pub(super) struct DeviceEntry {
     pub reason: Revision,
     pub has_reason_key: bool,
     pub label: Option<Label>,
+    /// By the name of the rule.
+    pub rules: BTreeMap<String, String>,
     /// By the name of the input.
     pub wires: BTreeMap<String, String>,
     pub schedule: Option<String>,
@@ -46,13 +48,8 @@ impl DeviceEntry {
             KeyPart::Schedule => self.schedule = text.map(String::from),
             KeyPart::Combine => self.combine = text.map(String::from),
             KeyPart::Limit => self.limit = text.map(String::from),
-            KeyPart::Wire(input) => {
-                if let Some(text) = text {
-                    self.wires.insert(input.to_string(), text.into());
-                } else {
-                    self.wires.remove(&input.to_string());
-                }
-            }
+            KeyPart::Wire(input) => set_entry(&mut self.wires, input.to_string(), text.as_deref()),
+            KeyPart::Rule(name) => set_entry(&mut self.rules, name, text.as_deref()),
             KeyPart::State | KeyPart::Press | KeyPart::Saved => {}
         }
     }
@@ -68,12 +65,14 @@ impl DeviceEntry {
             || self.rules_and_limit().next().is_some()
     }
 
-    /// Returns pairs of a source and a value. The source is a wire's input, `schedule` or `limit`.
-    pub(super) fn rules_and_limit(&self) -> impl Iterator<Item = (&str, &String)> {
-        let wires = self.wires.iter().map(|(input, value)| (input.as_str(), value));
-        let schedule = self.schedule.iter().map(|value| ("schedule", value));
-        let limit = self.limit.iter().map(|value| ("limit", value));
-        wires.chain(schedule).chain(limit)
+    /// Returns pairs of a source and a value. See `Orphan::source`.
+    pub(super) fn rules_and_limit(&self) -> impl Iterator<Item = (String, &String)> {
+        let rule_id = |name: &String| KeyPart::Rule(name.clone()).automation_id();
+        let rules = self.rules.iter().map(move |(name, value)| (rule_id(name), value));
+        let wires = self.wires.iter().map(|(input, value)| (input.clone(), value));
+        let schedule = self.schedule.iter().map(|value| ("schedule".to_owned(), value));
+        let limit = self.limit.iter().map(|value| ("limit".to_owned(), value));
+        rules.chain(wires).chain(schedule).chain(limit)
     }
 
     /// Returns the report, unless it only carries the error about an unknown device name.
@@ -92,4 +91,11 @@ impl DeviceEntry {
         }
         self.report = report;
     }
+}
+
+fn set_entry(map: &mut BTreeMap<String, String>, name: String, value: Option<&str>) {
+    match value {
+        Some(value) => map.insert(name, value.to_owned()),
+        None => map.remove(&name),
+    };
 }

@@ -110,11 +110,7 @@ impl DeviceRegistry {
             }
 
             for (source, value) in entry.rules_and_limit() {
-                orphans.push(Orphan {
-                    output: output.to_string(),
-                    source: source.to_owned(),
-                    value: value.clone(),
-                });
+                orphans.push(Orphan { output: output.to_string(), source, value: value.clone() });
             }
         }
         orphans

@@ -103,6 +103,7 @@ impl DeviceRegistry {
 
         let mut state = board.last_known_state(&name.name, device);
         state.label = device.label.clone();
+        state.rules = device.rules.clone();
         state.wires = device.wires.clone();
         state.schedule = device.schedule.clone();
         state.combine = device.combine.clone();

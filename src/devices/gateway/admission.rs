@@ -51,7 +51,7 @@ pub(super) fn is_pulse(registry: &DeviceRegistry, device: &DeviceName, command: 
         Command::Action(Action::Pulse) => true,
         Command::Action(action) => is_momentary && action.level().is_on(),
         Command::Toggle => is_momentary,
-        Command::Input(_) | Command::Press(_) => false,
+        Command::Input(_) | Command::Press(_) | Command::Number(_) => false,
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) fn safe_action(
     let action = match command {
         Command::Action(action) => action,
         Command::Toggle => toggle_action(registry, device).ok()?,
-        Command::Input(_) | Command::Press(_) => return None,
+        Command::Input(_) | Command::Press(_) | Command::Number(_) => return None,
     };
     check_support(action, registry, &device.board).ok()?;
     if !action.is_safe(registry.safe_level(device)) {

@@ -71,6 +71,7 @@ impl Gateway<'_> {
         match request.command {
             Command::Action(action) => agent.execute(request, LocalCommand::Action(action)).await,
             Command::Toggle => agent.execute(request, LocalCommand::Toggle).await,
+            Command::Number(value) => agent.execute(request, LocalCommand::Number(value)).await,
             Command::Press(duration) => {
                 agent.execute(request, LocalCommand::Press(true)).await?;
                 Timer::after(duration).await;
@@ -193,6 +194,7 @@ impl Gateway<'_> {
             Command::Action(action) => StoredCommand::Action(action),
             Command::Toggle => admission::stored_toggle(registry, request)?,
             Command::Input(bias) => StoredCommand::Input(bias),
+            Command::Number(value) => StoredCommand::Number(value),
         };
 
         if !admission::is_offline(registry, device) {

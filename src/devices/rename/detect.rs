@@ -109,6 +109,7 @@ fn devices_with_keys(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
         match part {
             KeyPart::Set
             | KeyPart::Label
+            | KeyPart::Rule(_)
             | KeyPart::Schedule
             | KeyPart::Limit
             | KeyPart::Combine => devices.push(device),

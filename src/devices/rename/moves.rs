@@ -104,9 +104,11 @@ impl NameMapping<'_> {
                 let input = self.current_name(&input, row.rev.main);
                 KeyFate::MoveTo(current.key(&KeyPart::Wire(input)))
             }
-            KeyPart::Label | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
-                KeyFate::MoveTo(current.key(&part))
-            }
+            KeyPart::Label
+            | KeyPart::Rule(_)
+            | KeyPart::Schedule
+            | KeyPart::Limit
+            | KeyPart::Combine => KeyFate::MoveTo(current.key(&part)),
             // `saved` is what the board restores after a restart. A pulse counter keeps its total.
             KeyPart::Saved if has_count(row) => KeyFate::MoveTo(current.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.

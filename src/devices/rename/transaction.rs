@@ -70,6 +70,7 @@ impl KeyChanges {
             match part {
                 KeyPart::Wire(_)
                 | KeyPart::Label
+                | KeyPart::Rule(_)
                 | KeyPart::Schedule
                 | KeyPart::Limit
                 | KeyPart::Combine

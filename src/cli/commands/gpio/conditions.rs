@@ -1,7 +1,7 @@
 //! The `--while` conditions of rules and limits. The type of one condition is `Gate`.
 
 use clap::Args;
-use solder_device_logic::{DeviceName, Gate, Overview};
+use solder_device_logic::{Comparison, DeviceName, Gate, Overview};
 
 use super::lookup;
 use crate::CliResult;
@@ -41,7 +41,7 @@ pub(super) fn resolve(
 ) -> CliResult<Vec<Gate>> {
     let mut gates = Vec::new();
     for mut gate in typed.iter().cloned() {
-        if let Gate::Level { device, .. } | Gate::Value { device, .. } = &mut gate {
+        for device in gate.devices_mut() {
             *device = find_device(&device.to_string())?;
         }
         if !gates.contains(&gate) {
@@ -59,8 +59,8 @@ pub(super) fn warn_about_changes(old: &[Gate], new: &[Gate]) {
     }
 
     for added in new.iter().filter(|gate| !old.contains(gate)) {
-        if let Gate::Value { start, end, .. } = added
-            && start.total_cmp(end).is_eq()
+        if let Some((start, end)) = added.comparison().and_then(Comparison::fixed_bounds)
+            && start.total_cmp(&end).is_eq()
         {
             errln!(
                 "Note: '{added}' can switch the output with every reading near {start}. Add \

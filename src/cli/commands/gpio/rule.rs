@@ -6,7 +6,7 @@
 use clap::Args;
 use serde::Serialize;
 use solder_device_logic::{
-    Automation, Combine, DeviceName, Gate, KeyPart, Overview, Rule, Trigger,
+    Automation, Combine, DeviceName, Form, Gate, KeyPart, Overview, Trigger,
 };
 
 use super::output_key::OutputKey;
@@ -104,7 +104,7 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
 
     // Other rules release the output. For a follow wire, whose output is on while its input is on,
     // that depends on the board's config file.
-    let Ok(Automation { rule: Rule::Wire(wire), .. }) = stored(key) else { return Ok(()) };
+    let Ok(Automation { form: Form::Wire(wire), .. }) = stored(key) else { return Ok(()) };
     let output = &key.output;
     let Ok(state) = output_state(output, overview) else { return Ok(()) };
     let verb = match wire.trigger {
@@ -173,7 +173,7 @@ fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> Cl
     Automation::parse(&key.part, &automation.to_string()).map_err(CliError::usage)?;
     overview.check_automation(output, &key.part, automation).map_err(rejected)?;
 
-    if let Rule::Wire(wire) = automation.rule
+    if let Form::Wire(wire) = automation.form
         && wire.if_unknown.is_some()
         && is_momentary(output, overview)
     {
@@ -187,7 +187,7 @@ fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> Cl
 
 /// Points out that a plain follow wire leaves the output on when its input fails.
 fn warn_if_level_is_held(key: &OutputKey, automation: &Automation, overview: &Overview) {
-    let Rule::Wire(wire) = automation.rule else { return };
+    let Form::Wire(wire) = automation.form else { return };
     let output = &key.output;
 
     let holds_level = wire.trigger == Trigger::Follow && wire.if_unknown.is_none();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_io::Timer;
 use clap::Args;
 use solder_base::signal::within;
-use solder_device_logic::{Automation, Days, DeviceName, Health, KeyPart, Rule, TimeOfDay, Window};
+use solder_device_logic::{Automation, Days, DeviceName, Form, Health, KeyPart, TimeOfDay, Window};
 
 use super::automations::SCHEDULE_SOURCE;
 use super::conditions::ConditionArgs;
@@ -108,7 +108,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
 
     let adds_first_window = key.value.is_none() && window.is_some() && !remove;
     let mut automation = if args.replace || adds_first_window {
-        Automation { rule: Rule::Schedule(Vec::new()), gates: Vec::new(), is_paused: false }
+        Automation { form: Form::Schedule(Vec::new()), gates: Vec::new(), is_paused: false }
     } else {
         rule::stored(&key)?
     };
@@ -116,7 +116,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     automation.gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
 
     if let Some(window) = window
-        && let Rule::Schedule(windows) = &mut automation.rule
+        && let Form::Schedule(windows) = &mut automation.form
     {
         args.edit_windows(windows, window)?;
         if windows.is_empty() {

@@ -202,7 +202,7 @@ impl Explanation<'_> {
     /// The state of the device that a condition tests, or why the device has no state.
     fn reading(&self, condition: &str) -> Option<String> {
         let gate = Gate::parse(condition).ok()?;
-        let state = self.overview.devices.get(&gate.device()?.to_string())?;
+        let state = self.overview.devices.get(&gate.subject()?.to_string())?;
         Some(if state.health == Health::Healthy { with_unit(state) } else { state.reason.clone() })
     }
 

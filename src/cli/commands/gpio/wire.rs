@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use solder_base::input;
 use solder_device_logic::{
-    Automation, AutomationError, Gate, Gesture, IfUnknown, KeyPart, Level, Overview, Rule,
+    Automation, AutomationError, Form, Gate, Gesture, IfUnknown, KeyPart, Level, Number, Overview,
     Threshold, Trigger, Wire, parse_level,
 };
 
@@ -36,7 +36,7 @@ impl Quantity {
         let text = input::unquote(given);
         let last_digit = text.rfind(|char: char| char.is_ascii_digit());
         let (number, unit) = text.split_at(last_digit.map_or(text.len(), |at| at + 1));
-        Ok(Quantity { value: Threshold::parse_limit(number)?, unit: unit.trim().to_owned() })
+        Ok(Quantity { value: Number::parse(number)?.0, unit: unit.trim().to_owned() })
     }
 }
 
@@ -94,10 +94,10 @@ pub(crate) struct WireArgs {
 
 impl WireArgs {
     /// Builds a threshold if `--below` or `--above` is given, and otherwise a plain wire.
-    fn rule(&self) -> CliResult<Rule> {
+    fn rule(&self) -> CliResult<Form> {
         match self.below.as_ref().or(self.above.as_ref()) {
-            Some(start) => Ok(Rule::Threshold(self.threshold(start.value)?)),
-            None => Ok(Rule::Wire(self.wire())),
+            Some(start) => Ok(Form::Threshold(self.threshold(start.value)?)),
+            None => Ok(Form::Wire(self.wire())),
         }
     }
 
@@ -159,12 +159,12 @@ impl WireArgs {
 pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
     let rule = args.rule()?;
     let ChangeArgs { pause, resume, remove } = args.change;
-    if (pause || resume) && rule != Rule::Wire(Wire::default()) {
+    if (pause || resume) && rule != Form::Wire(Wire::default()) {
         return Err(CliError::usage(
             "--pause and --resume cannot change other settings. Omit the other flags",
         ));
     }
-    if remove && args.conditions.is_given() && matches!(rule, Rule::Wire(_)) {
+    if remove && args.conditions.is_given() && matches!(rule, Form::Wire(_)) {
         return Err(CliError::usage(
             "--remove removes the whole wire. To change only its conditions, omit --remove",
         ));
@@ -187,7 +187,7 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
     }
 
     let gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
-    let automation = Automation { rule, gates, is_paused: false };
+    let automation = Automation { form: rule, gates, is_paused: false };
     rule::write(&key, &automation, overview, session).await?;
     print_replaced(&key, &automation);
     Ok(())
@@ -196,14 +196,13 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
 /// Shows the rule that `new` has replaced, so that no option is lost unnoticed.
 fn print_replaced(key: &OutputKey, new: &Automation) {
     let Ok(old) = rule::stored(key) else { return };
-    if old.rule != new.rule {
+    if old.form != new.form {
         errln!("Note: this replaces '{old}'.");
     }
 
     // The user probably wanted two thresholds, such as a day and a night temperature.
-    let is_dropped_window =
-        |gate: &Gate| matches!(gate, Gate::Window(_)) && !new.gates.contains(gate);
-    if matches!(old.rule, Rule::Threshold(_)) && old.gates.iter().any(is_dropped_window) {
+    let is_dropped_window = |gate: &Gate| gate.windows().is_some() && !new.gates.contains(gate);
+    if matches!(old.form, Form::Threshold(_)) && old.gates.iter().any(is_dropped_window) {
         errln!(
             "A sensor has one threshold for each output. For a second time of day, use `solder \
              gpio schedule` with --while: see \"Day and night temperatures\" in the manual."

@@ -30,7 +30,7 @@ use std::mem;
 use serde_json::{Map, Value, json};
 use solder_device_logic::{
     Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    Health, KeyPart, Opinion, Rule, UNKNOWN,
+    Form, Health, KeyPart, Opinion, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -395,7 +395,7 @@ fn has_rules(state: &DeviceState) -> bool {
         &KeyPart::from_automation_id(input),
         value,
     ) {
-        Ok(Automation { rule: Rule::Wire(wire), .. }) => !wire.trigger.is_command(),
+        Ok(Automation { form: Form::Wire(wire), .. }) => !wire.trigger.is_command(),
         Ok(_) => true,
         Err(_) => false,
     };

@@ -99,10 +99,10 @@ fn rule_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState) 
             let output = quote(&output.to_string());
             commands.push(format!("solder gpio automations remove {} {output}", quote(source)));
         } else if let Ok(mut rule) = Automation::parse(&part, text)
-            && rule.gates.iter().any(|gate| gate.device() == Some(removed))
+            && rule.gates.iter().any(|gate| gate.reads(removed))
         {
             // `gpio wire` would reset the rule's other options, and resume a paused rule.
-            rule.gates.retain(|gate| gate.device() != Some(removed));
+            rule.gates.retain(|gate| !gate.reads(removed));
             let key = quote(&String::from_utf8_lossy(&output.key(&part)));
             commands.push(format!("solder put {key} {}", quote(&rule.to_string())));
         }
@@ -120,6 +120,6 @@ fn limit_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState)
     }
 
     let Ok(limit) = Limit::parse(text) else { return Vec::new() };
-    let affected = limit.gates.iter().filter(|gate| gate.device() == Some(removed));
+    let affected = limit.gates.iter().filter(|gate| gate.reads(removed));
     affected.map(|gate| format!("{remove} --while {}", quote(&gate.to_string()))).collect()
 }

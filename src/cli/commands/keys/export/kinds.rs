@@ -100,9 +100,11 @@ impl KeyKind {
 
         match part {
             KeyPart::Label => KeyKind::Data,
-            KeyPart::Wire(_) | KeyPart::Schedule | KeyPart::Limit | KeyPart::Combine => {
-                KeyKind::Control(device, part)
-            }
+            KeyPart::Wire(_)
+            | KeyPart::Rule(_)
+            | KeyPart::Schedule
+            | KeyPart::Limit
+            | KeyPart::Combine => KeyKind::Control(device, part),
             KeyPart::Set | KeyPart::Asked | KeyPart::Press => KeyKind::Omitted(Omitted::Command),
             // Counters and overrides are part of `Info` and `Saved`.
             KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved => {

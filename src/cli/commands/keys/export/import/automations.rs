@@ -7,8 +7,8 @@
 use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_client::client::{Client, ErrorKind};
 use solder_device_logic::{
-    Automation, AutomationError, DEVICES, DeviceName, DeviceRegistry, DeviceState, Feature,
-    KeyPart, KeyRow, Limit, Overview, Rule, WiringError,
+    Automation, AutomationError, DEVICES, DeviceName, DeviceRegistry, DeviceState, Feature, Form,
+    KeyPart, KeyRow, Limit, Overview, WiringError,
 };
 
 use super::plan::{Change, Plan};
@@ -159,7 +159,7 @@ fn check_rule(
     part: &KeyPart,
     automation: &Automation,
 ) -> Result<(), CheckError> {
-    let has_if_unknown = matches!(automation.rule, Rule::Wire(wire) if wire.if_unknown.is_some());
+    let has_if_unknown = matches!(automation.form, Form::Wire(wire) if wire.if_unknown.is_some());
     if has_if_unknown && state(overview, output).is_some_and(|state| state.momentary) {
         return Err(CheckError::Momentary(output.clone()));
     }

@@ -1,6 +1,6 @@
 //! Compares two limits of an output. If in doubt, a limit counts as weaker.
 
-use solder_device_logic::{Gate, Limit, TimeOfDay, Window};
+use solder_device_logic::{Gate, Limit, Test, TimeOfDay, Window};
 
 /// Whether `limit` keeps the output off whenever `other` does. `None` is no limit.
 pub(super) fn is_as_strict(limit: Option<&[u8]>, other: Option<&[u8]>) -> bool {
@@ -17,20 +17,21 @@ pub(super) fn is_as_strict(limit: Option<&[u8]>, other: Option<&[u8]>) -> bool {
 
 /// Whether `other` is true whenever `gate` is.
 fn implies(gate: &Gate, other: &Gate) -> bool {
-    match (gate, other) {
+    match (&gate.test, &other.test) {
         _ if gate == other => true,
-        _ if !gate.same_subject(other) => false,
-        (
-            Gate::Value { is_below, start, end, .. },
-            Gate::Value { start: other_start, end: other_end, .. },
-        ) => {
-            if *is_below {
+        _ if !gate.same_subject(other) || gate.timer != other.timer => false,
+        (Test::Value(comparison), Test::Value(other)) => {
+            let Some((start, end)) = comparison.fixed_bounds() else { return false };
+            let Some((other_start, other_end)) = other.fixed_bounds() else { return false };
+            if comparison.is_below {
                 start <= other_start && end <= other_end
             } else {
                 start >= other_start && end >= other_end
             }
         }
-        (Gate::Window(window), Gate::Window(other)) => is_within(window, other),
+        (Test::Windows(windows), Test::Windows(others)) => {
+            windows.iter().all(|window| others.iter().any(|other| is_within(window, other)))
+        }
         _ => false,
     }
 }

@@ -22,6 +22,10 @@ pub struct OutputRules {
     /// After `longest_on` has expired and after a restart, the output stays off for this time. Then
     /// it catches up.
     pub rest: Option<Duration>,
+    /// Rules do not switch the output off before it has been on for this time.
+    pub min_on: Duration,
+    /// Rules do not switch the output on before it has been off for this time.
+    pub min_off: Duration,
     pub interlock: Option<Interlock>,
     /// While the board is cut off, the output rejects commands from other machines. Their
     /// permissions may have been revoked.
@@ -72,6 +76,10 @@ pub enum RulesError {
     PulseWithRest,
     #[error("an output with `pulse` cannot have restore = \"rules\"")]
     PulseFollowsRules,
+    #[error("an output with `pulse` cannot have `min-on` or `min-off`")]
+    PulseWithMinimumTime,
+    #[error("`min-on` is longer than `longest-on`")]
+    MinOnTooLong,
 }
 
 impl Default for OutputRules {
@@ -83,6 +91,8 @@ impl Default for OutputRules {
             failsafe: None,
             longest_on: None,
             rest: None,
+            min_on: Duration::ZERO,
+            min_off: Duration::ZERO,
             interlock: None,
             wires_only_when_cut_off: false,
             pulse: None,
@@ -123,6 +133,13 @@ impl OutputRules {
             if self.follows_rules {
                 return Err(RulesError::PulseFollowsRules);
             }
+            if !self.min_on.is_zero() || !self.min_off.is_zero() {
+                return Err(RulesError::PulseWithMinimumTime);
+            }
+        }
+
+        if self.longest_on.is_some_and(|longest| self.min_on > longest) {
+            return Err(RulesError::MinOnTooLong);
         }
 
         if self.rest.is_some() && self.longest_on.is_none() {

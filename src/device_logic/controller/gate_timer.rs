@@ -1,0 +1,80 @@
+//! Applies `for` and `within` to the results of a condition's test. Nothing here is saved, so a
+//! restart begins `for` again and ends `within`.
+
+use std::time::Duration;
+
+use super::readings::PressCounts;
+use super::timer::Deadlines;
+use crate::{GateTimer, Trust};
+
+/// One result of a test whose devices are known.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) is_true: bool,
+    pub(super) trust: Trust,
+    pub(super) presses: PressCounts,
+}
+
+/// What a test has been in the past.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TestHistory {
+    /// `None`: the test was unknown.
+    previous: Option<Sample>,
+    /// Since when the test has been true without interruption.
+    true_since: Option<Duration>,
+    /// The test was known to be false just before `true_since`.
+    has_seen_start: bool,
+    /// When a current value last made the test true.
+    last_true_at: Option<Duration>,
+}
+
+impl TestHistory {
+    /// Records the result of the test. `None`: it is unknown.
+    pub(super) fn record(&mut self, now: Duration, sample: Option<Sample>) {
+        let previous = std::mem::replace(&mut self.previous, sample);
+        if previous.into_iter().chain(sample).any(|it| it.is_true && it.trust.may_switch_on()) {
+            self.last_true_at = Some(now);
+        }
+
+        // An input can change and change back between two samples, which only its counts show.
+        let mut was_false = previous.is_some_and(|previous| !previous.is_true);
+        if let Some((previous, sample)) = previous.zip(sample) {
+            was_false |= sample.presses.all > previous.presses.all;
+            if sample.presses.live > previous.presses.live && sample.trust.may_switch_on() {
+                self.last_true_at = Some(now);
+            }
+        }
+
+        if !sample.is_some_and(|sample| sample.is_true) {
+            self.true_since = None;
+        } else if was_false || self.true_since.is_none() {
+            self.true_since = Some(now);
+            self.has_seen_start = was_false;
+        }
+    }
+
+    /// Returns the result of the condition, given that the last sample was known.
+    pub(super) fn apply(&mut self, gate_timer: GateTimer, timer: &mut Deadlines) -> bool {
+        match (gate_timer, self.true_since) {
+            (GateTimer::For(_), None) => false,
+            (GateTimer::For(time), Some(since)) => {
+                // Nobody knows what the test is while its value is stale, so that time is lost.
+                let is_stale = self.previous.is_some_and(|sample| sample.trust >= Trust::Stale);
+                if is_stale && timer.now < since + time {
+                    self.record(timer.now, None);
+                    return false;
+                }
+                timer.is_due(since + time)
+            }
+            (GateTimer::Within(_), Some(_)) => true,
+            (GateTimer::Within(time), None) => {
+                self.last_true_at.is_some_and(|at| !timer.is_due(at + time))
+            }
+        }
+    }
+
+    /// Tells whether the test may have been true for longer than this board has seen.
+    pub(super) fn may_have_missed_start(&self) -> bool {
+        self.true_since.is_none() || !self.has_seen_start
+    }
+}

@@ -1,0 +1,180 @@
+//! A *virtual number* is a sensor whose value clients set.
+//!
+//! - A *set point* keeps its value. It is saved in the cluster and also in the durable file, because
+//!   after a power cut this board's own store may still have an older set point.
+//! - A *reading* has `max-age`. It is never saved, and a command of unknown age does not set it.
+
+use std::time::Duration;
+
+use solder_base::types::Revision;
+
+use super::Controller;
+use super::cause::STARTUP_CAUSE;
+use super::device::{Device, Urgency};
+use super::keys::DeviceKeys;
+use super::saved::SavedState;
+use super::sensor::rounded;
+use super::status::Fault;
+use super::timer::Deadlines;
+use crate::{Failure, InvalidCommand, KeyPart, Number, NumberRange};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NumberSpec {
+    pub range: NumberRange,
+    pub unit: String,
+    /// The value of a set point that has never been set. Without this, it is unknown until then.
+    pub initial: Option<Number>,
+}
+
+pub(super) struct NumberState {
+    spec: NumberSpec,
+    /// When a client last set the value. `None`: none has since the start, or the value has expired.
+    set_at: Option<Duration>,
+}
+
+impl NumberState {
+    pub(super) fn new(spec: NumberSpec) -> NumberState {
+        NumberState { spec, set_at: None }
+    }
+
+    pub(super) fn range(&self) -> NumberRange {
+        self.spec.range
+    }
+
+    /// The error for a command that is not a number.
+    pub(super) fn needs_number(&self) -> InvalidCommand {
+        InvalidCommand::NeedsNumber { min: self.spec.range.min, max: self.spec.range.max }
+    }
+
+    /// Checks the command in the key `set`.
+    pub(super) fn interpret(&self, keys: &DeviceKeys) -> Result<Number, InvalidCommand> {
+        let value = keys.number().ok_or_else(|| self.needs_number())?;
+        self.spec.range.check(value)?;
+        Ok(value)
+    }
+}
+
+impl Device {
+    pub(super) fn is_set_point(&self) -> bool {
+        self.number.as_ref().is_some_and(|number| number.spec.range.is_set_point())
+    }
+
+    /// Continues from the newest of the device's own state, `earlier` and its keys.
+    pub(super) fn restore_number(
+        &mut self,
+        now: Duration,
+        earlier: Option<SavedState>,
+        keys: &DeviceKeys,
+    ) {
+        let Some(number) = &self.number else { return };
+        let stored_version = keys.saved_version();
+        if number.set_at.is_some() {
+            self.saved.version = self.saved.version.max(stored_version.saturating_add(1));
+            return;
+        }
+
+        let candidates = [Some(self.saved.clone()), earlier, keys.saved.clone()];
+        let newest =
+            candidates.into_iter().flatten().max_by_key(|saved| saved.version).unwrap_or_default();
+        // A renamed set point has only the key `set`.
+        let shown = keys.number().filter(|_| !keys.has_new_command());
+        let moved =
+            shown.filter(|&value| keys.saved.is_none() && number.spec.range.check(value).is_ok());
+        let value = newest.value.or(moved).filter(|_| self.is_set_point());
+        self.saved = SavedState {
+            value,
+            version: newest.version,
+            seen: newest.seen,
+            incarnation: newest.incarnation,
+            ..SavedState::default()
+        };
+        self.mailbox.received = self.mailbox.received.max(Revision(newest.seen));
+        self.mailbox.completed = self.mailbox.completed.max(Revision(newest.seen));
+
+        let by = keys.text(KeyPart::Reason).filter(|_| value.is_some() && value == shown);
+        match value.or(number.spec.initial).filter(|_| self.is_set_point()) {
+            Some(value) if number.spec.range.check(value).is_ok() => {
+                self.show_number(
+                    now,
+                    value,
+                    by.as_deref().unwrap_or(STARTUP_CAUSE),
+                    Urgency::Control,
+                );
+            }
+            Some(value) => self.fail(Fault::NumberOutOfRange(value)),
+            None if self.status.fault.is_none() => self.fail(Fault::NumberUnset),
+            None => {}
+        }
+    }
+
+    fn show_number(&mut self, now: Duration, value: Number, by: &str, urgency: Urgency) {
+        let measurement = Some(rounded(value.0).to_string());
+        if self.status.measurement == measurement {
+            return;
+        }
+
+        self.status.measurement = measurement;
+        self.status.since = now;
+        self.status.by = by.to_owned();
+        self.status.fault = None;
+        self.status.changes += 1;
+        self.mark_changed(urgency);
+    }
+
+    /// Makes a reading unknown once it has reached its `max-age`.
+    pub(super) fn expire_number(&mut self, timer: &mut Deadlines) {
+        let Some(number) = &mut self.number else { return };
+        let Some(max_age) = number.spec.range.max_age_ms.map(Duration::from_millis) else { return };
+        if number.set_at.take_if(|at| timer.is_due(*at + max_age)).is_some() {
+            self.fail(Fault::NumberExpired(max_age));
+        }
+    }
+}
+
+impl Controller {
+    /// Gives a virtual number its value. `revision` is that of a command from the key `set`.
+    pub(super) fn apply_number(
+        &mut self,
+        now: Duration,
+        name: &str,
+        value: Number,
+        by: &str,
+        revision: Option<Revision>,
+    ) -> Result<(), Failure> {
+        if self.is_stopping {
+            return Err(Failure::ShuttingDown);
+        }
+        if self.retired.names.contains(name) {
+            return Err(Failure::Reloading);
+        }
+        let device = self
+            .devices
+            .get_mut(name)
+            .filter(|device| device.exists())
+            .ok_or(InvalidCommand::NoSuchDevice)?;
+        let number = device.number.as_mut().ok_or(InvalidCommand::NotANumber)?;
+        number.spec.range.check(value)?;
+
+        let is_first = number.set_at.replace(now).is_none();
+        if device.status.error.take().is_some() {
+            device.mark_changed(Urgency::Control);
+        }
+        if !device.is_set_point() {
+            device.show_number(now, value, by, self.keys.urgency_of(name));
+            return Ok(());
+        }
+
+        device.show_number(now, value, by, Urgency::Immediate);
+        if is_first || device.saved.value != Some(value) {
+            device.saved.value = Some(value);
+            device.saved.seen = revision.unwrap_or(device.mailbox.completed).0;
+            self.persistence.save_set_point(
+                now,
+                &mut device.saved,
+                is_first && !self.link.has_synced,
+            );
+            device.mark_changed(Urgency::Immediate);
+        }
+        Ok(())
+    }
+}
