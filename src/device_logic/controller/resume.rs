@@ -70,8 +70,9 @@ impl Output {
         let millionths = level.as_millionths();
         let mut saved =
             SavedState { millionths, timed, limited, off, rules, ..SavedState::default() };
+        let source = self.automations.source_after_restart();
         for (part, member) in &self.automations.members {
-            member.save(part, self.automations.source.as_ref() == Some(part), &mut saved);
+            member.save(part, source.as_ref() == Some(part), &mut saved);
         }
         saved
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::cause::Cause;
 use super::decision::Demand;
 use super::driver::DriverState;
-use super::rule::{RuleChange, RunningAutomation};
+use super::rule::{RuleChange, Runner, RunningAutomation};
 use super::status::Note;
 use super::timer::Deadlines;
 use crate::{Combine, DeviceName, KeyPart, Level};
@@ -20,7 +20,7 @@ pub(super) struct RuleSet {
     pub(super) members: BTreeMap<KeyPart, RunningAutomation>,
     /// A rule is paused or invalid. Under `all`, it counts as "off".
     pub(super) has_inactive: bool,
-    /// The longest `min-off` of the thresholds, even of those that are paused. It binds all rules.
+    /// The longest `min-off` of the thresholds, even of those that are paused.
     pub(super) min_off: Duration,
     /// The rule whose "on" lasts until the output's `min-on` has passed, and its demand.
     pub(super) lingering: Option<(KeyPart, Demand)>,
@@ -120,9 +120,25 @@ impl RuleSet {
                 self.supporters().all(RunningAutomation::may_switch_on)
             }
         };
-        let may_start_at = driver.switched_at(timer.now) + min_off.max(self.min_off);
+        let may_start_at =
+            driver.switched_at(timer.now) + min_off.max(self.min_off_of_thresholds());
         self.awaits_min_off = is_ready && !timer.is_due(may_start_at);
         self.is_waiting = !is_ready || self.awaits_min_off;
+    }
+
+    /// A threshold's `min-off` binds all rules, except under `latest`, where each rule acts alone.
+    fn min_off_of_thresholds(&self) -> Duration {
+        match self.source_rule().map(|rule| &rule.runner) {
+            _ if !self.is_latest() => self.min_off,
+            Some(Runner::Polled(runner)) => runner.rule().min_off,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The rule that continues after a restart that has ended `on for`, even if it is a plain wire.
+    /// A threshold decides in its place.
+    pub(super) fn source_after_restart(&self) -> Option<KeyPart> {
+        self.source.clone().filter(|_| !self.has_threshold())
     }
 
     /// Ends the wait for the output's `min_on`. A rule that was withdrawn or has lost an input does
@@ -156,8 +172,9 @@ impl RuleSet {
 
     /// Switches the result off because Solder stops.
     pub(super) fn interrupt(&mut self) {
+        let source = self.source_after_restart();
         for (part, member) in &mut self.members {
-            member.interrupt(self.source.as_ref() == Some(part));
+            member.interrupt(source.as_ref() == Some(part));
         }
         if self.result.is_some() {
             self.set_result(Some(Demand::off(Cause::Shutdown)));

@@ -95,12 +95,14 @@ fn threshold_can_be_renamed_reversed_and_removed() {
     pair.put(renamed, "above 25 until 18");
     assert!(!pair.is_on("heater"));
 
-    // Of two thresholds, the last change decides. When that one is removed, the other takes over.
+    // Of two thresholds, the last change decides. When that one is removed, the other takes over
+    // as it does after a command.
     pair.put(THRESHOLD, "below 30 until 31");
     pair.put(renamed, "above 26 until 18");
     assert!(!heats_at(&mut pair, 20.5));
     pair.delete(renamed);
-    assert!(pair.is_on("heater"));
+    assert!(!pair.is_on("heater"));
+    assert!(pair.is_on_after("heater", secs(3600)));
 }
 
 #[test]

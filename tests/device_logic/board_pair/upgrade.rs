@@ -6,14 +6,14 @@
 //! the keys and the state file that the old controller wrote.
 //!
 //! The runs avoid the cases that have changed on purpose: `off for`, redundant commands and removed
-//! rules. The variable `RECORDING` names another file to replay.
+//! rules.
 //!
 //! A *rule* switches an output by an input, a sensor or the time of day. The fixture `BoardPair`
 //! runs the real device controllers of two boards, `hall` and `shed`, with fake hardware and
 //! virtual time. The relay is in the shed.
 
+use std::fs;
 use std::time::Duration;
-use std::{env, fs};
 
 use serde::Deserialize;
 use solder_base::types::{KeyRev, LeaseId};
@@ -28,6 +28,9 @@ use crate::time::{millis, secs};
 /// The time after each step, in which both sensors are read. The odd fraction keeps timers from
 /// ending at the same instant.
 const STEP_TIME: Duration = millis(61_013);
+
+/// At the end of `on for`, version 0.2.0 left the relay off although its follow wire was on.
+const CORRECTED: [&str; 1] = ["line 43, step 25: the relay is on"];
 
 #[derive(Deserialize)]
 struct RecordedRun {
@@ -78,10 +81,7 @@ struct RecordedKey {
 #[test]
 #[ignore = "slow"]
 fn several_rules_switch_as_in_version_0_2() {
-    let path = match env::var_os("RECORDING") {
-        Some(path) => path.into(),
-        None => repo_path("tests/data/rules-0.2.0.jsonl"),
-    };
+    let path = repo_path("tests/data/rules-0.2.0.jsonl");
     let recording = fs::read_to_string(path).unwrap();
     assert!(!recording.is_empty());
 
@@ -92,7 +92,7 @@ fn several_rules_switch_as_in_version_0_2() {
             differences.push(format!("line {}, {difference}", index + 1));
         }
     }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    assert_eq!(differences, CORRECTED);
 }
 
 /// The error describes the first step after which the relay differs from the recording.
