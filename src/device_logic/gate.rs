@@ -66,6 +66,7 @@ impl Gate {
         match (Test::parse(test), timer) {
             (Ok(Test::Windows(_)), _) => Err(AutomationError::TimerOnWindow),
             (Ok(test), Ok(timer)) => Ok(Gate { test, timer: Some(timer) }),
+            (Ok(_), Err(AutomationError::ZeroTimer)) => Err(AutomationError::ZeroTimer),
             // In `yard/pump for pond on`, "for" belongs to the device's name.
             (Err(error), _) | (_, Err(error)) => {
                 Test::parse(text).map(Gate::from).map_err(|_| error)

@@ -25,6 +25,16 @@ fn parses_all_forms_of_conditions() {
         ("pool/air above 0", "pool/air above 0"),
         ("pool/air above 1 until 1", "pool/air above 1"),
         ("hall/air below roof above 3 until -1", "hall/air below roof above 3 until -1"),
+        ("Hall/Door OPEN For 5 minutes", "Hall/Door on for 5m"),
+        ("yard/motion on within 1", "yard/motion on within 1s"),
+        ("yard/pump for pond on", "yard/pump for pond on"),
+        ("yard/pump for pond on within 2m", "yard/pump for pond on within 2m"),
+        ("hall/hatch above door open", "hall/hatch above door on"),
+        ("a/t above -12 until -16 for 10m", "a/t above -12 until -16 for 10m"),
+        ("a/t above b/t+5 until b/t −2,5", "a/t above b/t + 5 until b/t - 2.5"),
+        ("a/t below b/t + 1", "a/t below b/t + 1"),
+        ("a/t below b/t-2", "a/t below b/t-2"),
+        ("a/t below b/floor -1 + 0", "a/t below b/floor -1 + 0"),
         ("From 10pm to 6am", "22:00 to 06:00"),
         ("22:00-06:00 on mon-fri", "22:00 to 06:00 on mon-fri"),
         ("sunset-30m - sunrise-1h", "sunset-30m to sunrise-1h"),
@@ -44,6 +54,13 @@ fn explains_invalid_conditions() {
         ("sunset-20", "not a condition"),
         ("bath/floor below NaN", "not a number"),
         ("bath/floor below 30 until 1", "must be above 30"),
+        ("a/t below 20°C", "without a unit"),
+        ("a/t above b/t + 2 until b/t + 5", "must be below b/t + 2"),
+        ("a/t below b/t + c/t", "not a number or a device"),
+        ("a/door on for 0s", "is zero"),
+        ("a/door on for 0", "is zero"),
+        ("a/door on for 1m within 2m", "either `for` or `within`"),
+        ("06:00 to 07:00 for 5m", "a window cannot have"),
         ("25:00 to 03:00", "not a time of day"),
     ] {
         let message = Gate::parse(text).expect_err(text).to_string();
@@ -61,6 +78,27 @@ fn upper_and_lower_bounds_are_different_subjects() {
     assert!(!same("a/b below 5", "a/b above 2"));
     assert!(!same("a/b on", "a/c on"));
     assert!(!same("a/b on", "1 to 2"));
+}
+
+#[test]
+fn parses_named_rules_and_explains_invalid_ones() {
+    let parse = |text| Automation::parse(&KeyPart::Rule("day".into()), text);
+    for (text, expected) in [
+        ("\u{feff}While a/b on\r\n", "on while a/b on"),
+        ("PAUSED while 1 to 2 while a/b off", "paused on while 01:00 to 02:00 while a/b off"),
+        ("40 % if-unknown hold while a/t below 1", "40% if-unknown hold while a/t below 1"),
+    ] {
+        let rule = parse(text).expect(text);
+        assert_eq!(rule.to_string(), expected);
+        assert_eq!(parse(expected), Ok(rule));
+    }
+
+    for (text, expected) in
+        [("on", "needs a condition"), ("a/b on", "not a rule"), ("off while a/b on", "gpio limit")]
+    {
+        let message = parse(text).expect_err(text).to_string();
+        assert!(message.contains(expected), "{text}: {message}");
+    }
 }
 
 #[test]

@@ -30,7 +30,8 @@ use crate::time::{millis, secs};
 const STEP_TIME: Duration = millis(61_013);
 
 /// At the end of `on for`, version 0.2.0 left the relay off although its follow wire was on.
-const CORRECTED: [&str; 1] = ["line 43, step 25: the relay is on"];
+const CORRECTED: [&str; 2] =
+    ["line 43, step 25: the relay is on", "line 73, step 11: the relay is on"];
 
 #[derive(Deserialize)]
 struct RecordedRun {
