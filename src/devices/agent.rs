@@ -502,7 +502,7 @@ impl DeviceAgent {
         match rows {
             Some(rows) => {
                 self.controller.keys_changed(now, &rows);
-                self.copy_rules();
+                self.copy_changed_rules(&rows);
             }
             None => {
                 self.keys.watch = None;

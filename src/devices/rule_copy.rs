@@ -19,7 +19,7 @@ use solder_base::system::{if_exists, write_atomic};
 use solder_base::tls::sha256;
 use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_cluster::board::record;
-use solder_device_logic::KeyRow;
+use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::agent::DeviceAgent;
 
@@ -102,11 +102,23 @@ fn checksum(json: &str) -> u32 {
 }
 
 impl DeviceAgent {
+    /// Like `copy_rules`, but does nothing unless one of these changed keys is a rule.
+    pub(super) fn copy_changed_rules(&mut self, rows: &[KeyRow]) {
+        let mut keys = rows.iter().filter_map(|row| DeviceName::from_key(&row.key));
+        if keys.any(|(_, part)| part.is_automation() || part == KeyPart::Combine) {
+            self.copy_rules();
+        }
+    }
+
     /// Starts to write the file if the rules have changed. A failed write is not repeated.
     pub(super) fn copy_rules(&mut self) {
+        if self.keys.is_copying {
+            return;
+        }
+
         let rows = self.controller.rule_rows();
         let copy = RuleCopy::new(self.cluster.incarnation(), self.guard_file.lines(), rows);
-        if self.keys.is_copying || copy == self.keys.copy {
+        if copy == self.keys.copy {
             return;
         }
         self.keys.copy = copy.clone();

@@ -3,6 +3,7 @@
 //! The controller needs the keys of this board's devices, and the reports of the other boards'
 //! devices that switch them. A [`BoardList`] also identifies its author.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -93,20 +94,22 @@ async fn read(
     let mut rows: Vec<KeyRow> = records.into_iter().map(key_row).collect();
 
     // A key that a damaged store hides looks like a key that someone has deleted.
-    let is_present = |(key, revision): &(Bytes, i64)| {
-        rows.iter().any(|row| row.key == *key && row.rev.main.0 >= *revision)
-    };
+    let revisions: BTreeMap<_, _> = rows.iter().map(|row| (&row.key, row.rev.main.0)).collect();
+    let is_present = |(key, revision): &(Bytes, i64)| revisions.get(key) >= Some(revision);
     if !known.iter().all(is_present) {
         cluster.verify_store().await?;
     }
 
-    for input in remote_inputs_of(&board, &rows) {
-        if has_orphaned_reports(cluster, &input.board, &mut reader).await? {
+    let inputs = Vec::from_iter(remote_inputs_of(&board, &rows));
+    for of_board in inputs.chunk_by(|input, next| input.board == next.board) {
+        if has_orphaned_reports(cluster, &of_board[0].board, &mut reader).await? {
             continue;
         }
-        let report = KeyRange::single(input.key(&KeyPart::Info));
-        let records = reader.read(report, |_| true).await?;
-        rows.extend(records.into_iter().map(key_row));
+        for input in of_board {
+            let report = KeyRange::single(input.key(&KeyPart::Info));
+            let records = reader.read(report, |_| true).await?;
+            rows.extend(records.into_iter().map(key_row));
+        }
     }
 
     let watch = reader.watch()?;

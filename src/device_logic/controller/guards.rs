@@ -32,6 +32,7 @@ impl Controller {
         if is_lost {
             self.guards.set_limit(name, Some(UNREADABLE_LIMIT.into()), i64::MAX);
             self.load_limit(name);
+            self.update_readers(name);
         }
     }
 
@@ -57,6 +58,7 @@ impl Controller {
     /// Corrects an output's guard after the first sync. `stored` is its state in the cluster.
     pub(super) fn sync_guard(&mut self, name: &str, stored: &SavedState) {
         self.load_limit(name);
+        self.update_readers(name);
         if self.outlasts(name, stored) {
             return;
         }

@@ -159,7 +159,7 @@ impl Controller {
 
     /// Publishes and saves counts, at most once per interval.
     pub(super) fn poll_counters(&mut self, timer: &mut Deadlines) {
-        for (name, device) in &mut self.devices {
+        for device in self.devices.values_mut() {
             let Some(counter) = &mut device.counter else { continue };
             let saved = counter.to_saved();
             let is_open = device.status.level.is_some();
@@ -179,7 +179,7 @@ impl Controller {
             counter.written_at = if counter.pulses > 0 { Some(timer.now) } else { None };
 
             device.saved = saved;
-            device.mark_changed(self.keys.urgency_of(name));
+            device.mark_changed(self.keys.consumers.urgency_of(&device.name));
             self.persistence.mark_dirty(timer.now);
         }
     }

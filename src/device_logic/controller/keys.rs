@@ -15,11 +15,11 @@ use solder_base::types::{Bytes, Revision};
 
 use super::Controller;
 use super::cause::{ANONYMOUS_CLIENT, StoredCause};
-use super::device::{DeviceSpec, Urgency};
+use super::consumers::Consumers;
+use super::device::DeviceSpec;
 use super::saved::SavedState;
 use crate::{
-    Action, ActionError, Automation, BoardList, Comparison, DeviceName, Form, KeyPart, KeyRow,
-    Limit, Number, StoredCommand, inputs_of,
+    Action, ActionError, BoardList, DeviceName, KeyPart, KeyRow, Number, StoredCommand, inputs_of,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -31,24 +31,9 @@ pub(super) struct KeyCache {
     pub(super) devices: BTreeMap<String, DeviceKeys>,
     /// The value of `devices/<board>`.
     pub(super) list: Option<Bytes>,
-    /// The automations and limits that read this board's devices, by their output and key.
-    consumers: BTreeMap<(DeviceName, KeyPart), InputConsumer>,
-    /// The devices that each automation and limit in the cluster reads. Only a board with virtual
-    /// switches needs this.
-    dependencies: BTreeMap<(DeviceName, KeyPart), Vec<DeviceName>>,
+    pub(super) consumers: Consumers,
     /// No automation or limit has changed since `find_switch_cycles`.
     pub(super) has_known_cycles: bool,
-}
-
-/// An automation or a limit that reads devices of this board.
-struct InputConsumer {
-    inputs: Vec<String>,
-    is_remote: bool,
-    /// The input whose long and double presses it needs.
-    gesture_input: Option<String>,
-    /// The values at which its conditions change, each with the name of its sensor. `None` stands
-    /// for any value, because a limit compares that sensor with another device.
-    bounds: Vec<(String, Option<f64>)>,
 }
 
 /// The keys of one device.
@@ -85,82 +70,6 @@ impl KeyCache {
         BoardList::parse(self.list.as_deref()?)
     }
 
-    /// How urgent a change of an input or a sensor is. It is urgent if an output of another board
-    /// depends on it.
-    pub(super) fn urgency_of(&self, input: &str) -> Urgency {
-        let is_awaited = self.consumers_of(input).any(|consumer| consumer.is_remote);
-        if is_awaited { Urgency::Control } else { Urgency::Telemetry }
-    }
-
-    pub(super) fn needs_gestures(&self, input: &str) -> bool {
-        self.consumers.values().any(|consumer| consumer.gesture_input.as_deref() == Some(input))
-    }
-
-    /// Tells whether the difference between two values of a sensor may matter to a limit or a named
-    /// rule.
-    pub(super) fn crosses_bound(&self, sensor: &str, old: f64, new: f64) -> bool {
-        let bounds = self.consumers.values().flat_map(|consumer| &consumer.bounds);
-        bounds.filter(|(name, _)| name == sensor).any(|(_, bound)| {
-            let bound = bound.unwrap_or(old);
-            old.partial_cmp(&bound) != new.partial_cmp(&bound)
-        })
-    }
-
-    /// The outputs that read this device, directly or through other outputs.
-    pub(super) fn dependents_of(&self, device: &DeviceName) -> BTreeSet<DeviceName> {
-        let mut found = BTreeSet::new();
-        let mut unvisited = vec![device];
-        while let Some(input) = unvisited.pop() {
-            for ((output, _), inputs) in &self.dependencies {
-                if inputs.contains(input) && found.insert(output.clone()) {
-                    unvisited.push(output);
-                }
-            }
-        }
-        found
-    }
-
-    fn apply_dependency(&mut self, output: &DeviceName, part: &KeyPart, row: &KeyRow) {
-        self.has_known_cycles = false;
-
-        let key = (output.clone(), part.clone());
-        if row.tombstone {
-            self.dependencies.remove(&key);
-        } else {
-            self.dependencies.insert(key, inputs_of(part, &String::from_utf8_lossy(&row.value)));
-        }
-    }
-
-    fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
-        self.consumers
-            .values()
-            .filter(move |consumer| consumer.inputs.iter().any(|name| name == input))
-    }
-
-    /// Records which devices of `board` the automation or limit in `row` reads.
-    fn apply_consumer(&mut self, board: &str, output: &DeviceName, part: &KeyPart, row: &KeyRow) {
-        let key = (output.clone(), part.clone());
-        let value = String::from_utf8_lossy(&row.value);
-        let local_name = |input: &DeviceName| (input.board == board).then(|| input.name.clone());
-
-        let inputs: Vec<String> = inputs_of(part, &value).iter().filter_map(local_name).collect();
-        if row.tombstone || inputs.is_empty() {
-            self.consumers.remove(&key);
-            return;
-        }
-
-        let needs_gestures = match Automation::parse(part, &value) {
-            Ok(Automation { form: Form::Wire(wire), is_paused: false, .. }) => {
-                wire.gesture.counter_index().is_some()
-            }
-            _ => false,
-        };
-        let gesture_input = part.input().filter(|_| needs_gestures).and_then(local_name);
-        let is_remote = output.board != board;
-        let bounds = parse_bounds(board, part, &value);
-        self.consumers.insert(key, InputConsumer { inputs, is_remote, gesture_input, bounds });
-    }
-
     /// Stores or deletes a key of one of this board's devices.
     fn apply_device_key(&mut self, name: &str, part: &KeyPart, row: &KeyRow) {
         let keys = self.devices.entry(name.to_owned()).or_default();
@@ -169,28 +78,6 @@ impl KeyCache {
             self.devices.remove(name);
         }
     }
-}
-
-/// Returns the values with which a limit or a named rule compares the sensors of `board`.
-fn parse_bounds(board: &str, part: &KeyPart, value: &str) -> Vec<(String, Option<f64>)> {
-    let gates = match part {
-        KeyPart::Limit => Limit::parse(value).map(|limit| limit.gates),
-        KeyPart::Rule(_) => Automation::parse(part, value).map(|rule| rule.gates),
-        _ => return Vec::new(),
-    };
-
-    let mut bounds = Vec::new();
-    for gate in gates.unwrap_or_default() {
-        let values = match gate.comparison().map(Comparison::fixed_bounds) {
-            Some(Some((start, end))) => vec![Some(start), Some(end)],
-            Some(None) if *part == KeyPart::Limit => vec![None],
-            _ => continue,
-        };
-        for device in gate.devices().filter(|device| device.board == board) {
-            bounds.extend(values.iter().map(|&value| (device.name.clone(), value)));
-        }
-    }
-    bounds
 }
 
 impl DeviceKeys {
@@ -307,10 +194,11 @@ impl Controller {
         };
 
         if reads_devices(&part) {
-            self.keys.apply_consumer(board, &device, &part, row);
-            if self.config.devices.values().any(DeviceSpec::is_virtual) {
-                self.keys.apply_dependency(&device, &part, row);
-            }
+            // A virtual switch must find its cycles, even those through other boards.
+            let has_switch = self.config.devices.values().any(DeviceSpec::is_virtual);
+            let is_tracked = |input: &DeviceName| has_switch || input.board == *board;
+            self.keys.consumers.apply((device.clone(), part.clone()), row, is_tracked);
+            self.keys.has_known_cycles = false;
         }
 
         if device.board != *board {

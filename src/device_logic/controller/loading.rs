@@ -85,14 +85,21 @@ impl Controller {
         }
 
         self.keys.has_known_cycles = false;
-        let known_inputs = self.remote_inputs();
+
         self.load_limit(name);
         let mut unread: BTreeSet<DeviceName> = self.load_rules(name).into_iter().collect();
-        unread.extend(self.remote_inputs().difference(&known_inputs).cloned());
+        let new_inputs = self.update_readers(name);
+        unread.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
 
         for input in &unread {
-            self.read_new_input(now, input);
+            self.read_new_input(now, name, input);
         }
+    }
+
+    /// Records what a device reads now. Returns the inputs that nothing has read before.
+    pub(super) fn update_readers(&mut self, name: &str) -> Vec<DeviceName> {
+        let inputs = self.output(name).into_iter().flat_map(Output::inputs).cloned().collect();
+        self.readers.update(name, inputs)
     }
 
     /// Returns the inputs of the wires that are new or edited.
@@ -132,8 +139,8 @@ impl Controller {
         unread
     }
 
-    /// Arranges for the current state of a device to be passed on.
-    fn read_new_input(&mut self, now: Duration, input: &DeviceName) {
+    /// Arranges for the current state of a device to be passed to this output.
+    fn read_new_input(&mut self, now: Duration, output: &str, input: &DeviceName) {
         if input.board != self.config.board {
             // The report of the input has to be read first.
             if self.link.sync == SyncState::Done {
@@ -146,7 +153,7 @@ impl Controller {
         let is_opening =
             self.devices.get(&input.name).is_some_and(|device| device.input.open_at == Some(now));
         if !is_opening {
-            self.catch_up_with_local_input(now, input);
+            self.catch_up_with_local_input(now, output, input);
         }
     }
 }

@@ -55,6 +55,7 @@ mod budget;
 mod candidate;
 mod carried_limits;
 mod cause;
+mod consumers;
 mod decision;
 mod device;
 mod driver;
@@ -85,6 +86,7 @@ mod output;
 mod own_registry;
 mod persistence;
 mod publish;
+mod readers;
 mod readings;
 mod reconfigure;
 mod remote_input;
@@ -140,6 +142,7 @@ pub use self::number::NumberSpec;
 use self::output::Output;
 use self::persistence::Persistence;
 use self::publish::ReportPublisher;
+use self::readers::Readers;
 use self::readings::AutomationInputs;
 pub use self::readings::WallClock;
 pub use self::reconfigure::Reconfiguration;
@@ -230,6 +233,7 @@ pub struct Controller {
     devices: BTreeMap<String, Device>,
     keys: KeyCache,
     link: ClusterLink,
+    readers: Readers,
     inputs: AutomationInputs,
     freshness: Freshness,
     publisher: ReportPublisher,
@@ -260,6 +264,7 @@ impl Controller {
             devices: BTreeMap::new(),
             keys: KeyCache::default(),
             link: ClusterLink { is_late: true, ..ClusterLink::default() },
+            readers: Readers::default(),
             inputs: AutomationInputs::default(),
             freshness: Freshness::new(config.grace),
             publisher: ReportPublisher::new(config.report_bytes_per_day),
@@ -341,6 +346,7 @@ impl Controller {
     /// Removes a device whose free line could not be opened, or the error about an unknown name.
     pub fn remove(&mut self, name: &str) {
         if self.devices.remove(name).is_some() {
+            self.readers.remove(name);
             self.is_changed = true;
             self.publisher.list_changed();
             self.delete_keys(name, &[KeyPart::State, KeyPart::Info]);
@@ -386,8 +392,7 @@ impl Controller {
 
     /// The devices of other boards that this board's automations read.
     fn remote_inputs(&self) -> BTreeSet<DeviceName> {
-        let inputs = self.outputs().flat_map(Output::inputs);
-        inputs.filter(|input| input.board != self.config.board).cloned().collect()
+        self.readers.inputs().filter(|input| input.board != self.config.board).cloned().collect()
     }
 
     /// The confirmed level of an input or output.

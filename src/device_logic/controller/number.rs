@@ -160,7 +160,7 @@ impl Controller {
             device.mark_changed(Urgency::Control);
         }
         if !device.is_set_point() {
-            device.show_number(now, value, by, self.keys.urgency_of(name));
+            device.show_number(now, value, by, self.keys.consumers.urgency_of(&device.name));
             return Ok(());
         }
 

@@ -11,7 +11,7 @@ use solder_base::types::LeaseId;
 use super::device::{Device, Dimming, Urgency};
 use super::input::GestureDetector;
 use super::observation::{CounterEpoch, Observation, Timing};
-use super::output::Output;
+
 use super::status::Fault;
 use super::timer::Deadlines;
 use super::{Controller, Effect};
@@ -56,7 +56,7 @@ impl Controller {
             return;
         }
 
-        if self.keys.needs_gestures(name) {
+        if self.keys.consumers.needs_gestures(&device.name) {
             device.input.gestures.record_edges(now, is_on, edges);
         }
         device.status.level = Some(is_on.into());
@@ -66,7 +66,7 @@ impl Controller {
 
         device.input.record_edge(now);
         device.outbox.quiet_until = now;
-        device.mark_changed(self.keys.urgency_of(name));
+        device.mark_changed(self.keys.consumers.urgency_of(&device.name));
         self.observe_local(now, name, Timing::Live);
     }
 
@@ -84,37 +84,27 @@ impl Controller {
         self.observe_local(now, name, Timing::Late);
     }
 
-    /// Lets wires act on the current state of a local input. If the input does not exist, its state
-    /// is unknown. Before the keys have been read from the cluster, it may still be restored.
-    pub(super) fn catch_up_with_local_input(&mut self, now: Duration, input: &DeviceName) {
-        if self.devices.get(&input.name).is_some_and(has_level) {
-            self.observe_local(now, &input.name, Timing::Late);
-        } else if self.link.has_synced {
-            self.notify_wires(now, input, None, Timing::Late);
-        }
+    /// Lets an output's wire act on the current state of a local input. If the input does not exist,
+    /// its state is unknown. Before the keys have been read from the cluster, it may still be restored.
+    pub(super) fn catch_up_with_local_input(
+        &mut self,
+        now: Duration,
+        output: &str,
+        input: &DeviceName,
+    ) {
+        let observation = match self.devices.get(&input.name).filter(|device| has_level(device)) {
+            Some(device) if is_observable(device) => observation_of(device),
+            None if self.link.has_synced => None,
+            _ => return,
+        };
+        self.notify_wire(now, output, &KeyPart::Wire(input.clone()), observation, Timing::Late);
     }
 
     /// Passes the state of a local input or output to the wires that read it.
     pub(super) fn observe_local(&mut self, now: Duration, name: &str, timing: Timing) {
-        let Some(device) = self.devices.get(name).filter(|device| has_level(device)) else {
-            return;
-        };
-        let is_output = device.output.is_some();
-        if is_output && (device.reading().is_none() || device.status.trust == Trust::Unread) {
-            return;
+        if let Some(device) = self.devices.get(name).filter(|device| is_observable(device)) {
+            self.notify_wires(now, &device.name.clone(), observation_of(device), timing);
         }
-
-        let observation = device.status.level.map(|level| Observation {
-            level,
-            trust: device.status.trust,
-            is_timed: false,
-            is_output,
-            presses: device.status.presses,
-            gestures: device.status.gestures,
-            epoch: CounterEpoch::LOCAL,
-        });
-        let input = device.name.clone();
-        self.notify_wires(now, &input, observation, timing);
     }
 
     /// Passes the report of a remote input to its wires. `None`: the input is unknown.
@@ -174,31 +164,66 @@ impl Controller {
         timing: Timing,
     ) {
         let part = KeyPart::Wire(input.clone());
-        let is_wired = |output: &Output| output.automations.members.contains_key(&part);
-        if self.is_stopping || !self.outputs().any(is_wired) {
+        for output in self.readers.outputs_of(input) {
+            self.notify_wire(now, &output, &part, observation, timing);
+        }
+    }
+
+    /// Passes the state of an input to the wire in this key of an output, if there is one.
+    fn notify_wire(
+        &mut self,
+        now: Duration,
+        name: &str,
+        part: &KeyPart,
+        mut observation: Option<Observation>,
+        timing: Timing,
+    ) {
+        let Some(output) = self.devices.get(name).and_then(|device| device.output.as_ref()) else {
+            return;
+        };
+        if self.is_stopping || !output.automations.members.contains_key(part) {
             return;
         }
-        self.read_inputs();
+        self.inputs.read_local(&self.config.board, &self.devices, output.inputs_of_wire(part));
+        let inputs = self.inputs.seen_by(
+            output,
+            output.inputs_of_wire(part),
+            &self.config.board,
+            self.link.has_synced,
+        );
 
-        for device in self.devices.values_mut() {
-            let Some(output) = device.output.as_mut().filter(|output| is_wired(output)) else {
-                continue;
-            };
-
-            let mut observation = observation;
-            if let Some(seen) = &mut observation
-                && device.spec.dimming != Dimming::Supported
-            {
-                seen.level = seen.level.is_on().into();
-            }
-
-            let inputs = self.inputs.seen_by(output, &self.config.board, self.link.has_synced);
-            output.observe(now, &part, observation, timing, &inputs);
+        let Some(Device { output: Some(output), spec, .. }) = self.devices.get_mut(name) else {
+            return;
+        };
+        if let Some(seen) = &mut observation
+            && spec.dimming != Dimming::Supported
+        {
+            seen.level = seen.level.is_on().into();
         }
+        output.observe(now, part, observation, timing, &inputs);
     }
 }
 
 /// Tells whether a wire can read this device.
 fn has_level(device: &Device) -> bool {
     device.is_input() || device.output.is_some()
+}
+
+/// An output shows its level to wires only once its driver has responded, and its rules have run.
+fn is_observable(device: &Device) -> bool {
+    let has_started = device.reading().is_some() && device.status.trust != Trust::Unread;
+    device.is_input() || (device.output.is_some() && has_started)
+}
+
+/// `None`: the level is unknown.
+fn observation_of(device: &Device) -> Option<Observation> {
+    Some(Observation {
+        level: device.status.level?,
+        trust: device.status.trust,
+        is_timed: false,
+        is_output: device.output.is_some(),
+        presses: device.status.presses,
+        gestures: device.status.gestures,
+        epoch: CounterEpoch::LOCAL,
+    })
 }

@@ -26,7 +26,7 @@ use super::restart_loop::RestartState;
 use super::rule_set::RuleSet;
 use super::safety::{FailsafeState, Safety};
 use super::timer::Deadlines;
-use crate::{Action, DeviceName, Level, OutputRules};
+use crate::{Action, DeviceName, KeyPart, Level, OutputRules};
 
 /// An output may switch automatically this often in a row. After that, it is limited to one such
 /// change per interval. This protects relays from a loop or a chattering contact.
@@ -90,6 +90,17 @@ impl Output {
     /// The devices that its automations and its limit read.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
         self.automations.inputs().chain(self.limit.gates.devices())
+    }
+
+    /// The devices that the wire in this key and the limit read.
+    pub(super) fn inputs_of_wire<'a>(
+        &'a self,
+        part: &'a KeyPart,
+    ) -> impl Iterator<Item = &'a DeviceName> {
+        let wire = self.automations.members.get(part);
+        wire.into_iter()
+            .flat_map(|wire| wire.definition.inputs(part))
+            .chain(self.limit.gates.devices())
     }
 
     pub(super) fn has_window(&self) -> bool {

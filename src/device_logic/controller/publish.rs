@@ -152,7 +152,7 @@ impl Controller {
 
             // Another board may have come to depend on the device while its change was waiting.
             if device.outbox.due == Some(Urgency::Telemetry) {
-                device.outbox.due = Some(self.keys.urgency_of(name));
+                device.outbox.due = Some(self.keys.consumers.urgency_of(&device.name));
             }
 
             self.publisher.throttle.end_throttling(timer, device);

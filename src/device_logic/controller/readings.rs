@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Controller;
+use super::device::Device;
 use super::observation::Timing;
 use super::output::Output;
 use super::timer::Deadlines;
@@ -126,6 +127,16 @@ impl Value {
         presses: PressCounts { all: 0, live: 0 },
         gap: None,
     };
+
+    /// `None`: the device has not been read yet.
+    fn of(device: &Device) -> Option<Value> {
+        Some(Value {
+            reading: device.reading()?,
+            switch_trust: device.status.trust,
+            presses: PressCounts { all: device.status.presses, live: device.status.presses },
+            gap: device.number.as_ref().map(|number| number.range().gap),
+        })
+    }
 }
 
 #[derive(Clone, Default)]
@@ -201,16 +212,50 @@ impl AutomationInputs {
         }
     }
 
-    /// The inputs of an output of `board`. An output with `failsafe-after = "never"` does not wait
-    /// for the cluster at startup, so it sees the devices of other boards as unknown.
-    pub(super) fn seen_by(&self, output: &Output, board: &str, has_synced: bool) -> Cow<'_, Self> {
-        let mut inputs = Cow::Borrowed(self);
-        if !has_synced && output.runs_without_quorum() {
-            for device in output.inputs().filter(|device| device.board != board) {
-                inputs.to_mut().readings.insert(device.clone(), Value::UNKNOWN);
+    /// The inputs of an output of `board`, at least those in `devices`. An output with
+    /// `failsafe-after = "never"` does not wait for the cluster at startup, so it sees the devices of
+    /// other boards as unknown.
+    pub(super) fn seen_by<'a>(
+        &self,
+        output: &Output,
+        devices: impl Iterator<Item = &'a DeviceName>,
+        board: &str,
+        has_synced: bool,
+    ) -> Cow<'_, Self> {
+        if has_synced || !output.runs_without_quorum() {
+            return Cow::Borrowed(self);
+        }
+
+        let readings = devices.filter_map(|device| {
+            let value =
+                if device.board == board { *self.readings.get(device)? } else { Value::UNKNOWN };
+            Some((device.clone(), value))
+        });
+        Cow::Owned(AutomationInputs {
+            readings: readings.collect(),
+            outdated: BTreeMap::new(),
+            clock: self.clock.clone(),
+            ..*self
+        })
+    }
+
+    /// Brings the readings up to date for those of `names` that belong to `board`, which has `devices`.
+    pub(super) fn read_local<'a>(
+        &mut self,
+        board: &str,
+        devices: &BTreeMap<String, Device>,
+        names: impl Iterator<Item = &'a DeviceName>,
+    ) {
+        for name in names.filter(|name| name.board == board) {
+            let Some(value) = devices.get(&name.name).map_or(Some(Value::UNKNOWN), Value::of)
+            else {
+                self.readings.remove(name);
+                continue;
+            };
+            if self.readings.get(name) != Some(&value) {
+                self.readings.insert(name.clone(), value);
             }
         }
-        inputs
     }
 }
 
@@ -242,30 +287,17 @@ impl Controller {
     /// Brings the readings of this board's own devices up to date, and forgets those that no
     /// output needs.
     pub(super) fn read_inputs(&mut self) {
-        let mut readings = BTreeMap::new();
-        for name in self.outputs().flat_map(Output::inputs) {
-            if let Some(reading) = self.reading(name) {
-                readings.insert(name.clone(), reading);
-            }
-        }
-        self.inputs.outdated.retain(|name, _| readings.contains_key(name));
-        self.inputs.readings = readings;
+        self.inputs.read_local(&self.config.board, &self.devices, self.readers.inputs());
+
+        let AutomationInputs { readings, outdated, .. } = &mut self.inputs;
+        readings.retain(|name, _| self.readers.is_read(name));
+        outdated.retain(|name, _| readings.contains_key(name));
     }
 
-    /// `None`: the device has not been read yet.
-    fn reading(&self, name: &DeviceName) -> Option<Value> {
-        if name.board != self.config.board {
-            return self.inputs.readings.get(name).copied();
-        }
-
-        match self.devices.get(&name.name) {
-            Some(device) => Some(Value {
-                reading: device.reading()?,
-                switch_trust: device.status.trust,
-                presses: PressCounts { all: device.status.presses, live: device.status.presses },
-                gap: device.number.as_ref().map(|number| number.range().gap),
-            }),
-            None => Some(Value::UNKNOWN),
+    /// Like `read_inputs`, for only the devices in the limit of this output.
+    pub(super) fn read_limit_inputs(&mut self, name: &str) {
+        if let Some(output) = self.devices.get(name).and_then(|device| device.output.as_ref()) {
+            self.inputs.read_local(&self.config.board, &self.devices, output.limit.gates.devices());
         }
     }
 }

@@ -132,6 +132,7 @@ impl Controller {
         let mut taken = BTreeMap::new();
         for name in names {
             let Some(device) = self.devices.remove(name) else { continue };
+            self.readers.remove(name);
             if let Some(new_name) = renamed.get(name) {
                 taken.insert(new_name.clone(), device);
             } else {

@@ -101,6 +101,6 @@ impl Controller {
             && self.link.is_connected()
             && device.outbox.in_flight.is_none()
             && !device.outbox.has_failed;
-        awaits_only_budget && !self.keys.crosses_bound(&device.name.name, published, value)
+        awaits_only_budget && !self.keys.consumers.crosses_bound(&device.name, published, value)
     }
 }

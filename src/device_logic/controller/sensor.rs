@@ -180,14 +180,14 @@ impl Controller {
         match checked_value(result) {
             Ok(value) => {
                 let must_publish = sensor.record_value(now, value, |published| {
-                    self.keys.crosses_bound(name, published, value)
+                    self.keys.consumers.crosses_bound(&device.name, published, value)
                 });
                 if must_publish {
                     device.status.measurement = Some(value.to_string());
                     device.status.since = now;
                     device.status.fault = None;
                     device.status.changes += 1;
-                    device.mark_changed(self.keys.urgency_of(name));
+                    device.mark_changed(self.keys.consumers.urgency_of(&device.name));
                 }
             }
             Err(fault) => {

@@ -108,7 +108,7 @@ impl Controller {
         }
 
         for input in &local_inputs {
-            self.catch_up_with_local_input(now, input);
+            self.catch_up_with_local_input(now, name, input);
         }
 
         // The result outranks both the files and the cluster's state.

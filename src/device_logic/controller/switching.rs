@@ -80,7 +80,9 @@ impl Controller {
         by: &str,
         id: u64,
     ) -> Result<(), Failure> {
-        let is_read_remotely = self.keys.urgency_of(name) == Urgency::Control;
+        let is_read_remotely =
+            self.keys.consumers.urgency_of(&DeviceName::new(&self.config.board, name))
+                == Urgency::Control;
         let quiet_until = if is_read_remotely { now } else { now + BLINK_QUIET };
 
         let action = self.prepare_local(now, name, Action::Level(level), quiet_until)?;
@@ -122,7 +124,7 @@ impl Controller {
             return Ok(());
         }
 
-        self.read_inputs();
+        self.read_limit_inputs(name);
         match self.devices.get_mut(name).and_then(|device| device.output.as_mut()) {
             Some(output) => output.check_may_be_on(now, &self.inputs),
             None => Ok(()),
@@ -192,7 +194,12 @@ impl Controller {
 
         for device in self.devices.values_mut() {
             let Some(output) = &mut device.output else { continue };
-            let inputs = self.inputs.seen_by(output, &self.config.board, self.link.has_synced);
+            let inputs = self.inputs.seen_by(
+                output,
+                output.inputs(),
+                &self.config.board,
+                self.link.has_synced,
+            );
             output.poll(&inputs, &self.link, timer);
 
             let will_switch =
@@ -204,13 +211,14 @@ impl Controller {
         self.inputs.is_late = false;
     }
 
-    /// Applies the limits between two polls, so that even a short trip cancels a manual "on". The
-    /// next poll schedules the wakeups.
-    pub(super) fn enforce_limits(&mut self, now: Duration) {
-        self.read_inputs();
-
-        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            output.enforce_limit(&self.inputs, &mut Deadlines::new(now));
+    /// Applies the limits that read a device between two polls, so that even a short trip cancels a
+    /// manual "on". The next poll schedules the wakeups.
+    pub(super) fn enforce_limits(&mut self, now: Duration, input: &DeviceName) {
+        for name in self.readers.outputs_of(input) {
+            self.read_limit_inputs(&name);
+            if let Some(output) = self.devices.get_mut(&name).and_then(|it| it.output.as_mut()) {
+                output.enforce_limit(&self.inputs, &mut Deadlines::new(now));
+            }
         }
     }
 

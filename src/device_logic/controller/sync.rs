@@ -8,6 +8,7 @@
 //! - `info`: its board's report. For a device of another board, that is an input of automations.
 //! - `rule/<name>`, the other automations, `combine` and `limit`: what switches an output.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::Controller;
 use super::keys::{KeyCache, reads_devices};
 use super::link::SyncState;
 use super::observation::Timing;
-use super::output::Output;
+
 use crate::{DeviceName, KeyPart, KeyRow, Level, parse_level};
 
 impl Controller {
@@ -77,9 +78,10 @@ impl Controller {
 
         // Commands and presses are checked against conditions, so those must be current first.
         let mut unreported_inputs = self.remote_inputs();
+        let rows_by_key: BTreeMap<_, _> = rows.iter().map(|row| (&row.key, row)).collect();
         for input in &unreported_inputs {
             let key = input.key(&KeyPart::Info);
-            self.record_remote(now, input, rows.iter().find(|row| row.key == key), timing);
+            self.record_remote(now, input, rows_by_key.get(&key).copied(), timing);
         }
 
         for row in changes {
@@ -140,10 +142,9 @@ impl Controller {
         let Some((device, part)) = self.cache_row(row) else { return };
 
         if device.board != self.config.board {
-            let is_input = self.outputs().flat_map(Output::inputs).any(|input| *input == device);
-            if is_input {
+            if self.readers.is_read(&device) {
                 self.observe_remote(now, &device, row, Timing::Live);
-                self.enforce_limits(now);
+                self.enforce_limits(now, &device);
             }
             return;
         }
@@ -183,7 +184,7 @@ impl Controller {
 /// Tells whether one of the rows changes the automations or the limit of `output` in this revision.
 fn changes_automation(rows: &[KeyRow], output: &DeviceName, revision: Revision) -> bool {
     rows.iter()
-        .filter(|row| row.rev.main == revision)
+        .take_while(|row| row.rev.main == revision)
         .filter_map(|row| DeviceName::from_key(&row.key))
         .any(|(device, part)| {
             device == *output && (reads_devices(&part) || part == KeyPart::Combine)

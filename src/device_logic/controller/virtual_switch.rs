@@ -54,7 +54,7 @@ impl Controller {
 
         for device in self.devices.values_mut() {
             let dependents: BTreeSet<DeviceName> = if device.spec.is_virtual() {
-                self.keys.dependents_of(&device.name)
+                self.keys.consumers.dependents_of(&device.name)
             } else {
                 BTreeSet::new()
             };

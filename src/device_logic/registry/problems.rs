@@ -192,7 +192,7 @@ impl DeviceRegistry {
 
     /// Tells whether a device is known not to exist.
     fn is_missing(&self, device: &DeviceName) -> bool {
-        if self.state(device).is_some() {
+        if self.kind_of(device).is_some() {
             return false;
         }
         let Some(board) = self.member_board(&device.board) else { return true };
@@ -218,7 +218,7 @@ fn unknown_condition(control: &Control, is_momentary: bool) -> Option<String> {
 
 impl Inventory for DeviceRegistry {
     fn kind(&self, device: &DeviceName) -> Option<DeviceKind> {
-        self.state(device).map(|state| state.kind)
+        self.kind_of(device)
     }
 
     /// Leaves out paused wires, because pausing a wire breaks its cycle.

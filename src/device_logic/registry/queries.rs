@@ -96,8 +96,7 @@ impl DeviceRegistry {
         let device = board.devices.get(&name.name).unwrap_or(&empty);
         let is_local = self.is_local(&name.board);
         let has_report = device.current_report().is_some();
-        let exists = if is_local { has_report } else { board.has_device(&name.name, device) };
-        if !exists {
+        if !self.exists(name, board, device) {
             return None;
         }
 
@@ -123,6 +122,29 @@ impl DeviceRegistry {
             state.wanted = Some(waiting);
         }
         Some(state)
+    }
+
+    /// The `kind` of [`DeviceRegistry::state`], without the cost of copying the device's rules.
+    pub(super) fn kind_of(&self, name: &DeviceName) -> Option<DeviceKind> {
+        let board = self.member_board(&name.board)?;
+        let empty = DeviceEntry::default();
+        let device = board.devices.get(&name.name).unwrap_or(&empty);
+        if !self.exists(name, board, device) {
+            return None;
+        }
+
+        match device.current_report().or(device.last_seen_report()) {
+            Some(report) => Some(report.device.device_kind()),
+            None => Some(board.last_known_state(&name.name, device).kind),
+        }
+    }
+
+    fn exists(&self, name: &DeviceName, board: &BoardEntry, device: &DeviceEntry) -> bool {
+        if self.is_local(&name.board) {
+            device.current_report().is_some()
+        } else {
+            board.has_device(&name.name, device)
+        }
     }
 
     /// Explains why the state of another board's device may be out of date. `None`: it is current.

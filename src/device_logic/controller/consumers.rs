@@ -1,0 +1,127 @@
+//! What the automations and limits of the whole cluster need from this board's devices.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::device::Urgency;
+use crate::{Automation, Comparison, DeviceName, Form, Gate, KeyPart, KeyRow, Limit};
+
+/// An output, and the key of one of its automations or of its limit.
+type Consumer = (DeviceName, KeyPart);
+
+/// What one consumer needs from one device.
+struct Needs {
+    /// It reacts to short, long or double presses.
+    gestures: bool,
+    /// The values at which its conditions change. `None` stands for any value, because a limit
+    /// compares the sensor with another device.
+    bounds: Vec<Option<f64>>,
+}
+
+#[derive(Default)]
+pub(super) struct Consumers {
+    by_input: BTreeMap<DeviceName, BTreeMap<Consumer, Needs>>,
+    inputs: BTreeMap<Consumer, BTreeSet<DeviceName>>,
+}
+
+impl Consumers {
+    /// Records the automation or limit in `row` as a consumer of those devices that `is_tracked`
+    /// selects.
+    pub(super) fn apply(
+        &mut self,
+        consumer: Consumer,
+        row: &KeyRow,
+        is_tracked: impl Fn(&DeviceName) -> bool,
+    ) {
+        self.remove(&consumer);
+        let Some(value) = row.live_value() else { return };
+
+        let (_, part) = &consumer;
+        let (gates, has_gesture) = parse(part, &String::from_utf8_lossy(value));
+        let devices = part.input().into_iter().chain(gates.iter().flat_map(Gate::devices));
+        let inputs: BTreeSet<DeviceName> = devices.filter(|it| is_tracked(it)).cloned().collect();
+
+        for input in &inputs {
+            let gestures = has_gesture && part.input() == Some(input);
+            let needs = Needs { gestures, bounds: bounds_of(input, part, &gates) };
+            self.by_input.entry(input.clone()).or_default().insert(consumer.clone(), needs);
+        }
+        if !inputs.is_empty() {
+            self.inputs.insert(consumer, inputs);
+        }
+    }
+
+    fn remove(&mut self, consumer: &Consumer) {
+        for input in self.inputs.remove(consumer).unwrap_or_default() {
+            let consumers = self.by_input.get_mut(&input).expect("both maps have each pair");
+            consumers.remove(consumer);
+            if consumers.is_empty() {
+                self.by_input.remove(&input);
+            }
+        }
+    }
+
+    fn of(&self, input: &DeviceName) -> impl Iterator<Item = (&Consumer, &Needs)> {
+        self.by_input.get(input).into_iter().flatten()
+    }
+
+    /// How urgent a change of a device is. It is urgent if an output of another board depends on it.
+    pub(super) fn urgency_of(&self, input: &DeviceName) -> Urgency {
+        let is_awaited = self.of(input).any(|((output, _), _)| output.board != input.board);
+        if is_awaited { Urgency::Control } else { Urgency::Telemetry }
+    }
+
+    pub(super) fn needs_gestures(&self, input: &DeviceName) -> bool {
+        self.of(input).any(|(_, needs)| needs.gestures)
+    }
+
+    /// Tells whether the difference between two values of a sensor may matter to a limit or a named
+    /// rule.
+    pub(super) fn crosses_bound(&self, sensor: &DeviceName, old: f64, new: f64) -> bool {
+        self.of(sensor).flat_map(|(_, needs)| &needs.bounds).any(|bound| {
+            let bound = bound.unwrap_or(old);
+            old.partial_cmp(&bound) != new.partial_cmp(&bound)
+        })
+    }
+
+    /// The outputs that read this device, directly or through other outputs.
+    pub(super) fn dependents_of(&self, device: &DeviceName) -> BTreeSet<DeviceName> {
+        let mut found = BTreeSet::new();
+        let mut unvisited = vec![device];
+        while let Some(input) = unvisited.pop() {
+            for ((output, _), _) in self.of(input) {
+                if found.insert(output.clone()) {
+                    unvisited.push(output);
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Returns the conditions in a key, and whether it is a wire that needs gestures.
+fn parse(part: &KeyPart, value: &str) -> (Vec<Gate>, bool) {
+    if *part == KeyPart::Limit {
+        return (Limit::parse(value).map(|limit| limit.gates).unwrap_or_default(), false);
+    }
+
+    let Ok(automation) = Automation::parse(part, value) else { return (Vec::new(), false) };
+    let has_gesture =
+        matches!(automation.form, Form::Wire(wire) if wire.gesture.counter_index().is_some());
+    (automation.gates, has_gesture && !automation.is_paused)
+}
+
+/// Returns the values with which a limit or a named rule compares a sensor.
+fn bounds_of(sensor: &DeviceName, part: &KeyPart, gates: &[Gate]) -> Vec<Option<f64>> {
+    let mut bounds = Vec::new();
+    let comparisons = gates.iter().filter(|gate| gate.reads(sensor)).filter_map(Gate::comparison);
+    for fixed in comparisons.map(Comparison::fixed_bounds) {
+        match (part, fixed) {
+            (KeyPart::Limit | KeyPart::Rule(_), Some((start, end))) => {
+                bounds.extend([Some(start), Some(end)])
+            }
+            (KeyPart::Limit, None) => bounds.push(None),
+            _ => {}
+        }
+    }
+    bounds
+}
