@@ -14,7 +14,9 @@ use super::{Location, SunEvent, TimeOfDay, Window};
 const NIGHT_END_S: i64 = 4 * HOUR_S;
 
 /// Near the poles, the next change can be months away.
-const SEARCH_DAYS: i64 = 380;
+const SUN_SEARCH_DAYS: i64 = 380;
+/// Other windows repeat weekly, although daylight saving time can swallow one occurrence.
+const CLOCK_SEARCH_DAYS: i64 = 21;
 
 /// A window that is open now may have started this many days ago.
 const LOOKBACK_DAYS: i64 = 2;
@@ -49,7 +51,9 @@ impl Calendar {
         let mut is_open = false;
 
         // Add the spans of one date after another, until the next change is certain.
-        for days_from_now in -LOOKBACK_DAYS..SEARCH_DAYS - LOOKBACK_DAYS {
+        let follows_sun = windows.iter().any(Window::needs_location);
+        let search_days = if follows_sun { SUN_SEARCH_DAYS } else { CLOCK_SEARCH_DAYS };
+        for days_from_now in -LOOKBACK_DAYS..search_days - LOOKBACK_DAYS {
             spans.extend(windows.iter().filter_map(|window| window.span_on(date, self)));
             spans.sort();
 

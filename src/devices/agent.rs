@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use futures_lite::future::{or, race, yield_now};
+use futures_lite::future::{or, poll_once, race, yield_now};
 use smol::channel::Sender;
 use solder_base::blocking::unblock;
 use solder_base::signal::{Job, finished, first_finished, sleep_until};
@@ -83,6 +83,7 @@ pub async fn run(
         // CORRUPT alarm. So the controller must learn of an alarm first.
         agent.read_alarm();
         handle_event(&mut agent, now);
+        agent.finish_ready_jobs().await;
 
         // A line that changes constantly must not starve the other tasks.
         yield_now().await;
@@ -473,6 +474,17 @@ impl DeviceAgent {
         // busy cluster may starve the other.
         let external = race(from_cluster, race(request, line));
         or(job, or(external, timer)).await
+    }
+
+    /// Handles the jobs that have finished already. They then share one poll of the controller, whose
+    /// cost grows with the number of rules.
+    async fn finish_ready_jobs(&mut self) {
+        for _ in 0..self.jobs.len() {
+            let Some(handle_result) = poll_once(first_finished(&mut self.jobs)).await else {
+                break;
+            };
+            handle_result(self, self.now());
+        }
     }
 
     /// Returns when the controller's next timer or the next check of the clock is due.
