@@ -36,14 +36,14 @@ use super::handle::{AgentInbox, AgentRequest, LevelMask, LocalCommand, ReportSta
 use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
-use super::key_reader::KeyWatch;
 use super::lines::OpenLines;
+use super::paced_watch::PacedWatch;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
 use super::report_checks;
 use super::restart_counts;
 use super::restore::{self, Restored};
-use super::rule_copy::RuleCopy;
+use super::rule_copy::{RuleCopy, edits_rules};
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
@@ -122,7 +122,7 @@ pub(super) struct KeyFeed {
     /// Moves the keys of renamed devices before the next snapshot.
     pub(super) migration: KeyMigration,
     syncing: Option<Job<KeySnapshot>>,
-    watch: Option<KeyWatch>,
+    watch: Option<PacedWatch>,
     /// The rules that were last read from their file, or written to it.
     pub(super) copy: RuleCopy,
     pub(super) is_copying: bool,
@@ -505,21 +505,30 @@ impl DeviceAgent {
     }
 
     fn keys_synced(&mut self, now: Duration, snapshot: KeySnapshot) {
-        self.keys.watch = Some(snapshot.watch);
+        self.keys.watch = Some(PacedWatch::new(snapshot.watch));
         self.controller.synced(now, &snapshot.rows);
-        self.copy_rules();
+        self.rules_changed();
     }
 
     fn keys_changed(&mut self, now: Duration, rows: Option<Vec<KeyRow>>) {
         match rows {
             Some(rows) => {
                 self.controller.keys_changed(now, &rows);
-                self.copy_changed_rules(&rows);
+                if edits_rules(&rows, &self.cluster.name()) {
+                    self.rules_changed();
+                }
             }
             None => {
                 self.keys.watch = None;
                 self.controller.watch_lost();
             }
+        }
+    }
+
+    fn rules_changed(&mut self) {
+        self.copy_rules();
+        if let Some(watch) = &mut self.keys.watch {
+            watch.pause(self.controller.rule_rows().count());
         }
     }
 
@@ -711,9 +720,9 @@ fn controller_config(
 }
 
 /// Waits for changed keys, or forever if there is no watch. Returns `None` if the watch is lost.
-async fn next_key_changes(watch: &mut Option<KeyWatch>) -> Option<Vec<KeyRow>> {
+async fn next_key_changes(watch: &mut Option<PacedWatch>) -> Option<Vec<KeyRow>> {
     let Some(watch) = watch else { return pending().await };
-    watch.next().await.ok()?
+    watch.next().await
 }
 
 /// A closure that receives the agent, its current time and the result of an event.

@@ -35,6 +35,7 @@ mod markers;
 pub mod mqtt;
 mod names;
 mod newer_features;
+mod paced_watch;
 pub mod pigpio;
 mod pigpio_calls;
 mod pigpio_pwm;

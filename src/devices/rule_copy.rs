@@ -101,15 +101,15 @@ fn checksum(json: &str) -> u32 {
     u32::from_be_bytes(*sha256(json.as_bytes()).first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
-impl DeviceAgent {
-    /// Like `copy_rules`, but does nothing unless one of these changed keys is a rule.
-    pub(super) fn copy_changed_rules(&mut self, rows: &[KeyRow]) {
-        let mut keys = rows.iter().filter_map(|row| DeviceName::from_key(&row.key));
-        if keys.any(|(_, part)| part.is_automation() || part == KeyPart::Combine) {
-            self.copy_rules();
-        }
-    }
+/// Tells whether one of these changed keys belongs in the copy of `board`.
+pub(super) fn edits_rules(rows: &[KeyRow], board: &str) -> bool {
+    let mut keys = rows.iter().filter_map(|row| DeviceName::from_key(&row.key));
+    keys.any(|(output, part)| {
+        output.board == board && (part.is_automation() || part == KeyPart::Combine)
+    })
+}
 
+impl DeviceAgent {
     /// Starts to write the file if the rules have changed. A failed write is not repeated.
     pub(super) fn copy_rules(&mut self) {
         if self.keys.is_copying {
