@@ -180,11 +180,7 @@ fn warn_about_missing_units(section: &Section<'_>, warnings: &mut Vec<String>) {
 fn warn_about_shared_lines(devices: &DevicesByName, warnings: &mut Vec<String>) {
     let mut first_device_by_line: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, device) in devices {
-        // Devices can share a program or a sensor, and a virtual switch has no line.
-        if matches!(
-            device.kind,
-            HardwareKind::Program(_) | HardwareKind::Sensor(_) | HardwareKind::Virtual
-        ) {
+        if !device.has_exclusive_hardware() {
             continue;
         }
 

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use solder_base::input::{self, DurationError};
 
-use super::{Action, ActionError, KeyPart, Level, Number};
+use super::action::excerpt;
+use super::{Action, ActionError, DeviceState, KeyPart, Level, Number};
 
 /// How long `press` holds a button by default.
 const PRESS_DEFAULT: Duration = Duration::from_millis(200);
@@ -39,9 +40,30 @@ pub enum ParseCommandError {
     Action(#[from] ActionError),
     #[error(transparent)]
     PressDuration(#[from] DurationError),
+    #[error("{excerpt:?} is not a valid value. This device takes only a number from {range}")]
+    NotANumber { excerpt: String, range: String },
 }
 
 impl Command {
+    /// Parses a command for a device, whose state may be unavailable. The device decides whether
+    /// `0` and `60%` are levels or numbers.
+    pub fn parse_for(
+        raw: &str,
+        device: Option<&DeviceState>,
+    ) -> Result<Command, ParseCommandError> {
+        let Some(DeviceState { number: Some(range), unit, .. }) = device else {
+            return Command::parse(raw);
+        };
+
+        match Number::parse_with_unit(raw, unit) {
+            Some(value) => Ok(Command::Number(value)),
+            None => Err(ParseCommandError::NotANumber {
+                excerpt: excerpt(input::unquote(raw)),
+                range: format!("{} to {} {unit}", range.min, range.max).trim_end().to_owned(),
+            }),
+        }
+    }
+
     /// Parses an [`Action`], `toggle`, `input pull-up` or `press 2s`.
     pub fn parse(raw: &str) -> Result<Command, ParseCommandError> {
         if let Some(bias) = Bias::from_command(raw) {
@@ -90,6 +112,17 @@ impl fmt::Display for Command {
             Command::Input(bias) => f.write_str(bias.as_command()),
             Command::Press(duration) => write!(f, "press {}ms", duration.as_millis()),
         }
+    }
+}
+
+impl Number {
+    /// Parses the value of a command, which may end with the device's `unit`: `21.5`, `21.5 °C` or
+    /// `21.5c`. Another unit is invalid, because nothing is converted.
+    pub(crate) fn parse_with_unit(raw: &str, unit: &str) -> Option<Number> {
+        let text = input::unquote(raw).to_lowercase();
+        let unit = unit.to_lowercase();
+        let spellings = ["", &unit, unit.trim_start_matches('°')];
+        spellings.into_iter().find_map(|suffix| Number::parse(text.strip_suffix(suffix)?).ok())
     }
 }
 

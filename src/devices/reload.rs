@@ -53,11 +53,11 @@ impl DeviceChanges {
     }
 }
 
-/// Ignores the settings that the controller updates in place: the class in Home Assistant, and the
-/// pause of an interlock, which an edit of another output in the group can change.
+/// Ignores the settings that the controller updates in place: `class`, `alert`, and the pause of an
+/// interlock, which an edit of another output in the group can change.
 fn behaves_alike(old: &DeviceConfig, new: &DeviceConfig) -> bool {
     let without_updatable = |device: &DeviceConfig| {
-        let mut device = DeviceConfig { class: String::new(), ..device.clone() };
+        let mut device = DeviceConfig { class: String::new(), alert: false, ..device.clone() };
         if let Some(interlock) = &mut device.rules.interlock {
             interlock.pause = Duration::ZERO;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use solder_device_logic::controller::{CounterSpec, DeviceSpec, Dimming, Role};
+use solder_device_logic::controller::{CounterSpec, DeviceSpec, Dimming, NumberSpec, Role};
 use solder_device_logic::{Bias, LineMode, Location, OutputRules};
 use solder_programs::Program;
 
@@ -54,6 +54,8 @@ pub struct DeviceConfig {
     pub counter: Option<CounterSpec>,
     /// The device's class in Home Assistant.
     pub class: String,
+    /// A virtual switch raises an alert while it is on.
+    pub alert: bool,
 }
 
 /// The hardware behind a device.
@@ -69,6 +71,8 @@ pub enum HardwareKind {
     Program(Program),
     /// An on/off output without hardware, for modes such as "holiday".
     Virtual,
+    /// A number without hardware, which clients set.
+    Number(NumberSpec),
     Sensor(SensorConfig),
 }
 
@@ -111,6 +115,7 @@ impl DeviceConfig {
             kind,
             counter: None,
             class: String::new(),
+            alert: false,
         }
     }
 
@@ -138,12 +143,14 @@ impl DeviceConfig {
             | HardwareKind::Virtual => Role::Output(self.rules.clone()),
             HardwareKind::Program(_) => Role::Program(self.rules.clone()),
             HardwareKind::Sensor(sensor) => Role::Sensor(sensor.spec()),
+            HardwareKind::Number(number) => Role::Number(number),
         };
 
         let dimming = match self.kind {
-            HardwareKind::Input(_) | HardwareKind::Output(_) | HardwareKind::Virtual => {
-                Dimming::Unsupported
-            }
+            HardwareKind::Input(_)
+            | HardwareKind::Output(_)
+            | HardwareKind::Virtual
+            | HardwareKind::Number(_) => Dimming::Unsupported,
             HardwareKind::Pwm(_) => Dimming::Supported,
             HardwareKind::Led(_) | HardwareKind::Program(_) | HardwareKind::Sensor(_) => {
                 Dimming::Unknown
@@ -155,21 +162,31 @@ impl DeviceConfig {
             role,
             dimming,
             class: self.class.clone(),
-            alert: false,
+            alert: self.alert,
         }
     }
 
-    /// Returns the unit of a sensor or a counter. It is empty for other devices.
+    /// Returns the unit of a sensor, a virtual number or a counter. It is empty for other devices.
     pub fn unit(&self) -> &str {
         match (&self.kind, &self.counter) {
             (HardwareKind::Sensor(sensor), _) => &sensor.unit,
+            (HardwareKind::Number(number), _) => &number.unit,
             (_, Some(counter)) => &counter.unit,
             _ => "",
         }
     }
 
     pub fn is_output(&self) -> bool {
-        !matches!(self.kind, HardwareKind::Input(_) | HardwareKind::Sensor(_))
+        !matches!(
+            self.kind,
+            HardwareKind::Input(_) | HardwareKind::Sensor(_) | HardwareKind::Number(_)
+        )
+    }
+
+    /// Tells whether no other device can have the same `line`. Devices can share a program or a
+    /// sensor, and a virtual device has no hardware.
+    pub fn has_exclusive_hardware(&self) -> bool {
+        self.has_line() || matches!(self.kind, HardwareKind::Led(_) | HardwareKind::Pwm(_))
     }
 
     /// Tells whether the device uses a line of a GPIO chip.

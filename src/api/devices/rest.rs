@@ -7,6 +7,7 @@
 //! - `PUT /devices/kitchen/lamp` with `on`, `off`, `40%`, `toggle`, `press` or `input pull-up`
 //!   sends a command, and responds when the device has executed it.
 //! - `PUT /devices/garage/door` with `pulse` triggers a momentary output.
+//! - `PUT /devices/office/target` with `21.5` sets a virtual number.
 //! - `PUT` with `on for 10min`, or with `on` and `?for=10min`, switches on, and off again after
 //!   that time.
 //! - `PUT` with `off keep`, or with `off` and `?keep`, holds the level against the output's rules
@@ -127,7 +128,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         _ => "a client",
     };
     let sender = client(api, caller, exchange, client_name);
-    let command = Command::parse(&text).map_err(bad_request)?;
+    let command = Command::parse_for(&text, target.state()).map_err(bad_request)?;
 
     let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
 

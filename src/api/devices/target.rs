@@ -3,6 +3,7 @@
 //! Reading the devices of a hundred boards costs ten times as much as the command itself. So the
 //! usual command, for an output whose board is named exactly, reads only the keys of that board.
 //! A command for an output of this board reads no keys, so it works whatever happens to the store.
+//! Virtual numbers are found in the same way as outputs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,7 +37,7 @@ impl CommandTarget {
         let view = view(api)?;
 
         if let Some(target) = Self::find_own(api, caller, name).await?
-            && target.state().is_none_or(|state| state.kind == DeviceKind::Output)
+            && target.state().is_none_or(takes_commands)
         {
             return Ok(target);
         }
@@ -46,7 +47,7 @@ impl CommandTarget {
             // A wire is stored with its output, so the wires of an input may be on any board.
             if let Ok(target) = Self::resolve(api, &readable, name, &registry)
                 && target.device.board == typed.board
-                && target.state().is_some_and(|state| state.kind == DeviceKind::Output)
+                && target.state().is_some_and(takes_commands)
             {
                 return Ok(target);
             }
@@ -120,6 +121,10 @@ impl CommandTarget {
         notes.truncate(NOTES_MAX);
         Ok(notes)
     }
+}
+
+fn takes_commands(state: &DeviceState) -> bool {
+    state.kind == DeviceKind::Output || state.number.is_some()
 }
 
 /// Another member's name takes precedence over this board's hostname, and over its name in another

@@ -16,7 +16,7 @@ use super::device_flags::{DeviceFlags, format_flags};
 use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
-use super::parse_name;
+use super::{parse_name, quote};
 use crate::commands::gpio::{numeric_value, with_unit};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session};
 
@@ -57,7 +57,8 @@ struct AddReport {
 impl AddReport {
     /// Returns why the device does not work, if its board has reported that.
     fn failure(&self) -> Option<&str> {
-        let state = self.state.as_ref()?;
+        // A virtual number is unknown until it is set.
+        let state = self.state.as_ref().filter(|state| state.number.is_none())?;
         (!state.is_known() && !state.reason.is_empty()).then_some(state.reason.as_str())
     }
 }
@@ -77,6 +78,11 @@ impl Report for AddReport {
             );
         } else if let Some(state) = self.state.as_ref().filter(|state| state.is_known()) {
             output.line(format_args!("{device} is {}", with_unit(state)));
+        } else if self.state.as_ref().is_some_and(|state| state.number.is_some()) {
+            output.line(format_args!(
+                "{device} has no value yet. Set it with `solder gpio set {} NUMBER`",
+                quote(device)
+            ));
         } else if !self.is_unreadable && self.failure().is_none() {
             output.line(format_args!("{device} has no state yet. Check with `solder gpio list`"));
         }
@@ -216,10 +222,8 @@ fn is_unknown_line(error: &HardwareError) -> bool {
 
 fn have_same_hardware(left: &DeviceConfig, right: &DeviceConfig) -> bool {
     match (&left.kind, &right.kind) {
-        // Devices can share a program or a sensor, and a virtual switch has no line.
-        (HardwareKind::Program(_) | HardwareKind::Sensor(_) | HardwareKind::Virtual, _) => false,
         (HardwareKind::Pwm(left), HardwareKind::Pwm(right)) if left.target == right.target => true,
-        _ => left.line == right.line,
+        _ => left.has_exclusive_hardware() && left.line == right.line,
     }
 }
 
@@ -256,7 +260,8 @@ async fn first_state(server: &LocalServer, device: &str) -> CliResult<Option<Dev
 
     loop {
         let state = server.overview().await?.devices.remove(device);
-        if state.as_ref().is_some_and(DeviceState::is_known) || Instant::now() >= deadline {
+        let is_final = |state: &DeviceState| state.is_known() || state.number.is_some();
+        if state.as_ref().is_some_and(is_final) || Instant::now() >= deadline {
             return Ok(state);
         }
 

@@ -16,6 +16,8 @@
 //! which other keys the table may have. Every device has a `line` in its configuration. For a
 //! device without a GPIO line, that is the name of its LED, channel, file or program, or `virtual`.
 
+mod virtual_device;
+
 use std::time::Duration;
 
 use solder_base::input;
@@ -31,6 +33,7 @@ use solder_devices::{
 };
 use solder_programs::Program;
 
+use self::virtual_device::{NUMBER_KEYS, NumberTableError, SWITCH_KEYS};
 use crate::error::{ConfigError, ValueError};
 use crate::file::{FileEntry, Section};
 use crate::reader::{invalid_choice, parse_bool};
@@ -57,8 +60,8 @@ impl Kind {
 const KINDS: [Kind; 8] = [
     Kind {
         key: "virtual",
-        groups: &[&["direction"], &RULE_KEYS],
-        parse: |table| table.virtual_switch(),
+        groups: &[&SWITCH_KEYS, &RULE_KEYS, &NUMBER_KEYS],
+        parse: |table| table.virtual_device(),
     },
     Kind { key: "led", groups: &[&RULE_KEYS], parse: |table| table.led() },
     Kind { key: "pwm", groups: &[&PWM_KEYS, &RULE_KEYS], parse: |table| table.pwm_output() },
@@ -99,7 +102,7 @@ const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
 const SENSOR_KEYS: [&str; 4] = ["change", "min", "max", "retries"];
 /// Keys that every kind of output allows. They become its `OutputRules`: its startup and safety
 /// settings.
-const RULE_KEYS: [&str; 10] = [
+const RULE_KEYS: [&str; 12] = [
     "pulse",
     "initial",
     "restore",
@@ -107,6 +110,8 @@ const RULE_KEYS: [&str; 10] = [
     "failsafe-after",
     "longest-on",
     "rest",
+    "min-on",
+    "min-off",
     "interlock",
     "interlock-pause",
     "when-cut-off",
@@ -179,6 +184,8 @@ pub enum DeviceTableError {
     UnknownKey { key: String, hint: Hint },
     #[error("`line` is missing. Example: line = \"GPIO17\"")]
     NoLine,
+    #[error("`min` and `max` need `sensor`, or virtual = true for a number that clients set")]
+    RangeWithoutKind,
     #[error("`{first}` and `{second}` cannot be used together")]
     TwoKinds { first: &'static str, second: &'static str },
     #[error("an input cannot have `{key}`")]
@@ -213,6 +220,13 @@ pub enum DeviceTableError {
     NoFailsafe,
     #[error("`interlock-pause` requires `interlock`, the name of a group of outputs")]
     NoInterlock,
+    #[error(
+        "only a virtual switch can have `alert`. Add a device with virtual = true and alert = true, \
+         and give it a rule"
+    )]
+    AlertWithoutSwitch,
+    #[error(transparent)]
+    Number(NumberTableError),
     #[error(transparent)]
     Rules(RulesError),
 }
@@ -305,12 +319,19 @@ impl Section<'_> {
             key => self.entry(key).is_some(),
         });
 
+        if !is_virtual && let Some(entry) = self.entry("alert") {
+            return Err(self.error_at(Some(entry), DeviceTableError::AlertWithoutSwitch));
+        }
+
         let Some(kind) = kinds.next() else {
             // The cause is probably a wrong or misspelled key, so report such a key first.
             if let Some(entry) = self.entry("pin").or_else(|| self.entry("gpio")) {
                 return Err(self.unknown_key(entry, Hint::Similar("line")));
             }
             self.reject_unknown_keys(&device_keys())?;
+            if self.first_present(&["min", "max"]).is_some() {
+                return Err(self.error(DeviceTableError::RangeWithoutKind));
+            }
             return Err(self.error(DeviceTableError::NoLine));
         };
 
@@ -330,7 +351,7 @@ impl Section<'_> {
     fn class(&self, device: &DeviceConfig) -> Result<Option<&'static str>, ConfigError> {
         let kind = if device.is_output() {
             DeviceKind::Output
-        } else if device.counter.is_some() || matches!(device.kind, HardwareKind::Sensor(_)) {
+        } else if device.counter.is_some() || !device.has_line() {
             DeviceKind::Sensor
         } else {
             DeviceKind::Input
@@ -357,13 +378,6 @@ impl Section<'_> {
             }
         }
         Ok(())
-    }
-
-    fn virtual_switch(&self) -> Result<DeviceConfig, ConfigError> {
-        if let Some(Direction::Input) = self.keyword("direction", &DIRECTIONS)? {
-            return Err(self.error(DeviceTableError::NotForInputs { key: "virtual" }));
-        }
-        self.output("virtual", HardwareKind::Virtual)
     }
 
     fn led(&self) -> Result<DeviceConfig, ConfigError> {
@@ -562,8 +576,6 @@ impl Section<'_> {
     fn rules(&self) -> Result<OutputRules, ConfigError> {
         let restore = self.keyword("restore", &RESTORE_MODES)?.unwrap_or(Restore::Wanted);
         let rules = OutputRules {
-            min_on: Duration::ZERO,
-            min_off: Duration::ZERO,
             failsafe: self.failsafe()?,
             interlock: self.interlock()?,
             initial: self.get("initial", parse_level)?.unwrap_or(Level::OFF),
@@ -571,6 +583,8 @@ impl Section<'_> {
             follows_rules: restore == Restore::Rules,
             longest_on: self.duration("longest-on")?,
             rest: self.duration("rest")?,
+            min_on: self.duration("min-on")?.unwrap_or_default(),
+            min_off: self.duration("min-off")?.unwrap_or_default(),
             wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)?.unwrap_or(false),
             pulse: self.duration("pulse")?,
             runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
