@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Label};
+use solder_device_logic::{DeviceKind, DeviceName, DeviceState, Label, NumberRange};
 
 use super::classes;
 use super::identifiers::{Entity, EntityRole, Identifiers};
@@ -28,6 +28,9 @@ const ROUNDED_LEVEL_TEMPLATE: &str =
 /// The template that turns a level into a command such as `40%`.
 const LEVEL_COMMAND_TEMPLATE: &str = "{{ value }}%";
 
+/// Home Assistant rejects a number with a smaller step.
+const STEP_MIN: f64 = 0.001;
+
 /// The properties of a device that appear in the discovery config. They change only with its
 /// settings, its label or its rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +42,8 @@ pub(super) struct EntitySpec {
     is_momentary: bool,
     /// The output has rules, and its board accepts the command `auto`.
     pub(super) has_auto_button: bool,
+    /// The device is a virtual number that users set. A number with `max-age` is a plain sensor.
+    set_point: Option<NumberRange>,
     unit: String,
     /// The display name. If empty, the device's name is used.
     name: String,
@@ -60,6 +65,7 @@ impl EntitySpec {
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
         let kind = state.kind;
+        let set_point = state.number.filter(NumberRange::is_set_point);
 
         let class = match kind {
             DeviceKind::Sensor => {
@@ -68,16 +74,15 @@ impl EntitySpec {
             _ if state.momentary => None,
             _ => classes::classes(kind).into_iter().find(|class| *class == state.class),
         };
-        let state_class = match kind {
-            DeviceKind::Sensor => Some(classes::state_class(class, state.counter)),
-            DeviceKind::Input | DeviceKind::Output => None,
-        };
+        let is_measured = kind == DeviceKind::Sensor && set_point.is_none();
+        let state_class = is_measured.then(|| classes::state_class(class, state.counter));
 
         EntitySpec {
             kind,
             dims: state.dims && kind == DeviceKind::Output && !state.momentary,
             is_momentary: state.momentary,
             has_auto_button: false,
+            set_point,
             unit: state.unit.clone(),
             name,
             room,
@@ -93,6 +98,7 @@ impl EntitySpec {
             DeviceKind::Output if self.class.as_deref() == Some("fan") => "fan",
             DeviceKind::Output => "switch",
             DeviceKind::Input => "binary_sensor",
+            DeviceKind::Sensor if self.set_point.is_some() => "number",
             DeviceKind::Sensor => "sensor",
         }
     }
@@ -249,12 +255,23 @@ fn platform_fields(topics: &Topics, device: &DeviceName, spec: &EntitySpec) -> V
             "payload_off": "off",
             "value_template": STATE_TEMPLATE,
         }),
-        DeviceKind::Sensor if spec.unit.is_empty() => json!({"value_template": STATE_TEMPLATE}),
-        DeviceKind::Sensor => json!({
-            "value_template": STATE_TEMPLATE,
-            "unit_of_measurement": spec.unit,
-        }),
+        DeviceKind::Sensor => sensor_or_number_fields(topics, device, spec),
     }
+}
+
+fn sensor_or_number_fields(topics: &Topics, device: &DeviceName, spec: &EntitySpec) -> Value {
+    let mut fields = json!({"value_template": STATE_TEMPLATE});
+    if !spec.unit.is_empty() {
+        fields["unit_of_measurement"] = json!(spec.unit);
+    }
+
+    if let Some(range) = spec.set_point {
+        fields["command_topic"] = json!(topics.device(device, TopicPart::Set));
+        fields["min"] = json!(range.min);
+        fields["max"] = json!(range.max);
+        fields["step"] = json!(range.step.0.max(STEP_MIN));
+    }
+    fields
 }
 
 fn light_or_fan_fields(topics: &Topics, device: &DeviceName, spec: &EntitySpec) -> Value {

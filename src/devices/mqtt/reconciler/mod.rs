@@ -30,7 +30,7 @@ use std::mem;
 use serde_json::{Map, Value, json};
 use solder_device_logic::{
     Automation, BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
-    Form, Health, KeyPart, Opinion, UNKNOWN,
+    Health, KeyPart, Opinion, UNKNOWN,
 };
 
 use super::discovery::{self, EntitySpec, RetainedConfig};
@@ -263,7 +263,12 @@ impl Reconciler {
     /// Publishes a device's attributes, level (in percent, only if it is dimmable), state and
     /// availability.
     fn put_device(&mut self, name: &DeviceName, state: &DeviceState) {
-        let is_available = state.health == Health::Healthy;
+        let is_available = match state.health {
+            Health::Healthy => true,
+            // Home Assistant could not give an unavailable set point its first value.
+            Health::Failed => state.number.is_some_and(|range| range.is_set_point()),
+            Health::Away => false,
+        };
         let available = if is_available { ONLINE } else { OFFLINE };
         let mut parts = [
             (TopicPart::Attributes, attributes_payload(state)),
@@ -375,7 +380,7 @@ fn offline_v0_1(registry: &DeviceRegistry) -> BTreeSet<&str> {
 ///
 /// A removal deletes the device's settings in Home Assistant, so it must be certain. If this
 /// server's board cannot run its devices, the registry has none of them, but the board's list still
-/// does. Such devices count as failed.
+/// does. Such devices count as offline.
 fn device_state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceState> {
     if let Some(state) = registry.state(name) {
         return Some(state);
@@ -385,22 +390,17 @@ fn device_state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceSt
     let listed = list?.devices.as_ref()?.get(&name.name)?;
 
     let reason = format!("{} does not serve it", name.board);
-    Some(DeviceState { reason, health: Health::Failed, ..DeviceState::from_listed(listed) })
+    Some(DeviceState { reason, health: Health::Away, ..DeviceState::from_listed(listed) })
 }
 
 /// Returns true if an output has rules that `auto` can return it to. Paused rules count, so that
 /// pausing does not delete an entity. Wires that only send commands, such as toggles, do not count.
 fn has_rules(state: &DeviceState) -> bool {
-    let is_rule = |(input, value): (&String, &String)| match Automation::parse(
-        &KeyPart::from_automation_id(input),
-        value,
-    ) {
-        Ok(Automation { form: Form::Wire(wire), .. }) => !wire.trigger.is_command(),
-        Ok(_) => true,
-        Err(_) => false,
+    let is_rule = |(part, value): (KeyPart, &String)| match part {
+        KeyPart::Wire(_) => Automation::parse(&part, value).is_ok_and(|wire| !wire.is_button()),
+        _ => true,
     };
-    state.kind == DeviceKind::Output
-        && (state.schedule.is_some() || state.wires.iter().any(is_rule))
+    state.kind == DeviceKind::Output && state.automation_keys().any(is_rule)
 }
 
 /// Returns the payload of a device's state topic. A dimmed output is `on`.
