@@ -1,5 +1,5 @@
-//! Finds the parts of a configuration that need version 0.3.0. Version 0.2.0 would reject them, or
-//! read them differently.
+//! Finds the parts of a configuration that older versions would reject, or read differently. Unless
+//! a function names another version, it compares with version 0.2.0.
 
 use solder_base::input;
 use solder_base::types::limits;
@@ -84,6 +84,32 @@ impl Sources {
             for entry in file.entries().unwrap_or_default() {
                 if entry.table.is_none() && entry.key.eq_ignore_ascii_case(key) {
                     found.push(format!("`{key}`, in {} line {}", file.path.display(), entry.line));
+                }
+            }
+        }
+        found
+    }
+
+    /// Describes the device settings that version 0.3.0 rejects.
+    pub fn newer_device_settings(&self) -> Vec<String> {
+        let mut raw = RawSettings::default();
+        for file in self.files() {
+            raw.tables.push((file.path.clone(), file.entries().unwrap_or_default()));
+        }
+
+        let mut found = Vec::new();
+        for section in raw.sections(TableKind::Device) {
+            let name = section.name;
+            let path = section.path.display();
+
+            let is_virtual =
+                section.entry("virtual").and_then(|it| input::parse_bool(input::unquote(&it.text)));
+            if is_virtual == Some(true) && section.entry("min").is_some() {
+                found.push(format!("the virtual number {name}, in {path}"));
+            }
+            for key in ["alert", "min-on", "min-off"] {
+                if let Some(entry) = section.entry(key) {
+                    found.push(format!("`{key}` of device {name}, in {path} line {}", entry.line));
                 }
             }
         }

@@ -15,6 +15,7 @@ mod profiles;
 mod services;
 mod sources;
 mod values;
+mod virtual_devices;
 mod yaml;
 
 use std::ffi::OsString;
