@@ -6,9 +6,10 @@
 //!
 //! Clients control a device through these keys, which `KeyPart` names:
 //!
-//! - `set` holds a command for an output, and `press` the position of a simulated button.
-//! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time.
-//!   Both are automations. Their `while` conditions make them depend on other devices.
+//! - `set` holds a command for an output or a virtual number, and `press` the position of a
+//!   simulated button.
+//! - Rules, wires and schedules are the automations that switch an output. Their inputs and `while`
+//!   conditions make them depend on other devices.
 //! - `combine` selects how an output merges its automations.
 //! - `limit` keeps an output off, even against commands. Limited clients may not change it.
 //!
@@ -30,7 +31,7 @@ use super::codec::{ApiError, ApiResult};
 /// The maximum length of a device command or a `combine` mode.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
 
-/// The maximum length of a wire or a schedule, which can list many conditions and times.
+/// The maximum length of a rule, a wire or a schedule, which can list many conditions and times.
 const AUTOMATION_BYTES_MAX: usize = 1024;
 
 /// Returns what a put needs. Only device commands may use the quota reserve.
@@ -63,7 +64,7 @@ fn read_state(device: &DeviceName) -> Need {
 pub(super) fn explain_oversized(name: &str) -> String {
     format!(
         "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
-         {AUTOMATION_BYTES_MAX} bytes to a schedule or a wire"
+         {AUTOMATION_BYTES_MAX} bytes to a rule, a schedule or a wire"
     )
 }
 
@@ -85,7 +86,7 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> A
         } else {
             format!(
                 "{client} may change a device only through its keys `combine`, `set`, `press`, \
-                 `label`, `schedule` and `wire/..`. Only boards may write {}",
+                 `label`, `rule/..`, `schedule` and `wire/..`. Only boards may write {}",
                 describe_range(&reserved)
             )
         };
@@ -136,7 +137,7 @@ pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String
     }
 }
 
-/// Returns the wires and schedules whose keys start with `prefix`, each with its key.
+/// Returns the automations whose keys start with `prefix`, each with its key.
 pub(super) async fn automations_under(
     api: &Api,
     prefix: &[u8],

@@ -10,7 +10,7 @@
 
 use solder_base::types::{Command, KeyRange, Outcome, PutRequest, TxnOp, TxnOutcome, TxnRequest};
 use solder_cluster::member::Applied;
-use solder_device_logic::{ActionError, DeviceName, KeyPart, StoredCommand};
+use solder_device_logic::{DeviceName, KeyPart};
 
 use super::auth::Caller;
 use super::codec::{ApiError, ApiResult, Code};
@@ -20,8 +20,8 @@ use super::{Api, command_author, devices, key_rules};
 /// What a write does to devices.
 #[derive(Default)]
 pub(crate) struct DeviceWrites {
-    /// The commands in all branches.
-    pub(super) commands: Vec<(DeviceName, Result<StoredCommand, ActionError>)>,
+    /// The commands in all branches. Their meaning depends on the kind of device.
+    pub(super) commands: Vec<(DeviceName, String)>,
     /// The store decides whether the commands apply, because of a comparison or a lease.
     pub(super) is_conditional: bool,
     /// The write does more than command devices and read single keys of devices.
@@ -50,7 +50,7 @@ impl DeviceWrites {
         let is_leased = !put.lease.is_none();
         match DeviceName::from_key(&put.key) {
             Some((device, KeyPart::Set)) => {
-                let command = StoredCommand::parse(&String::from_utf8_lossy(&put.value));
+                let command = String::from_utf8_lossy(&put.value).into_owned();
                 self.commands.push((device, command));
                 self.is_conditional |= is_leased;
             }

@@ -279,6 +279,7 @@ fn parse_and_run() -> CliResult {
     let args = flags::normalize_dashes(args.into_iter(), &command);
     let args = solder_config::normalize_args(args).into_iter().skip(1);
     let args = flags::normalize_switches(args, &command);
+    let args = values::mark_negative_numbers(args, &command);
     let command = values::allow_dashes(command, &args);
     set_error_format(&args);
 

@@ -51,17 +51,10 @@ impl Command {
         raw: &str,
         device: Option<&DeviceState>,
     ) -> Result<Command, ParseCommandError> {
-        let Some(DeviceState { number: Some(range), unit, .. }) = device else {
-            return Command::parse(raw);
-        };
-
-        match Number::parse_with_unit(raw, unit) {
-            Some(value) => Ok(Command::Number(value)),
-            None => Err(ParseCommandError::NotANumber {
-                excerpt: excerpt(input::unquote(raw)),
-                range: format!("{} to {} {unit}", range.min, range.max).trim_end().to_owned(),
-            }),
+        if device.is_some_and(|device| device.number.is_some()) {
+            return StoredCommand::parse_for(raw, device).map(Command::from);
         }
+        Command::parse(raw)
     }
 
     /// Parses an [`Action`], `toggle`, `input pull-up` or `press 2s`.
@@ -115,17 +108,6 @@ impl fmt::Display for Command {
     }
 }
 
-impl Number {
-    /// Parses the value of a command, which may end with the device's `unit`: `21.5`, `21.5 °C` or
-    /// `21.5c`. Another unit is invalid, because nothing is converted.
-    pub(crate) fn parse_with_unit(raw: &str, unit: &str) -> Option<Number> {
-        let text = input::unquote(raw).to_lowercase();
-        let unit = unit.to_lowercase();
-        let spellings = ["", &unit, unit.trim_start_matches('°')];
-        spellings.into_iter().find_map(|suffix| Number::parse(text.strip_suffix(suffix)?).ok())
-    }
-}
-
 /// The value of the key `set`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum StoredCommand {
@@ -142,6 +124,26 @@ pub enum StoredCommand {
 }
 
 impl StoredCommand {
+    /// Like [`Command::parse_for`].
+    pub fn parse_for(
+        raw: &str,
+        device: Option<&DeviceState>,
+    ) -> Result<StoredCommand, ParseCommandError> {
+        let excerpt = excerpt(input::unquote(raw));
+        if let Some(DeviceState { number: Some(range), unit, .. }) = device {
+            return match Number::parse_with_unit(raw, unit) {
+                Some(value) => Ok(StoredCommand::Number(value)),
+                None => Err(ParseCommandError::NotANumber { excerpt, range: range.describe(unit) }),
+            };
+        }
+
+        match StoredCommand::parse(raw)? {
+            StoredCommand::Number(_) => Err(ActionError::InvalidLevel { excerpt }.into()),
+            command => Ok(command),
+        }
+    }
+
+    /// Parses the key without knowing its device, so `0`, `1` and `60%` are levels.
     pub fn parse(raw: &str) -> Result<StoredCommand, ActionError> {
         if input::unquote(raw).eq_ignore_ascii_case("toggle") {
             return Ok(StoredCommand::Toggle);

@@ -30,6 +30,15 @@ impl Number {
             _ => Err(AutomationError::InvalidLimit { excerpt: excerpt(raw) }),
         }
     }
+
+    /// Parses the value of a command, which may end with the device's `unit`: `21.5`, `21.5 °C` or
+    /// `21.5c`. Another unit is invalid, because nothing is converted.
+    pub(crate) fn parse_with_unit(raw: &str, unit: &str) -> Option<Number> {
+        let text = input::unquote(raw).to_lowercase();
+        let unit = unit.to_lowercase();
+        let spellings = ["", &unit, unit.trim_start_matches('°')];
+        spellings.into_iter().find_map(|suffix| Number::parse(text.strip_suffix(suffix)?).ok())
+    }
 }
 
 /// The settings of a virtual number that other boards and user interfaces need.
@@ -50,6 +59,11 @@ pub struct NumberRange {
 impl NumberRange {
     pub fn is_set_point(&self) -> bool {
         self.max_age_ms.is_none()
+    }
+
+    /// Returns a text such as `5 to 30 °C`.
+    pub fn describe(&self, unit: &str) -> String {
+        format!("{} to {} {unit}", self.min, self.max).trim_end().to_owned()
     }
 
     pub fn check(&self, value: Number) -> Result<(), InvalidCommand> {

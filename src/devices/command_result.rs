@@ -85,6 +85,8 @@ pub enum Rejection {
     OverridesUnsupported { board: String },
     #[error("a pulse cannot wait for an offline board. Remove --when-back")]
     PulseCannotWait,
+    #[error("a number with `max-age` cannot wait for an offline board. Remove --when-back")]
+    ReadingCannotWait,
     #[error("the device's state is unknown. Switch it on or off instead")]
     ToggleOfUnknownState,
 }

@@ -2,7 +2,7 @@
 //! explains when they are written.
 //!
 //! `devices.toml` in the data directory is synced. It exists only while the board has state that
-//! the cluster lacks:
+//! the cluster lacks, or a set point:
 //!
 //! ```toml
 //! format = 1

@@ -16,6 +16,7 @@ mod guards;
 mod invalid_keys;
 mod json_output;
 mod mqtt;
+mod numbers;
 mod offline_boards;
 mod overload;
 mod pigpio;

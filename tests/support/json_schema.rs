@@ -41,7 +41,7 @@ pub(crate) fn validate(schema: &'static Value, value: &Value) -> Result<(), Stri
             has_format(format, text) && is_in_enum
         }
         ("integer", Value::Number(number)) => has_format(format, &number.to_string()),
-        ("boolean", Value::Bool(_)) | ("null", Value::Null) => true,
+        ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) | ("null", Value::Null) => true,
         _ => false,
     };
     if !is_valid {

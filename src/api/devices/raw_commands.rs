@@ -12,7 +12,7 @@ use solder_devices::{CommandRequest, CommandSender, IfOffline};
 
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerResult, View, bad_request, client,
-    client_name, send_command,
+    client_name, send_command, view,
 };
 use crate::key_writes::DeviceWrites;
 
@@ -32,15 +32,13 @@ pub(crate) async fn propose_commands(
 
     if matches!(stored, Err(Error::Timeout | Error::LeaderChanged)) {
         for (device, command) in &writes.commands {
-            if let Ok(command) = command {
-                view.gateway().cancel_unless_level(device, *command).await;
-            }
+            view.gateway().cancel_if_time_critical(device, command).await;
         }
     }
     stored.map_err(ApiError::from_write)
 }
 
-/// Executes a put as a command, instead of storing it, if its output is on this board and this
+/// Executes a put as a command, instead of storing it, if its device is on this board and this
 /// board is cut off. Returns false for any other put.
 ///
 /// The caller must tell its client that nothing was stored. etcd's API has no such response.
@@ -55,7 +53,8 @@ pub(crate) async fn execute_if_cut_off(
         return Ok(false);
     }
 
-    let command = command.clone().map_err(bad_request)?.into();
+    let state = view(api)?.read_own().await.state(device);
+    let command = StoredCommand::parse_for(command, state.as_ref()).map_err(bad_request)?.into();
     let sender = client(api, caller, exchange, ANONYMOUS);
     send_command(api, caller, device, &command, &sender, IfOffline::Fail).await?;
     Ok(true)
@@ -74,7 +73,7 @@ async fn make_safe_if_cut_off(api: &Api, view: &View, caller: &Caller, writes: &
     let Some(agent) = view.agent() else { return };
 
     for (device, command) in &writes.commands {
-        let Ok(StoredCommand::Action(action)) = *command else { continue };
+        let Ok(StoredCommand::Action(action)) = StoredCommand::parse(command) else { continue };
         if !may_bypass_store(api, device, writes) {
             continue;
         }
@@ -121,7 +120,8 @@ async fn reserve_for(view: &View, writes: &DeviceWrites) -> Option<ReservePurpos
 
     let mut is_needed = false;
     for (device, command) in &writes.commands {
-        let purpose = view.gateway().reserve_for(device, *command.as_ref().ok()?).await?;
+        let purpose =
+            view.gateway().reserve_for(device, StoredCommand::parse(command).ok()?).await?;
         is_needed |= purpose == ReservePurpose::SafeCommand;
     }
 

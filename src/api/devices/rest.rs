@@ -143,6 +143,11 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         "pulsed": is_pulse(&target, &command),
         "notes": notes,
     });
+    if let Some(state) =
+        target.state().filter(|state| state.number.is_some() && !state.unit.is_empty())
+    {
+        response["unit"] = json!(state.unit);
+    }
     if let Some(control) = reply.control {
         response["control"] = json!(control);
     }

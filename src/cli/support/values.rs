@@ -81,6 +81,29 @@ fn use_config_parser(arg: Arg) -> Arg {
     }
 }
 
+/// Unlike a hyphen, this never starts a flag.
+pub(crate) const MINUS_SIGN: char = '−';
+
+/// Gives a negative number of `gpio set` a [`MINUS_SIGN`]. That command takes a list of values,
+/// which would swallow the flags after `-18` if [`allow_dashes`] applied.
+pub(crate) fn mark_negative_numbers(mut args: Vec<OsString>, command: &Command) -> Vec<OsString> {
+    let start = args.iter().position(|argument| command.find_subcommand(argument).is_some());
+    if let Some(start) = start
+        && let [group, name, values @ ..] = &mut args[start..]
+        && group == "gpio"
+        && name == "set"
+    {
+        for value in values {
+            if let Some(digits) = value.to_str().and_then(|text| text.strip_prefix('-'))
+                && digits.starts_with(|first: char| first.is_ascii_digit() || first == '.')
+            {
+                *value = format!("{MINUS_SIGN}{digits}").into();
+            }
+        }
+    }
+    args
+}
+
 /// Allows values that start with a dash, but only if some argument cannot be a flag, as in
 /// `put temp -5`. Otherwise a misspelt flag remains an error.
 pub(crate) fn allow_dashes(command: Command, args: &[OsString]) -> Command {

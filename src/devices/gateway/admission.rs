@@ -1,11 +1,12 @@
 //! Decides whether a command for another board may be sent, and in which form.
 //!
-//! These checks reject only what the board could not answer itself. Limits and safety settings are
-//! checked by the output's board.
+//! These checks reject only what the board could not answer itself, and numbers that are out of
+//! range. Limits and safety settings are checked by the output's board.
 
 use solder_base::types::ReservePurpose;
 use solder_device_logic::{
-    Action, Command, DeviceKind, DeviceName, DeviceRegistry, Feature, Health, Level, StoredCommand,
+    Action, Command, DeviceKind, DeviceName, DeviceRegistry, Failure, Feature, Health, Level,
+    StoredCommand,
 };
 
 use super::{CommandRequest, IfOffline};
@@ -32,7 +33,23 @@ pub(super) fn check(
     if request.if_offline == IfOffline::Wait && is_pulse(registry, device, request.command) {
         return Err(Rejection::PulseCannotWait.into());
     }
+    if request.if_offline == IfOffline::Wait && is_reading(registry, device) {
+        return Err(Rejection::ReadingCannotWait.into());
+    }
+
+    // An invalid number must not replace a valid number that waits for the board.
+    if let Command::Number(value) = request.command
+        && let Some(range) = registry.state(device).and_then(|state| state.number)
+    {
+        range.check(value).map_err(|error| Rejection::Device(Failure::Invalid(error)))?;
+    }
     Ok(())
+}
+
+/// Tells whether the device is a virtual number whose values expire.
+pub(super) fn is_reading(registry: &DeviceRegistry, device: &DeviceName) -> bool {
+    let range = registry.state(device).and_then(|state| state.number);
+    range.is_some_and(|range| !range.is_set_point())
 }
 
 pub(super) fn is_offline(registry: &DeviceRegistry, device: &DeviceName) -> bool {

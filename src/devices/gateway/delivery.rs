@@ -239,8 +239,8 @@ impl Gateway<'_> {
                     && outgoing.delivery == Delivery::Claimed
                     && outgoing.expires_at.is_some()
                 {
-                    withdraw_unconfirmed(self.cluster(), &outgoing.request.device, command, lease)
-                        .await;
+                    let device = &outgoing.request.device;
+                    withdraw_unconfirmed(self.cluster(), device, &command.to_string(), lease).await;
                 }
                 Err(Uncertainty::UnconfirmedWrite(error).into())
             }

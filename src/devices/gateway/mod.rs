@@ -104,15 +104,18 @@ impl Gateway<'_> {
     }
 
     /// Call this if a client's own write of a command has timed out. That write can be committed
-    /// much later. A level may wait for its board, but a pulse or a toggle may not.
-    pub async fn cancel_unless_level(&self, device: &DeviceName, command: StoredCommand) {
+    /// much later. A level or a set point may wait for its board, but a pulse, a toggle or a
+    /// reading may not. `text` is the value that the client has written.
+    pub async fn cancel_if_time_critical(&self, device: &DeviceName, text: &str) {
         let read = within(STALLED_READ_TIMEOUT, self.view.read_boards([device.board.as_str()]));
         let registry = read.await.and_then(Result::ok).unwrap_or_default();
 
-        if command == StoredCommand::Toggle
-            || admission::is_pulse(&registry, device, command.into())
-        {
-            withdraw_unconfirmed(self.cluster(), device, command, LeaseId::NONE).await;
+        let is_event = StoredCommand::parse(text).is_ok_and(|command| {
+            command == StoredCommand::Toggle
+                || admission::is_pulse(&registry, device, command.into())
+        });
+        if is_event || admission::is_reading(&registry, device) {
+            withdraw_unconfirmed(self.cluster(), device, text, LeaseId::NONE).await;
         }
     }
 

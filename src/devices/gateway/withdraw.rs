@@ -15,7 +15,7 @@ use solder_base::types::{
 use solder_cluster::member::Cluster;
 use solder_device_logic::remote::Withdrawal;
 use solder_device_logic::txn::{delete, if_unchanged, put};
-use solder_device_logic::{DeviceName, KeyPart, StoredCommand};
+use solder_device_logic::{DeviceName, KeyPart};
 use solder_raft_store::store::RevRecord;
 
 /// The maximum number of earlier commands that are examined to find one without a lease.
@@ -54,15 +54,13 @@ pub(super) async fn withdraw_command(
 pub(super) async fn withdraw_unconfirmed(
     cluster: &Cluster,
     device: &DeviceName,
-    command: StoredCommand,
+    command: &str,
     lease: LeaseId,
 ) {
     let set = KeyRange::single(device.key(&KeyPart::Set));
     let set_has = |value| Compare { range: set.clone(), result: CompareResult::Equal, value };
-    let compare = vec![
-        set_has(CompareValue::Lease(lease)),
-        set_has(CompareValue::Value(command.to_string().as_str().into())),
-    ];
+    let compare =
+        vec![set_has(CompareValue::Lease(lease)), set_has(CompareValue::Value(command.into()))];
 
     let request = TxnRequest { compare, success: vec![delete(set)], failure: Vec::new() };
     if let Err(error) = cluster.txn(request).await {

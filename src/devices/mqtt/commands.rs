@@ -14,7 +14,7 @@ use smol::channel::{Receiver, bounded};
 use smol::lock::Semaphore;
 use smol::{LocalExecutor, Task};
 use solder_base::signal::within;
-use solder_device_logic::{DeviceName, DeviceRegistry, StoredCommand};
+use solder_device_logic::{DeviceName, DeviceRegistry, DeviceState, StoredCommand};
 
 use super::session::IncomingMessage;
 use crate::{Command, CommandRequest, CommandSender, View};
@@ -70,11 +70,11 @@ impl CommandTasks {
         message: &IncomingMessage,
         registry: Option<&DeviceRegistry>,
     ) {
-        let Some(request) = parse_request(device, message) else { return };
+        let state = registry.and_then(|registry| registry.state(&device));
+        let Some(request) = parse_request(device, state.as_ref(), message) else { return };
         let device = &request.device;
         let is_safe = registry.is_some_and(|registry| {
-            request.command.makes_safe(registry.safe_level(device))
-                && registry.state(device).is_some()
+            request.command.makes_safe(registry.safe_level(device)) && state.is_some()
         });
 
         self.tasks.retain(|(_, task)| !task.is_finished());
@@ -138,14 +138,19 @@ impl CommandTasks {
 }
 
 /// Returns `None` if the command is invalid or may be too old.
-fn parse_request(device: DeviceName, message: &IncomingMessage) -> Option<CommandRequest> {
+fn parse_request(
+    device: DeviceName,
+    state: Option<&DeviceState>,
+    message: &IncomingMessage,
+) -> Option<CommandRequest> {
     // A retained command may be arbitrarily old.
     if message.is_retained {
         return None;
     }
 
     let given_at = message.not_before;
-    let problem = match StoredCommand::parse(&String::from_utf8_lossy(&message.payload)) {
+    let problem = match StoredCommand::parse_for(&String::from_utf8_lossy(&message.payload), state)
+    {
         Err(error) => error.to_string(),
         Ok(StoredCommand::Input(_)) => "MQTT cannot make a line an input".to_owned(),
         Ok(_) if given_at.elapsed() > ARRIVAL_AGE_MAX => {

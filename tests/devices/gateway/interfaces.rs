@@ -59,7 +59,7 @@ pub(super) fn put_op(key: &str, value: &str) -> Value {
 }
 
 /// Reads the token from the first event of the web UI's stream.
-pub(super) fn read_csrf_header(address: SocketAddr) -> String {
+pub(crate) fn read_csrf_header(address: SocketAddr) -> String {
     let mut events = Connection::open(address).unwrap();
     events.request("GET", "/page/events", &[], b"");
     events.read_until(r#""token":""#);

@@ -4,7 +4,7 @@
 //! momentary. A *raw* command is a write to the output's key `set`.
 
 mod delays;
-mod interfaces;
+pub(super) mod interfaces;
 mod probe;
 mod raw_writes;
 mod table;

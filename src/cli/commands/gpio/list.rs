@@ -164,7 +164,11 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
 }
 
 fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
-    let direction = if state.kind == DeviceKind::Output { "output" } else { "input" };
+    let direction = match state.kind {
+        DeviceKind::Output => "output",
+        DeviceKind::Sensor if state.number.is_some() => "number",
+        DeviceKind::Sensor | DeviceKind::Input => "input",
+    };
     [
         name.to_owned(),
         state.state.clone(),
@@ -188,9 +192,12 @@ pub(super) fn describe_cause(by: &str) -> &str {
     }
 }
 
-/// The `USER` column of a device: `solder`, followed by any notes about its state.
+/// The `USER` column of a device: `solder`, followed by any notes about its range and its state.
 fn user_column(state: &DeviceState) -> String {
     let mut notes = Vec::new();
+    if let Some(range) = &state.number {
+        notes.push(range.describe(&state.unit));
+    }
     if state.health == Health::Away && state.is_known() {
         notes.push(format!("{} (last known state)", state.reason));
     } else if !state.reason.is_empty() {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::input;
 use solder_client::client::{ClientError, ErrorKind};
-use solder_device_logic::{Action, Command, DeviceName, DeviceState, Overview};
+use solder_device_logic::{Action, Command, DeviceKind, DeviceName, DeviceState, Overview};
+use solder_devices::parse_device_name;
 
 use super::response::CommandResponse;
 use super::{compat, require_current_server};
@@ -22,6 +23,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The gRPC status code with which a server rejects a command that it cannot parse.
 const INVALID_ARGUMENT: u32 = 3;
+
+/// The gRPC status code of a command that its device has rejected.
+const FAILED_PRECONDITION: u32 = 9;
 
 /// A device command from the command line.
 pub(super) struct UserCommand {
@@ -83,6 +87,18 @@ pub(super) fn is_not_understood(error: &ClientError) -> bool {
     lacks_device_api(error) || store::has_code(error, INVALID_ARGUMENT)
 }
 
+fn is_rejected(error: &ClientError) -> bool {
+    is_not_understood(error) || store::has_code(error, FAILED_PRECONDITION)
+}
+
+/// Whether the command has a value for a virtual number, which an older server takes for a sensor.
+async fn lacks_numbers(session: &Session, name: &str, command: &UserCommand) -> bool {
+    let is_numeric = command.text.starts_with(|first: char| !first.is_alphabetic());
+    let Some(device) = parse_device_name(name).ok().filter(|_| is_numeric) else { return false };
+    let Ok(state) = device_state(session, &device).await else { return false };
+    state.kind == DeviceKind::Sensor && state.is_virtual && state.number.is_none()
+}
+
 pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
     match session.client.page_of_led("GET", "/devices", timeout).await {
@@ -128,6 +144,13 @@ pub(super) async fn send_command(
             Err(error.into())
         }
         Err(error) if lacks_device_api(&error) => compat::set(name, command, session).await,
+        Err(error) if is_rejected(&error) && lacks_numbers(session, name, command).await => {
+            Err(CliError::other(
+                "the server runs an older version of Solder, which cannot set virtual numbers. \
+                 Upgrade it, or use another board",
+            )
+            .with_code(ErrorCode::Unsupported))
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -20,6 +20,9 @@ pub(super) struct CommandResponse {
     /// The reported state. For a pending command, a phrase such as `on once hall is back`.
     #[serde(skip)]
     state: String,
+    /// The unit of a virtual number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unit: Option<String>,
     /// The command applies when the board is back online.
     pending: bool,
     pulsed: bool,
@@ -41,6 +44,7 @@ impl CommandResponse {
         CommandResponse {
             // Released servers have no field for a waiting command, and report it only in the state.
             pending: state.contains(" once "),
+            unit: json["unit"].as_str().map(str::to_owned),
             pulsed: json["pulsed"] == true,
             shared: json["shared"] != false,
             quorum: json["quorum"] != false,
@@ -55,6 +59,7 @@ impl CommandResponse {
         CommandResponse {
             device,
             state,
+            unit: None,
             pending: false,
             pulsed: false,
             shared: true,
@@ -146,6 +151,8 @@ impl Report for CommandReport<'_> {
             format!("{device} was pulsed")
         } else if *pending {
             format!("{device} is {state}")
+        } else if let Some(unit) = &self.response.unit {
+            format!("{device} is {state} {unit}")
         } else {
             format!("{device} is {}", self.describe_level())
         };

@@ -1,9 +1,9 @@
-//! `gpio set` and `gpio pulse`: send one command to one or more outputs.
+//! `gpio set` and `gpio pulse`: send one command to one or more outputs or virtual numbers.
 
 use std::time::Duration;
 
 use clap::Args;
-use solder_device_logic::{Action, Level};
+use solder_device_logic::{Action, Command, Level, Number};
 
 use super::requests::{self, UserCommand};
 use super::response::CommandReport;
@@ -16,8 +16,8 @@ pub(crate) struct SetArgs {
     /// kitchen/pin11.
     device: String,
     /// on, off, toggle, a percentage such as 40%, or auto to let the output's rules decide again.
-    /// 'input' or 'input pull-up' turns an unused line into an input. To switch several outputs,
-    /// list them all before the value.
+    /// A virtual number takes a number such as 21.5. 'input' or 'input pull-up' turns an unused
+    /// line into an input. To set several devices, list them all before the value.
     // With a list of devices and a single value, clap would reject flags between the two.
     #[arg(value_name = "VALUE", required = true)]
     more_devices_and_value: Vec<String>,
@@ -55,13 +55,27 @@ impl SetArgs {
 pub(super) async fn run(args: SetArgs, session: &Session) -> CliResult {
     let mut names = vec![args.device];
     names.extend(args.more_devices_and_value);
-    let value = names.pop().expect("clap requires a value");
+    let value = take_value(&mut names);
     let command = UserCommand::parse(&value, args.duration, args.keep)?;
 
     match names.as_slice() {
         [name] => set_one(name, &command, args.when_back, session).await,
         names => set_several(names, &command, args.when_back, session).await,
     }
+}
+
+/// Removes the value from the end of the arguments. A number's unit may be an argument of its own.
+fn take_value(arguments: &mut Vec<String>) -> String {
+    let mut value = arguments.pop().expect("clap requires a value");
+
+    let may_be_unit = Command::parse(&value).is_err() && Number::parse(&value).is_err();
+    if may_be_unit
+        && arguments.len() > 1
+        && let Some(number) = arguments.pop_if(|argument| Number::parse(argument).is_ok())
+    {
+        value = format!("{number} {value}");
+    }
+    value.replace(values::MINUS_SIGN, "-")
 }
 
 pub(super) async fn pulse(name: &str, session: &Session) -> CliResult {

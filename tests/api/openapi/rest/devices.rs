@@ -1,8 +1,8 @@
 //! Builds the part of `docs/openapi.json` that describes `/devices`. These routes list a board's
 //! inputs, outputs and sensors, and send commands to them.
 //!
-//! A *wire* makes one device switch an output. Wires and schedules are an output's *rules*, also
-//! called automations.
+//! A *wire* makes one device switch an output. Named rules, wires and schedules are an output's
+//! *automations*.
 
 use serde_json::{Value, json};
 
@@ -59,7 +59,8 @@ fn send_command() -> Value {
             .doc("The name to record as the cause. It is ignored if the client has a credential."),
     ];
     let commands = "`on`, `off`, `40%`, `toggle`, `pulse`, `press`, `press 2s`, `on for 10min`, \
-        `off keep`, `auto` or `input pull-up`.";
+        `off keep`, `auto` or `input pull-up`. A virtual number takes a number such as `21.5`, \
+        optionally with its own unit.";
 
     operation_with_json_errors("Devices_Command", summary)
         .parameters(parameters)
@@ -96,16 +97,32 @@ pub(super) fn device_schema() -> Value {
         "since": string().doc("When the state last changed, in UTC."),
         "by": string().doc("The access token, user, wire, rule or program that changed the state."),
         "label": label_schema(),
+        "rules": map_of(string()).doc("The named rules of this output, by name."),
         "wires": map_of(string())
             .doc("The wires and thresholds that switch this output, by input."),
         "schedule": string().doc("The output's schedule."),
-        "progress": map_of(rule_progress_schema()).doc("The status of each rule."),
-        "virtual": boolean().doc("The output has no hardware."),
+        "progress": map_of(rule_progress_schema())
+            .doc("The status of each automation, by `rule NAME`, `schedule` or the input of a wire."),
+        "virtual": boolean().doc("The device is a switch or a number without hardware."),
+        "number": number_schema().doc("The device is a virtual number. Its `kind` is `sensor`."),
+        "alert": boolean().doc("The virtual switch raises an alert while it is on."),
         "limit": string().doc("The conditions without which the output stays off."),
         "combine": string().doc("How the output merges its rules: `any`, `all` or `latest`."),
         "control": schema_ref("OutputControl"),
     });
     object(properties).required(&["kind", "line", "state", "health"])
+}
+
+fn number_schema() -> Value {
+    let number = || json!({"type": "number"});
+    let properties = json!({
+        "min": number(),
+        "max": number(),
+        "step": number().doc("The increment in user interfaces. Commands need not follow it."),
+        "gap": number().doc("The hysteresis of a condition that compares with this number."),
+        "max_age_ms": integer().doc("The value becomes unknown this long after it was set."),
+    });
+    object(properties).required(&["min", "max", "step", "gap"])
 }
 
 fn wanted_level_schema() -> Value {
@@ -161,6 +178,8 @@ pub(super) fn output_control_schema() -> Value {
             .doc("The conditions of the limit."),
         "blocked": string().doc("Why the output needs a person before it can come on."),
         "needs_clock": boolean().doc("A time window is waiting for the board's clock to be set."),
+        "provisional": boolean()
+            .doc("The rules want `off` only because a condition's `for` has begun again."),
         "longest_on_ms": integer().doc("The setting `longest-on`, if it ends a timed command early."),
     });
     object(properties).required(&["decided_by"])
@@ -184,7 +203,7 @@ pub(super) fn device_list_schema() -> Value {
     // An orphan is a rule or limit whose output no longer exists.
     let orphan = json!({
         "output": string().doc("`BOARD/NAME`."),
-        "source": string().doc("The input of a wire, `schedule` or `limit`."),
+        "source": string().doc("`rule NAME`, the input of a wire, `schedule` or `limit`."),
         "value": string(),
     });
     let properties = json!({
@@ -204,6 +223,7 @@ pub(super) fn command_result_schema() -> Value {
     let properties = json!({
         "device": string().doc("`BOARD/NAME`."),
         "state": string().doc("The state after the command."),
+        "unit": string().doc("The unit of a virtual number."),
         "shared": boolean()
             .doc("The cluster has the new state. Otherwise only the device's board has it."),
         "quorum": boolean().doc("The responding board receives the cluster's changes."),

@@ -85,6 +85,13 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
         },
         Requirement {
             version: Version::V0_4,
+            problem: "reject these device settings",
+            items: sources.newer_device_settings(),
+            fix: "Remove them. If an output is safe only with such a setting, remove its rules and \
+                  switch it off first.",
+        },
+        Requirement {
+            version: Version::V0_4,
             problem: "would serve damaged data, and copy it to other boards",
             items: Vec::from_iter(board::unrepaired_damage(data_dir)),
             fix: "Run `solder status`, and finish the repair first.",
