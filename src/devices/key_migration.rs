@@ -23,7 +23,7 @@ use solder_device_logic::{DeviceName, KeyPart, KeyRow};
 
 use super::key_reader::{KeyReader, key_row};
 use super::program_file::{self, Checksums, argument_checksums};
-use super::rename::{BoardIdentity, RenamePlan, plan_renames};
+use super::rename::{BoardIdentity, RenameNotes, RenamePlan, Renames, plan_renames};
 use super::settings::DeviceConfig;
 
 /// A reload must not depend on the cluster, so it waits only briefly for an earlier move.
@@ -41,6 +41,7 @@ pub(super) struct KeyMigration {
     /// A checksum of each device's command line, under its name before any rename. Devices that
     /// run the same program have no line by which to recognize them, but differ in their arguments.
     old_checksums: Checksums,
+    notes: RenameNotes,
     /// The revision of this board's store at the start or reload. If two devices have swapped their
     /// names, keys up to this revision use the old names, and later keys use the new names.
     startup_revision: Revision,
@@ -72,11 +73,13 @@ pub(super) async fn begin(
     };
 
     let dir = data_dir.to_owned();
-    let old_checksums = unblock(move || program_file::read(&dir)).await;
+    let (old_checksums, notes) =
+        unblock(move || (program_file::read(&dir), read_notes(&dir))).await;
 
     let migration = KeyMigration {
         data_dir: data_dir.to_owned(),
         old_checksums,
+        notes,
         devices: Rc::new(devices.clone()),
         startup_revision,
         state: Rc::new(Cell::new(MoveState::Pending)),
@@ -103,6 +106,11 @@ impl KeyMigration {
         self.devices.keys().cloned().collect()
     }
 
+    /// Returns the renames that `gpio rename` has made.
+    pub(super) fn noted(&self) -> Renames {
+        self.notes.in_effect(&self.device_names())
+    }
+
     /// Returns whether the last call of `finish` failed because the move is too large.
     pub(super) fn is_stuck(&self) -> bool {
         self.state.get() == MoveState::Stuck
@@ -125,6 +133,7 @@ impl KeyMigration {
         if self.state.get() != MoveState::Done {
             self.state.set(MoveState::Pending);
             self.move_keys(cluster).await?;
+            self.delete_notes().await;
         }
 
         // If this is cancelled here, the next call finds nothing left to move.
@@ -149,7 +158,7 @@ impl KeyMigration {
                 }
                 Err(error) if is_too_large(&error) => {
                     log::warn!(
-                        "the commands and wires of renamed devices keep their old names, because \
+                        "the commands and rules of renamed devices keep their old names, because \
                          they are too many or too long to move"
                     );
                     return Ok(());
@@ -175,10 +184,20 @@ impl KeyMigration {
             others: &other_member_names(cluster),
             devices: &self.devices,
             programs: &self.old_checksums,
+            noted: &self.noted(),
             revision: self.startup_revision,
             read_at,
         };
         plan_renames(&identity, rows)
+    }
+
+    /// Tells `gpio rename` that the keys have moved.
+    async fn delete_notes(&self) {
+        let notes = self.notes.clone();
+        let configured = self.device_names();
+        if let Err(error) = unblock(move || notes.delete_finished(&configured)).await {
+            log::warn!("cannot record that a rename is complete: {error}. Check the disk");
+        }
     }
 
     /// Must follow the move, because a restart before the move still needs the old names.
@@ -196,6 +215,16 @@ impl KeyMigration {
             );
         }
     }
+}
+
+fn read_notes(data_dir: &Path) -> RenameNotes {
+    RenameNotes::read(data_dir).unwrap_or_else(|error| {
+        log::warn!(
+            "cannot read which devices were renamed: {error}. A renamed device without a line of \
+             its own may lack its rules and its limit"
+        );
+        RenameNotes::default()
+    })
 }
 
 fn is_too_large(error: &Error) -> bool {

@@ -2,22 +2,23 @@
 //!
 //! A [`BoardList`] records the member that wrote it, and the line of each device. So a list of this
 //! member under another name reveals a renamed board, and a line that has another name in the
-//! config reveals a renamed device.
+//! config reveals a renamed device. The notes of `gpio rename` overrule such conclusions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedLine, inputs_of};
+use solder_device_logic::{
+    BoardList, DEVICES, DeviceName, KeyPart, KeyRow, ListedDevice, ListedLine, inputs_of,
+};
 
-use super::{BoardIdentity, NameMapping, RenamePlan, StoredList, has_count};
+use super::{
+    BoardIdentity, NameMapping, RenamePlan, Renames, StoredList, has_number, list_devices,
+};
 use crate::locations::{DeviceLocation, line_address, locate_all};
 use crate::program_file::{Checksums, argument_checksums};
 use crate::settings::DeviceConfig;
 
 /// The location of each device, by name.
 type Locations = BTreeMap<String, DeviceLocation>;
-
-/// Maps old device names to new names.
-type Renames = BTreeMap<String, String>;
 
 /// Finds the board names under which this member has keys, and the renamed devices under each. A
 /// former name that another member has taken is skipped. Fills in the names, messages and
@@ -48,6 +49,13 @@ pub(super) fn find_renames<'a>(
         }
         mapping.names.insert(board, renames);
     }
+
+    // A note needs no list, so it also moves this board's files if the store was replaced.
+    for renames in mapping.names.values_mut() {
+        renames.extend(identity.noted.clone());
+    }
+    plan.names.extend(identity.noted.clone());
+    plan.all_names.extend(identity.noted.clone());
     mapping
 }
 
@@ -99,7 +107,7 @@ fn report_former_name(identity: &BoardIdentity<'_>, board: &str, plan: &mut Rena
 }
 
 /// Returns the devices of a board that have keys worth moving: a command, a label, a schedule, a
-/// limit, a count, either end of a wire, or a condition that names them.
+/// limit, a saved number, either end of a wire, or a condition that names them.
 fn devices_with_keys(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
     let mut devices = Vec::new();
     for row in rows {
@@ -113,7 +121,7 @@ fn devices_with_keys(board: &str, rows: &[KeyRow]) -> BTreeSet<String> {
             | KeyPart::Schedule
             | KeyPart::Limit
             | KeyPart::Combine => devices.push(device),
-            KeyPart::Saved if has_count(row) => devices.push(device),
+            KeyPart::Saved if has_number(row) => devices.push(device),
             KeyPart::Wire(input) => devices.extend([device, input]),
             _ => {}
         }
@@ -135,6 +143,8 @@ fn renames_in_list(
     let configured = configured_locations(identity.devices, list);
     let checksums = argument_checksums(identity.devices);
     let mut renames = match_devices(&stored, identity.programs, &configured, &checksums);
+    let noted = noted_among(&stored, identity.noted);
+    retain_plausible(&mut renames, list, identity.devices, &noted);
 
     for old in ambiguous_names(&renames, &stored, &configured) {
         let Some(new) = renames.remove(&old) else { continue };
@@ -148,6 +158,7 @@ fn renames_in_list(
         }
     }
 
+    renames.extend(noted);
     for (old, new) in &renames {
         if with_keys.contains(old) {
             plan.messages.push(format!(
@@ -168,17 +179,44 @@ pub(crate) fn renames_between(
     old: &BTreeMap<String, DeviceConfig>,
     new: &BTreeMap<String, DeviceConfig>,
     lines: Vec<ListedLine>,
+    noted: &Renames,
 ) -> Renames {
-    let list = BoardList { lines, ..BoardList::default() };
+    let list = BoardList { lines, devices: Some(list_devices(old)), ..BoardList::default() };
     let before = configured_locations(old, &list);
     let after = configured_locations(new, &list);
 
     let mut renames =
         match_devices(&before, &argument_checksums(old), &after, &argument_checksums(new));
+    let noted = noted_among(&before, noted);
+    retain_plausible(&mut renames, &list, new, &noted);
+
     for name in ambiguous_names(&renames, &before, &after) {
         renames.remove(&name);
     }
+    renames.extend(noted);
     renames
+}
+
+/// Returns the noted renames of these devices.
+fn noted_among(devices: &Locations, noted: &Renames) -> Renames {
+    let mut renames = noted.clone();
+    renames.retain(|old, _| devices.contains_key(old));
+    renames
+}
+
+/// Drops the matches that a note overrules, and those between virtual numbers that differ.
+fn retain_plausible(
+    matches: &mut Renames,
+    before: &BoardList,
+    after: &BTreeMap<String, DeviceConfig>,
+    noted: &Renames,
+) {
+    matches.retain(|old, new| !noted.contains_key(old) && !noted.values().any(|name| name == new));
+
+    let Some(before) = &before.devices else { return };
+    let after = list_devices(after);
+    let number = |device: &ListedDevice| device.number.map(|range| (range, device.unit.clone()));
+    matches.retain(|old, new| before.get(old).and_then(number) == after.get(new).and_then(number));
 }
 
 /// Maps old names to the new names of the same hardware, including ambiguous renames.

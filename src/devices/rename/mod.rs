@@ -11,6 +11,7 @@
 //!
 //! - The [`BoardList`] records which line each device had. A device with the same line and a new
 //!   name is the same device.
+//! - `gpio rename` leaves [`RenameNotes`], which identify any device, and beat its line.
 //! - Names may be swapped or shifted along a chain, because all keys move atomically.
 //! - A rename is ambiguous if the old name is now used for another line, or the new name was, and
 //!   that is not part of such a swap or chain. Either the name or the device may have moved, so
@@ -29,6 +30,7 @@
 
 mod detect;
 mod moves;
+mod notes;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -36,12 +38,18 @@ mod transaction;
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bytes, NodeId, Revision, TxnRequest};
-use solder_device_logic::controller::SavedState;
-use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, direction};
+use solder_device_logic::controller::{Role, SavedState};
+use solder_device_logic::{
+    BoardList, DeviceName, KeyPart, KeyRow, ListedDevice, NumberRange, direction,
+};
 
 pub(super) use self::detect::renames_between;
+pub use self::notes::RenameNotes;
 use super::program_file::Checksums;
 use super::settings::DeviceConfig;
+
+/// Maps old device names to new names.
+pub(super) type Renames = BTreeMap<String, String>;
 
 /// This board's identity and devices at startup.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +63,8 @@ pub(super) struct BoardIdentity<'a> {
     pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
     /// The checksums of the devices' command lines, under their names before any rename.
     pub(super) programs: &'a Checksums,
+    /// The renames that `gpio rename` has made. No old name is in `devices`.
+    pub(super) noted: &'a Renames,
     /// The newest revision that this board had when it started. Later commands refer to the devices
     /// by their current names.
     pub(super) revision: Revision,
@@ -161,24 +171,34 @@ impl NameMapping<'_> {
         let mut devices = list.devices.unwrap_or_default();
         devices.retain(|name, _| !is_renamed(name));
 
-        for (name, device) in self.identity.devices {
-            let listed = ListedDevice {
-                line: device.line.clone(),
-                direction: direction(device.is_output()),
-                ..ListedDevice::default()
-            };
-            devices.insert(name.clone(), listed);
-        }
+        devices.extend(list_devices(self.identity.devices));
 
         BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
+}
+
+/// Describes devices as far as is needed to recognize them after a rename.
+fn list_devices(devices: &BTreeMap<String, DeviceConfig>) -> BTreeMap<String, ListedDevice> {
+    let describe = |device: &DeviceConfig| ListedDevice {
+        line: device.line.clone(),
+        direction: direction(device.is_output()),
+        unit: device.unit().to_owned(),
+        number: number_range(device),
+        ..ListedDevice::default()
+    };
+    devices.iter().map(|(name, device)| (name.clone(), describe(device))).collect()
+}
+
+fn number_range(device: &DeviceConfig) -> Option<NumberRange> {
+    if let Role::Number(number) = device.spec().role { Some(number.range) } else { None }
 }
 
 fn is_limit(row: &KeyRow) -> bool {
     matches!(DeviceName::from_key(&row.key), Some((_, KeyPart::Limit)))
 }
 
-/// Returns whether a device's key `saved` holds the total of a pulse counter.
-fn has_count(row: &KeyRow) -> bool {
-    serde_json::from_slice(&row.value).is_ok_and(|saved: SavedState| saved.count > 0)
+/// Returns whether a device's key `saved` holds the total of a pulse counter, or a set point.
+fn has_number(row: &KeyRow) -> bool {
+    serde_json::from_slice(&row.value)
+        .is_ok_and(|saved: SavedState| saved.count > 0 || saved.value.is_some())
 }

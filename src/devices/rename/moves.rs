@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use solder_base::types::{Bytes, Revision};
 use solder_device_logic::{BoardList, DeviceName, KeyPart, KeyRow, rename_in_conditions};
 
-use super::{NameMapping, has_count, is_limit};
+use super::{NameMapping, has_number, is_limit};
 
 /// The rows that remain, indexed by their keys after the move. Each row still has its old key.
 pub(super) type MovedRows<'a> = BTreeMap<Bytes, &'a KeyRow>;
@@ -27,7 +27,8 @@ enum KeyFate {
 /// Returns the rows under their new keys. If several rows get the same key, the newest wins.
 /// But the limit of a renamed output beats a limit that a removed output has left behind.
 pub(super) fn move_rows<'a>(mapping: &NameMapping<'_>, rows: &'a [KeyRow]) -> MovedRows<'a> {
-    let commands = mapping.newest_commands(rows);
+    let rows: Vec<&KeyRow> = rows.iter().filter(|row| !mapping.is_superseded(row)).collect();
+    let commands = mapping.newest_commands(&rows);
 
     let mut moved = MovedRows::new();
     for row in rows {
@@ -75,7 +76,23 @@ impl NameMapping<'_> {
         row.value.clone()
     }
 
-    fn newest_commands(&self, rows: &[KeyRow]) -> NewestCommands {
+    /// Tells whether a removed device has left this command, label or state under a name that
+    /// `gpio rename` has given to another device. That command checks for rules and limits itself.
+    fn is_superseded(&self, row: &KeyRow) -> bool {
+        let Some((device, part)) = DeviceName::from_key(&row.key) else { return false };
+        let Some(stored) = self.lists.get(&*device.board) else { return false };
+        let Some(listed) = &stored.list.devices else { return false };
+
+        // After the move, the list lacks the old name.
+        let mut unmoved = self.identity.noted.iter().filter(|(old, _)| listed.contains_key(*old));
+        matches!(
+            part,
+            KeyPart::Set | KeyPart::Asked | KeyPart::Reason | KeyPart::Saved | KeyPart::Label
+        ) && row.rev.main <= self.identity.revision
+            && unmoved.any(|(_, new)| *new == device.name)
+    }
+
+    fn newest_commands(&self, rows: &[&KeyRow]) -> NewestCommands {
         let mut commands = Vec::new();
         for row in rows {
             if let Some((device, KeyPart::Set)) = DeviceName::from_key(&row.key) {
@@ -109,8 +126,8 @@ impl NameMapping<'_> {
             | KeyPart::Schedule
             | KeyPart::Limit
             | KeyPart::Combine => KeyFate::MoveTo(current.key(&part)),
-            // `saved` is what the board restores after a restart. A pulse counter keeps its total.
-            KeyPart::Saved if has_count(row) => KeyFate::MoveTo(current.key(&part)),
+            // `saved` is what the board restores after a restart: here, a count or a set point.
+            KeyPart::Saved if has_number(row) => KeyFate::MoveTo(current.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
             KeyPart::Saved => delete_if_renamed,
             // `reason`, `asked` and `info` describe `set`, so they follow it.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use solder_base::types::{Command, Compare, CompareResult, CompareValue, KeyRev, LeaseId, TxnOp};
+use solder_device_logic::controller::NumberSpec;
 use solder_device_logic::{DEVICES, DeviceName, KeyPart};
 use solder_raft_store::store::check;
 
@@ -103,12 +104,12 @@ fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).expect("text")
 }
 
-/// Formats the commands, labels and wires as sorted `key=value` pairs.
+/// Formats the commands, labels, rules and limits as sorted `key=value` pairs.
 fn summarize(rows: &[KeyRow]) -> String {
     let mut pairs = Vec::new();
     for row in rows {
         let Some((_, part)) = DeviceName::from_key(&row.key) else { continue };
-        if matches!(part, KeyPart::Set | KeyPart::Label | KeyPart::Wire(_)) {
+        if matches!(part, KeyPart::Set | KeyPart::Label | KeyPart::Limit) || part.is_automation() {
             pairs.push(format!("{}={}", text(&row.key[DEVICES.len()..]), text(&row.value)));
         }
     }
@@ -117,10 +118,16 @@ fn summarize(rows: &[KeyRow]) -> String {
     pairs.join(" ")
 }
 
-/// Parses a list of devices. `lamp@17` is an output, and `button<27` is an input.
+/// Parses a list of devices. `lamp@17` is an output, and `button<27` is an input. Other words
+/// are virtual devices, such as `away:switch`.
 fn devices(text: &str) -> BTreeMap<String, DeviceConfig> {
     let mut devices = BTreeMap::new();
     for word in text.split_whitespace() {
+        if let Some((name, kind)) = word.split_once(':') {
+            devices.insert(name.to_owned(), virtual_device(kind));
+            continue;
+        }
+
         let (name, line) = word.split_once(['@', '<']).expect("a device");
         let kind = if word.contains('@') {
             HardwareKind::Output(Drive::default())
@@ -130,6 +137,17 @@ fn devices(text: &str) -> BTreeMap<String, DeviceConfig> {
         devices.insert(name.to_owned(), DeviceConfig::new(&format!("GPIO{line}"), kind));
     }
     devices
+}
+
+fn virtual_device(kind: &str) -> DeviceConfig {
+    let max_age_ms = match kind {
+        "set-point" => None,
+        "reading" => Some(60_000),
+        _ => return DeviceConfig::new("virtual", HardwareKind::Virtual),
+    };
+    let range = NumberRange { max_age_ms, ..NumberRange::default() };
+    let spec = NumberSpec { range, unit: String::new(), initial: None };
+    DeviceConfig::new("virtual", HardwareKind::Number(spec))
 }
 
 /// Returns the list of a board with these devices. Without `member`, it has the format of
@@ -145,7 +163,8 @@ fn list(text: &str, member: Option<NodeId>) -> String {
             "direction": direction,
             "user": format!("solder {name}"),
         }));
-        listed_devices[name] = json!({ "line": device.line, "direction": direction });
+        listed_devices[name] =
+            json!({ "line": device.line, "direction": direction, "number": number_range(&device) });
     }
 
     let mut list = json!({ "lines": lines });
@@ -162,10 +181,16 @@ struct Case<'a> {
     former_name: Option<&'a str>,
     others: &'a [&'a str],
     devices: &'a str,
+    noted: &'a [(&'a str, &'a str)],
 }
 
-const HALL: Case<'static> =
-    Case { board: "hall", former_name: None, others: &["attic"], devices: "lamp@17 button<27" };
+const HALL: Case<'static> = Case {
+    board: "hall",
+    former_name: None,
+    others: &["attic"],
+    devices: "lamp@17 button<27",
+    noted: &[],
+};
 
 fn plan_at(case: &Case<'_>, rows: &[KeyRow], start_revision: i64) -> RenamePlan {
     let others = case.others.iter().map(|name| (*name).to_owned()).collect();
@@ -176,6 +201,7 @@ fn plan_at(case: &Case<'_>, rows: &[KeyRow], start_revision: i64) -> RenamePlan 
         others: &others,
         devices: &devices(case.devices),
         programs: &Checksums::new(),
+        noted: &case.noted.iter().map(|&(old, new)| (old.to_owned(), new.to_owned())).collect(),
         revision: Revision(start_revision),
         read_at: rows.iter().map(|row| row.rev.main).max().unwrap_or_default(),
     };
@@ -373,4 +399,67 @@ fn moves_a_hundred_devices_in_one_transaction() {
     start_board(&Case { devices: &devices, ..HALL }, &mut cluster);
 
     assert_eq!(cluster.summary().matches("hall/d").count(), 100);
+}
+
+#[test]
+fn moves_thousands_of_rules_in_one_transaction() {
+    let mut cluster = Cluster::of(&[("kitchen", &list(HALL.devices, Some(ME)))]);
+    for index in 0..5000 {
+        let key = format!("kitchen/d{}/rule/r{index}", index / 100);
+        cluster.put(&key, "on while kitchen/button on");
+    }
+
+    start_board(&HALL, &mut cluster);
+
+    assert_eq!(cluster.summary().matches("on while hall/button on").count(), 5000);
+}
+
+#[test]
+fn a_virtual_device_needs_a_note_unless_it_is_the_only_one_of_its_kind() {
+    let note = &[("a", "b")][..];
+    for (old, new, noted, expected) in [
+        ("a:switch", "b:switch", &[][..], "b"),
+        ("a:switch x:reading", "b:switch x:reading", &[], "b"),
+        ("a:set-point x:switch", "b:set-point x:switch", &[], "b"),
+        ("a:switch", "b:set-point", &[], "a"),
+        ("a:set-point", "b:reading", &[], "a"),
+        ("a:switch x:switch", "b:switch x:switch", &[], "a"),
+        ("a:switch x:switch", "b:switch x:switch", note, "b"),
+        ("a:reading x:reading", "b:reading x:reading", note, "b"),
+        // A note does not make the remaining switches a match.
+        ("a:switch x:switch", "b:switch y:switch", &[("x", "y")], "a"),
+        ("a@17", "b@18 x@17", note, "b"),
+        ("a@17 b@18", "b@17", note, "b"),
+    ] {
+        let mut cluster = Cluster::of(&[("hall", &list(old, Some(ME))), ("hall/a/label", "A")]);
+
+        let plan = start_board(&Case { devices: new, noted, ..HALL }, &mut cluster);
+
+        assert_eq!(cluster.summary(), format!("hall/{expected}/label=A"), "{old} -> {new}");
+        assert!(plan.warnings.is_empty(), "{plan:?}");
+    }
+}
+
+#[test]
+fn a_noted_device_takes_no_command_or_label_from_a_removed_device() {
+    let mut cluster = cluster_with_lamp_and_fan();
+    cluster.put("hall/fan/label", "Fan");
+
+    start_board(&Case { devices: "fan@17", noted: &[("lamp", "fan")], ..HALL }, &mut cluster);
+
+    assert_eq!(cluster.summary(), "hall/fan/set=1");
+}
+
+#[test]
+fn a_waiting_command_reaches_a_set_point_but_not_a_reading() {
+    for (kind, still_waits) in [("set-point", true), ("reading", false)] {
+        let list = list(&format!("a:{kind}"), Some(ME));
+        let mut cluster =
+            Cluster::of(&[("hall", &list), ("hall/a/reason", "client"), ("hall/a/set", "21")]);
+
+        start_board(&Case { devices: &format!("b:{kind}"), ..HALL }, &mut cluster);
+
+        let waits = cluster.revision_of("hall/b/set") > cluster.revision_of("hall/b/reason");
+        assert_eq!(waits, still_waits, "{kind}");
+    }
 }

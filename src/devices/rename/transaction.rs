@@ -13,16 +13,17 @@ use solder_device_logic::controller::ANONYMOUS_CLIENT;
 use solder_device_logic::txn::{delete, put};
 use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyPart, KeyRow};
 
-use super::NameMapping;
 use super::moves::MovedRows;
+use super::{NameMapping, number_range};
 
 /// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves.
 /// Conditions beyond this number are dropped. For this board's keys, the range conditions then
 /// still detect new values, but not deletions.
 const COMPARES_MAX: usize = 60;
 
-/// The number of operations in each nested transaction.
-const OPS_MAX: usize = 60;
+/// The number of operations in each nested transaction. Two such levels fit below the conditions, so
+/// the size of a request limits a move before the number of its keys does.
+const OPS_MAX: usize = 32;
 
 /// Builds the transaction that turns `rows` into `moved`, and that writes `list` to
 /// `devices/<board>`.
@@ -37,19 +38,19 @@ pub(super) fn build(
 
     // Delete all remaining keys under a former board name with one range.
     let former_ranges = mapping.former_boards().map(board_range).collect();
-    let ops = changes.into_ops(former_ranges);
-
-    let mut success = Vec::new();
-    for chunk in ops.chunks(OPS_MAX) {
-        let nested = TxnRequest { success: chunk.into(), ..TxnRequest::default() };
-        success.push(TxnOp::Txn(Box::new(nested)));
-    }
+    let success = nest(&nest(&changes.into_ops(former_ranges)));
 
     let mut compare = board_conditions(mapping, rows);
     compare.extend(key_conditions(mapping, moved));
     compare.truncate(COMPARES_MAX);
 
     TxnRequest { compare, success, failure: Vec::new() }
+}
+
+/// Groups operations into unconditional transactions.
+fn nest(ops: &[TxnOp]) -> Vec<TxnOp> {
+    let group = |chunk: &[TxnOp]| TxnRequest { success: chunk.into(), ..TxnRequest::default() };
+    ops.chunks(OPS_MAX).map(|chunk| TxnOp::Txn(Box::new(group(chunk)))).collect()
 }
 
 struct KeyChanges {
@@ -60,7 +61,6 @@ struct KeyChanges {
 
 impl KeyChanges {
     fn between(mapping: &NameMapping<'_>, rows: &[KeyRow], moved: &MovedRows<'_>) -> KeyChanges {
-        let start_revision = mapping.identity.revision;
         let removed_rows = rows.iter().filter(|row| !moved.contains_key(&row.key));
         let mut deletes: BTreeSet<Bytes> = removed_rows.map(|row| row.key.clone()).collect();
         let mut puts = BTreeMap::new();
@@ -80,7 +80,8 @@ impl KeyChanges {
                 KeyPart::Set if row.lease.is_none() => {
                     let reason_key = device.key(&KeyPart::Reason);
                     let old_reason = moved.get(&reason_key).copied();
-                    if let Some(reason) = acknowledgement(row, old_reason, start_revision) {
+                    let handled = handled_at_start(mapping, &device);
+                    if let Some(reason) = acknowledgement(row, old_reason, handled) {
                         puts.insert(reason_key, reason);
                     }
                     puts.insert(key.clone(), row.value.clone());
@@ -115,18 +116,23 @@ impl KeyChanges {
     }
 }
 
+/// Returns the revision up to which a device has dealt with its commands by starting. A set point
+/// takes a waiting command only after the move.
+fn handled_at_start(mapping: &NameMapping<'_>, device: &DeviceName) -> Revision {
+    match mapping.identity.devices.get(&device.name).and_then(number_range) {
+        Some(range) if range.is_set_point() => Revision(0),
+        _ => mapping.identity.revision,
+    }
+}
+
 /// Returns the value of `reason` that marks a moved command as acknowledged, or `None` if the board
 /// still has to execute the command. A move gives `set` a new revision, so an old command would
-/// otherwise look new. `start_revision` is the revision of this board's store at startup.
-fn acknowledgement(
-    command: &KeyRow,
-    reason: Option<&KeyRow>,
-    start_revision: Revision,
-) -> Option<Bytes> {
-    let was_present_at_start = command.rev.main <= start_revision;
+/// otherwise look new. Commands up to the revision `handled` count as executed.
+fn acknowledgement(command: &KeyRow, reason: Option<&KeyRow>, handled: Revision) -> Option<Bytes> {
+    let is_handled = command.rev.main <= handled;
     // After a crash, an acknowledged command may have been missing from the board's store.
     let is_acknowledged = reason.is_some_and(|reason| reason.rev.main >= command.rev.main);
-    if !was_present_at_start && !is_acknowledged {
+    if !is_handled && !is_acknowledged {
         return None;
     }
 
@@ -171,13 +177,15 @@ fn key_conditions(mapping: &NameMapping<'_>, moved: &MovedRows<'_>) -> Vec<Compa
         let condition = has_revision(row.key.clone(), row.rev.main);
         if mapping.names.contains_key(&*device.board) {
             of_this_board.push(condition);
+        } else if part == KeyPart::Limit {
+            of_other_boards.insert(0, condition);
         } else {
             of_other_boards.push(condition);
         }
     }
 
     // The conditions may be truncated. `board_conditions` does not cover the rules and limits of
-    // other boards, so they come first.
+    // other boards, so they come first, and their limits before their rules.
     of_other_boards.into_iter().chain(of_this_board).collect()
 }
 

@@ -1,0 +1,168 @@
+//! *Notes*, by which `gpio rename` tells the server that two names mean the same device. Nothing
+//! else could reveal that for one of several virtual switches.
+//!
+//! ```text
+//!   past/lamp.renamed     contains the new name: light
+//! ```
+//!
+//! 1. The command writes the note. It has no effect while the config still has the old name.
+//! 2. The command replaces the config file, so that one atomic write decides the outcome.
+//! 3. The server moves the keys, and then deletes the note.
+//!
+//! A device can be renamed again before step 3, so notes can form a chain, or a cycle.
+//!
+//! Root uses these files in a directory that the service's user controls, and so follows no links.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::iter;
+use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
+use solder_base::system::if_exists;
+use solder_cluster::board::record::{self, RENAMED_SUFFIX};
+
+use super::Renames;
+use crate::markers::open_record_dir;
+
+/// The notes in a data directory. The methods that return an `io::Result` block.
+#[derive(Clone, Debug, Default)]
+pub struct RenameNotes {
+    data_dir: PathBuf,
+    renames: Renames,
+}
+
+impl RenameNotes {
+    /// With a suffix, a device's name must fit in the 255 bytes of a file name.
+    pub const NAME_BYTES_MAX: usize = 240;
+
+    pub fn read(data_dir: &Path) -> io::Result<RenameNotes> {
+        let mut renames = BTreeMap::new();
+        for file in record::file_names(data_dir)? {
+            if let Some(old) = file.strip_suffix(RENAMED_SUFFIX)
+                && let Some(new) = if_exists(read_note(data_dir, &file))?
+            {
+                renames.insert(old.to_owned(), new);
+            }
+        }
+        Ok(RenameNotes { data_dir: data_dir.to_owned(), renames })
+    }
+
+    /// Durably writes a note. Both names must be valid.
+    pub fn add(&mut self, old: &str, new: &str) -> io::Result<()> {
+        // A server that has never run has nothing to move.
+        let Some(owner) = if_exists(self.data_dir.metadata())? else { return Ok(()) };
+        if !self.data_dir.join(record::DIR).exists() {
+            lchown(record::create_dir(&self.data_dir)?, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        self.delete(old)?;
+
+        let dir = open_record_dir(&self.data_dir)?;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut file = File::from(openat(&dir, file_name(old), flags, Mode::RUSR | Mode::WUSR)?);
+        fchown(&file, Some(owner.uid()), None)?;
+        file.write_all(new.as_bytes())?;
+        file.sync_all()?;
+
+        self.renames.insert(old.to_owned(), new.to_owned());
+        dir.sync_all()
+    }
+
+    /// Maps the former names of the `configured` devices to their current names.
+    pub fn in_effect(&self, configured: &BTreeSet<String>) -> Renames {
+        let mut renames = Renames::new();
+        for old in self.renames.keys().filter(|old| !configured.contains(*old)) {
+            if let Some(new) = self.later_names(old).find(|name| configured.contains(*name)) {
+                renames.insert(old.clone(), new.clone());
+            }
+        }
+        renames
+    }
+
+    /// Deletes the notes of renames that were undone or interrupted. The caller must hold the lock
+    /// on the config files.
+    pub fn delete_abandoned(&self, configured: &BTreeSet<String>) -> io::Result<()> {
+        for old in self.renames.keys().filter(|old| configured.contains(*old)) {
+            self.delete(old)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the notes that have served their purpose once the keys have the `configured` names.
+    /// Notes that lead away from those names are for a config that the server has yet to read.
+    pub(crate) fn delete_finished(&self, configured: &BTreeSet<String>) -> io::Result<()> {
+        let mut upcoming: BTreeSet<&String> = configured.iter().collect();
+        for name in configured {
+            upcoming.extend(self.later_names(name).take_while(|new| !configured.contains(*new)));
+        }
+
+        for (old, new) in &self.renames {
+            if configured.contains(new) || !upcoming.contains(old) {
+                self.delete(old)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the chain of notes that starts at `name`.
+    fn later_names(&self, name: &str) -> impl Iterator<Item = &String> {
+        iter::successors(self.renames.get(name), |name| self.renames.get(*name))
+            .take(self.renames.len())
+    }
+
+    fn delete(&self, old: &str) -> io::Result<()> {
+        let dir = open_record_dir(&self.data_dir)?;
+        if_exists(unlinkat(&dir, file_name(old), AtFlags::empty()).map_err(io::Error::from))?;
+        dir.sync_all()
+    }
+}
+
+fn file_name(old: &str) -> String {
+    format!("{old}{RENAMED_SUFFIX}")
+}
+
+fn read_note(data_dir: &Path, file_name: &str) -> io::Result<String> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(openat(open_record_dir(data_dir)?, file_name, flags, Mode::empty())?);
+
+    let mut name = Vec::new();
+    file.take(RenameNotes::NAME_BYTES_MAX as u64).read_to_end(&mut name)?;
+    Ok(String::from_utf8_lossy(&name).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn describe(renames: &Renames) -> String {
+        Vec::from_iter(renames.iter().map(|(old, new)| format!("{old}>{new}"))).join(" ")
+    }
+
+    #[test]
+    fn a_note_applies_once_the_config_has_only_the_new_name() {
+        for (written, configured, in_effect, kept) in [
+            ("a>b", "a", "", "a>b"),
+            ("a>b", "b", "a>b", ""),
+            ("a>b", "a b", "", ""),
+            ("a>b", "x", "", ""),
+            ("a>b b>c", "a", "", "a>b b>c"),
+            ("a>b b>c", "b", "a>b", "b>c"),
+            ("a>b b>c", "c", "a>c b>c", ""),
+            ("a>b b>a", "a", "b>a", "a>b"),
+            ("a>b b>a", "x", "", ""),
+        ] {
+            let dir = tempfile::TempDir::new().unwrap();
+            let read = || RenameNotes::read(dir.path()).unwrap();
+            for (old, new) in written.split(' ').filter_map(|note| note.split_once('>')) {
+                read().add(old, new).unwrap();
+            }
+            let names = configured.split(' ').map(str::to_owned).collect();
+
+            assert_eq!(describe(&read().in_effect(&names)), in_effect, "{written}, {configured}");
+            read().delete_finished(&names).unwrap();
+            assert_eq!(describe(&read().renames), kept, "{written}, {configured}");
+        }
+    }
+}
