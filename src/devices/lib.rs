@@ -72,6 +72,7 @@ pub use self::names::{
 };
 pub use self::newer_features::newer_features;
 pub use self::reload::{DeviceChanges, RetireError};
+pub use self::rename::RenameNotes;
 pub use self::settings::{
     DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, PwmTarget,
 };

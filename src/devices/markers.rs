@@ -78,14 +78,17 @@ impl Marker {
             return Err(io::ErrorKind::InvalidInput.into());
         }
 
-        let mut flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        if self.data_dir.metadata()?.uid() != geteuid().as_raw() {
-            flags |= OFlags::NOFOLLOW;
-        }
-        let path = self.data_dir.join(record::DIR);
-        let dir = File::from(rustix::fs::open(path, flags, Mode::empty())?);
-
+        let dir = open_record_dir(&self.data_dir)?;
         unlinkat(&dir, &self.name, AtFlags::empty())?;
         dir.sync_all()
     }
+}
+
+/// Opens `past/`. It may be a link only if the data directory belongs to this user.
+pub(super) fn open_record_dir(data_dir: &Path) -> io::Result<File> {
+    let mut flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    if data_dir.metadata()?.uid() != geteuid().as_raw() {
+        flags |= OFlags::NOFOLLOW;
+    }
+    Ok(File::from(rustix::fs::open(data_dir.join(record::DIR), flags, Mode::empty())?))
 }

@@ -194,7 +194,8 @@ impl DeviceAgent {
         // The store may not have the names of an earlier reload yet, so it cannot tell what the
         // running devices are called.
         let lines = self.lines.hardware.lines().unwrap_or_default();
-        let renamed = renames_between(&self.configured_devices(), &new.devices, lines);
+        let noted = preparation.migration.as_ref().map(KeyMigration::noted).unwrap_or_default();
+        let renamed = renames_between(&self.configured_devices(), &new.devices, lines, &noted);
         self.spawn(self.history.rename(&renamed), |_, _, ()| ());
 
         self.close_retired_devices(&new.devices);

@@ -133,8 +133,8 @@ impl StateFiles {
         let has_rebooted = live.outputs.is_empty();
 
         let mut newest = SavedOutputs::new();
-        for (name, saved) in durable.clone().into_iter().chain(live.outputs) {
-            let name = renamed.get(&name).cloned().unwrap_or(name);
+        let files = [durable.clone(), live.outputs];
+        for (name, saved) in files.into_iter().flat_map(|file| with_new_names(file, renamed)) {
             if newest.get(&name).is_none_or(|other| other.version <= saved.version) {
                 newest.insert(name, saved);
             }
@@ -302,6 +302,16 @@ fn write_durable(path: &Path, outputs: SavedOutputs) -> io::Result<()> {
     let file = DurableFile { format: FORMAT_VERSION, outputs };
     let text = toml::to_string(&file).map_err(io::Error::other)?;
     write_atomic(path, &text)
+}
+
+/// The state of a renamed device replaces what a removed device has left under the new name.
+fn with_new_names(mut outputs: SavedOutputs, renamed: &BTreeMap<String, String>) -> SavedOutputs {
+    for (old, new) in renamed {
+        if let Some(saved) = outputs.remove(old) {
+            outputs.insert(new.clone(), saved);
+        }
+    }
+    outputs
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@ mod export;
 mod failover;
 #[cfg(feature = "gpio")]
 mod gpio_add;
+#[cfg(feature = "gpio")]
+mod gpio_rename;
 mod help;
 mod help_text;
 mod helpers;

@@ -8,6 +8,7 @@
 //!   past/programs.json   identifies a program's output after a rename
 //!   past/OUTPUT.on       the output's program has not confirmed "off"
 //!   past/OUTPUT.timed    only a running server would have ended the output's last run
+//!   past/DEVICE.renamed  the device's new name, until its keys have moved
 //! ```
 //!
 //! Higher layers write all but the name. The files are in `past/`, next to the history of devices,
@@ -31,6 +32,7 @@ pub const GUARDS_FILE: &str = "guards.json";
 pub const PROGRAMS_FILE: &str = "programs.json";
 pub const LEFT_ON_SUFFIX: &str = ".on";
 pub const TIMED_SUFFIX: &str = ".timed";
+pub const RENAMED_SUFFIX: &str = ".renamed";
 const NAME_FILE: &str = "name.toml";
 
 /// Lists the files that a new data directory must get, relative to `data_dir`. Some may not exist.
@@ -39,7 +41,11 @@ pub fn files(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = vec![PathBuf::from(SERVICES_FILE)];
     for name in file_names(data_dir)? {
         let is_marker = name.ends_with(LEFT_ON_SUFFIX) || name.ends_with(TIMED_SUFFIX);
-        if is_marker || name == GUARDS_FILE || name == PROGRAMS_FILE {
+        if is_marker
+            || name.ends_with(RENAMED_SUFFIX)
+            || name == GUARDS_FILE
+            || name == PROGRAMS_FILE
+        {
             files.push(Path::new(DIR).join(name));
         }
     }

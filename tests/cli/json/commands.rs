@@ -276,6 +276,7 @@ const DEVICE_STEPS: &[Step] = &[
     Client("gpio limit kitchen/lamp --while 'kitchen/button off'"),
     Local("gpio add fan --line GPIO22 --output"),
     Local("gpio remove fan"),
+    Local("gpio rename lamp light"),
 ];
 const STOPPED_SERVER_STEPS: &[Step] = &[Local("run-device blinds on")];
 

@@ -80,6 +80,20 @@ pub(crate) enum GpioCommand {
         /// The device's name, for example lamp.
         name: String,
     },
+    /// Rename a device of this board
+    ///
+    /// Changes the name in the config file, reloads the service, and waits until the device's keys
+    /// have moved. The device keeps its label, history, rules, limit, count and set point, and
+    /// conditions on all boards follow it. Run this command with sudo, on the board that has the
+    /// device.
+    ///
+    /// An output first goes to its safe level, and its commands and timers end. 'off --for' and
+    /// 'off --keep' stay. Access tokens, programs and MQTT clients are not updated, and Home
+    /// Assistant gets a new entity.
+    ///
+    /// If the service is stopped or has no quorum, the keys move later. In JSON output, `pending`
+    /// is then true.
+    Rename(define::rename::RenameArgs),
     /// Print a device's state
     ///
     /// The command fails if the current state is unknown.
@@ -248,6 +262,7 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
         GpioCommand::History { device } => history::run(&device, session).await,
         GpioCommand::Add(args) => define::add::run(&args, session).await,
         GpioCommand::Remove { name } => define::remove::run(&name, session).await,
+        GpioCommand::Rename(args) => define::rename::run(&args, session).await,
         GpioCommand::Set(args) => set::run(args, session).await,
         GpioCommand::Why { output } => why::run(&output, session).await,
         GpioCommand::Pulse { device } => set::pulse(&device, session).await,

@@ -74,7 +74,10 @@ fn devices_named(name: &str, overview: &Overview) -> Vec<DeviceName> {
 
 fn device_arguments(command: &mut GpioCommand) -> Vec<&mut String> {
     match command {
-        GpioCommand::List { .. } | GpioCommand::Add(_) | GpioCommand::Remove { .. } => Vec::new(),
+        GpioCommand::List { .. }
+        | GpioCommand::Add(_)
+        | GpioCommand::Remove { .. }
+        | GpioCommand::Rename(_) => Vec::new(),
         GpioCommand::Get { device }
         | GpioCommand::History { device }
         | GpioCommand::Why { output: device }

@@ -13,6 +13,9 @@ use solder_base::system::{create_private, if_exists, rename_durably, sync_direct
 
 use super::Unit;
 
+/// Only the owner and the service can read the file, because it may contain secrets.
+const PRIVATE_MODE: u32 = 0o640;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EditError {
     #[error("only root can change {path}. Run `sudo solder {command}`")]
@@ -42,6 +45,7 @@ pub(crate) fn require_permission(path: &Path, command: &'static str) -> Result<(
 pub(crate) struct FileEdit {
     path: PathBuf,
     group: u32,
+    mode: u32,
     /// `None`: there was no file.
     original: Option<Vec<u8>>,
 }
@@ -58,8 +62,21 @@ impl FileEdit {
         let original = if_exists(fs::read(&path))
             .map_err(|source| EditError::Write { path: path.clone(), source })?;
 
-        let edit = FileEdit { path, group, original };
+        let edit = FileEdit { path, group, mode: PRIVATE_MODE, original };
         edit.set_content(content)?;
+        Ok(edit)
+    }
+
+    /// Like `apply`, for a change that adds no secret. The file keeps its group and its mode.
+    #[cfg(feature = "gpio")]
+    pub(crate) fn rewrite(path: &Path, content: &[u8]) -> Result<FileEdit, EditError> {
+        let path = follow_links(path);
+        let failed = |source| EditError::Write { path: path.clone(), source };
+        let metadata = fs::metadata(&path).map_err(failed)?;
+        let original = Some(fs::read(&path).map_err(failed)?);
+
+        let edit = FileEdit { path, group: metadata.gid(), mode: metadata.mode(), original };
+        edit.set_content(Some(content))?;
         Ok(edit)
     }
 
@@ -90,13 +107,12 @@ impl FileEdit {
         result
     }
 
-    /// Only the owner and the service can read the file, because it may contain secrets.
     fn write(&self, temporary: &Path, content: &[u8]) -> io::Result<()> {
         let owner = fs::metadata(&self.path).ok().map(|file| file.uid());
 
         let mut file = create_private(temporary)?;
         fchown(&file, owner, Some(self.group))?;
-        file.set_permissions(Permissions::from_mode(0o640))?;
+        file.set_permissions(Permissions::from_mode(self.mode))?;
         file.write_all(content)?;
         file.sync_all()
     }

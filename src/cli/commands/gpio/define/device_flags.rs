@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
 use toml::{Table, Value};
 
-use super::quote;
+use super::{quote, toml_key};
 
 /// A flag with this placeholder needs no value: `--counter` means `--counter=true`.
 const BOOL: &str = "BOOL";
@@ -79,14 +79,7 @@ impl DeviceFlags {
 
     /// Returns the text of a config file that defines the device.
     pub(super) fn to_toml(&self, name: &str) -> String {
-        let is_bare_key = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-        let mut text = if is_bare_key {
-            format!("[devices.{name}]\n")
-        } else {
-            // `Value` may choose triple quotes, which a key cannot have.
-            format!("[devices.\"{}\"]\n", name.replace('\\', "\\\\").replace('"', "\\\""))
-        };
-
+        let mut text = format!("[devices.{}]\n", toml_key(name));
         for (key, value) in &self.0 {
             let _ = writeln!(text, "{key} = {value}");
         }

@@ -1,8 +1,11 @@
-//! Why a device cannot be added or removed.
+//! Why a device cannot be added, removed or renamed.
 
 use std::path::PathBuf;
 
+use solder_devices::RenameNotes;
+
 use super::device_flags::HARDWARE_KEYS;
+use super::quote;
 use crate::{CliError, ErrorCode};
 
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +84,52 @@ pub(super) enum DefineError {
         shlex::try_quote(name).unwrap_or_default()
     )]
     DeviceFailed { name: String, reason: String },
+    #[error("a rename cannot move a device from {own} to another board. Omit the new name's board")]
+    MovesBoard { own: String },
+    #[error("the device is already named {name}. Choose another name")]
+    SameName { name: String },
+    #[error(
+        "the new name has more than {} bytes. Choose a shorter name",
+        RenameNotes::NAME_BYTES_MAX
+    )]
+    NameTooLong,
+    #[error("the new name would make a key too long. Choose a shorter name, or delete {key}")]
+    KeyTooLong { key: String },
+    #[error(
+        "a condition in {key} would misread the name {name:?}. Choose a name without words such as \
+         'while', 'until' or 'for'"
+    )]
+    MisreadName { name: String, key: String },
+    #[error("{name} already exists, in {path}. Choose another name, or rename that device first")]
+    NameTaken { name: String, path: PathBuf },
+    #[error(
+        "the server already runs a device named {name}. Choose another name.\nIf you have deleted \
+         that device from the config, run `sudo systemctl reload solder` first"
+    )]
+    NameRunning { name: String },
+    #[error(
+        "{old} was renamed to {new}, but its keys have not moved yet. Choose another name, or try \
+         again when the service has started or reloaded, and has a quorum"
+    )]
+    RenamePending { old: String, new: String },
+    #[error(
+        "rules or limits still refer to {device}, and would apply to the renamed device. Choose \
+         another name, or remove those references while the service runs:\n{script}"
+    )]
+    Leftovers { device: String, script: String },
+    #[error(
+        "cannot replace the name {name} in {path}. Write it there without escape sequences, then \
+         try again"
+    )]
+    NotEditable { name: String, path: PathBuf },
+    #[error(
+        "{old} is now {new} in the config file, but the server has not confirmed that its rules and \
+         its limit have moved.\nCheck `solder status` and the log. To go back, run `sudo solder gpio \
+         rename {} {}`",
+        quote(new),
+        quote(old)
+    )]
+    NotMoved { old: String, new: String },
 }
 
 impl DefineError {
@@ -93,15 +142,28 @@ impl DefineError {
             Self::OtherServer { .. }
             | Self::OtherBoard { .. }
             | Self::HiddenName { .. }
+            | Self::MovesBoard { .. }
+            | Self::SameName { .. }
+            | Self::NameTooLong
             | Self::NoHardware
             | Self::PartialReplacement { .. }
             | Self::BareLineNumber { .. } => ErrorCode::Usage,
-            Self::SharedFile { .. } | Self::LinkedFile { .. } => ErrorCode::Rejected,
-            Self::FileExists { .. } | Self::AlreadyDefined { .. } | Self::LineTaken { .. } => {
-                ErrorCode::AlreadyExists
-            }
+            Self::SharedFile { .. }
+            | Self::LinkedFile { .. }
+            | Self::KeyTooLong { .. }
+            | Self::MisreadName { .. }
+            | Self::RenamePending { .. }
+            | Self::Leftovers { .. }
+            | Self::NotEditable { .. } => ErrorCode::Rejected,
+            Self::FileExists { .. }
+            | Self::AlreadyDefined { .. }
+            | Self::LineTaken { .. }
+            | Self::NameTaken { .. }
+            | Self::NameRunning { .. } => ErrorCode::AlreadyExists,
             Self::NotDefined { .. } => ErrorCode::NotFound,
-            Self::NotServing { .. } | Self::DeviceFailed { .. } => ErrorCode::Unavailable,
+            Self::NotServing { .. } | Self::DeviceFailed { .. } | Self::NotMoved { .. } => {
+                ErrorCode::Unavailable
+            }
         };
         CliError::other(self).with_code(code)
     }

@@ -1,5 +1,6 @@
 //! The service's config files while one command changes a device in them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,8 @@ use std::{env, io};
 
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system::{create_private, sync_directory};
-use solder_config::{ConfigError, Definition, Item, Settings, Sources};
+use solder_config::{ConfigError, Definition, Item, Settings, Sources, TableKind, TableName};
+use solder_devices::RenameNotes;
 
 use super::error::DefineError;
 use crate::support::systemd::config_copy::ConfigCopy;
@@ -15,7 +17,7 @@ use crate::support::systemd::config_edit::{FileEdit, require_permission};
 use crate::support::systemd::{Restart, Unit, UnitState, exec_start, reload_service};
 use crate::{CliError, CliResult};
 
-/// A file in `conf.d` that defines one device and nothing else.
+/// A device, and the file that defines it.
 pub(super) struct DeviceFile {
     /// The device's name as the file spells it.
     pub(super) name: String,
@@ -45,7 +47,9 @@ impl ServiceFiles {
         // The service and its files may have changed while this command waited.
         let unit = Unit::find().ok_or_else(|| DefineError::NoService.coded())?;
         let sources = read_sources(&unit)?;
-        Ok(ServiceFiles { unit, sources, directory, _lock: lock })
+        let files = ServiceFiles { unit, sources, directory, _lock: lock };
+        files.delete_abandoned_notes();
+        Ok(files)
     }
 
     /// Finds the file of a device. Fails if replacing that file would lose anything else.
@@ -71,19 +75,50 @@ impl ServiceFiles {
     }
 
     /// Returns a file that defines the device, whatever else it contains.
-    pub(super) fn path_of(&self, name: &str) -> Result<Option<PathBuf>, ConfigError> {
+    pub(super) fn definition(&self, name: &str) -> Result<Option<DeviceFile>, ConfigError> {
         let device = Item::device(name);
-        let mut definitions = self.sources.definitions()?.into_iter();
-        Ok(definitions.find(|found| found.item.matches(&device)).map(|found| found.path))
+        Ok(device_files(&self.sources)?.find(|file| Item::device(&file.name).matches(&device)))
     }
 
-    /// Chooses the file for a new device. A valid name has no slash, so the file is in `conf.d`.
+    pub(super) fn device_names(&self) -> Result<BTreeSet<String>, ConfigError> {
+        Ok(device_files(&self.sources)?.map(|file| file.name).collect())
+    }
+
+    /// Chooses the file for a new device.
     pub(super) fn new_file(&self, name: String) -> Result<DeviceFile, DefineError> {
+        // The caller reports an invalid config when it validates its change.
+        if let Some(new) = self.pending_renames().unwrap_or_default().remove(&name) {
+            return Err(DefineError::RenamePending { old: name, new });
+        }
+        self.unused_file(name)
+    }
+
+    /// A file that is named after its only device follows that device, so that `gpio add` can use
+    /// the old name again.
+    pub(super) fn path_after_rename(&self, file: &DeviceFile, new: &str) -> CliResult<PathBuf> {
+        let path = file.path.clone();
+        if path.starts_with(&self.directory) && path.is_symlink() {
+            return Err(DefineError::LinkedFile { name: file.name.clone(), path }.coded());
+        }
+
+        let items_in_file = self.sources.definitions()?.iter().filter(|it| it.path == path).count();
+        if items_in_file > 1 || path != self.drop_in_path(&file.name) {
+            return Ok(path);
+        }
+        Ok(self.unused_file(new.to_owned()).map_err(DefineError::coded)?.path)
+    }
+
+    /// A valid name has no slash, so the file is in `conf.d`.
+    fn drop_in_path(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{name}.toml"))
+    }
+
+    fn unused_file(&self, name: String) -> Result<DeviceFile, DefineError> {
         if name.starts_with('.') {
             return Err(DefineError::HiddenName { name });
         }
 
-        let path = self.directory.join(format!("{name}.toml"));
+        let path = self.drop_in_path(&name);
         if path.exists() {
             return Err(DefineError::FileExists { name, path });
         }
@@ -111,19 +146,40 @@ impl ServiceFiles {
         self.sources.set_content(&file.path, text.map(str::as_bytes));
     }
 
+    pub(super) fn stage_bytes(&mut self, file: &DeviceFile, content: &[u8]) {
+        self.sources.set_content(&file.path, Some(content));
+    }
+
+    pub(super) fn content(&self, file: &DeviceFile) -> &[u8] {
+        self.sources.content(&file.path).unwrap_or_default()
+    }
+
+    /// Writes the staged change to an existing file, which keeps its owner and mode.
+    pub(super) fn rewrite(&self, path: &Path) -> CliResult<FileEdit> {
+        Ok(FileEdit::rewrite(path, self.sources.content(path).unwrap_or_default())?)
+    }
+
     /// Writes the staged change and reloads the service. Undoes the change if the server rejects
     /// it.
     pub(super) fn commit(&self, file: &DeviceFile) -> CliResult {
         let edit = FileEdit::apply(&self.unit, &file.path, self.sources.content(&file.path))?;
-        let Err(error) = self.reload() else { return Ok(()) };
+        self.reload().map_err(|error| self.roll_back(&file.path, &error, || Ok(edit.undo()?)))
+    }
 
+    /// Undoes the change to `path` after the reload has failed. Returns the command's error.
+    pub(super) fn roll_back(
+        &self,
+        path: &Path,
+        error: &CliError,
+        undo: impl FnOnce() -> CliResult,
+    ) -> CliError {
         // A service that cannot start cannot reload either, and this change may be what repairs it.
         let state = self.unit.poll_state(&Restart::default());
         if matches!(state, Ok(UnitState::Starting(_) | UnitState::Failed(_))) {
-            return Err(DefineError::NotServing { path: file.path.clone() }.coded());
+            return DefineError::NotServing { path: path.to_owned() }.coded();
         }
 
-        let outcome = match edit.undo() {
+        let outcome = match undo() {
             Ok(()) => {
                 // The server may have applied the change before the reload failed. If this reload
                 // fails too, `solder status` reports it.
@@ -131,18 +187,46 @@ impl ServiceFiles {
                 format!(
                     "The change to {} was undone, so a restart does not apply it. To make it \
                      anyway, stop the service, repeat this command, and start the service",
-                    file.path.display()
+                    path.display()
                 )
             }
             Err(undo_error) => format!("The change could not be undone: {undo_error}"),
         };
-        Err(CliError::other(format!("{error}\n{outcome}")))
+        CliError::other(format!("{error}\n{outcome}"))
     }
 
     /// Reloads the service if it is running.
     pub(super) fn reload(&self) -> CliResult {
         if self.unit.is_running { reload_service() } else { Ok(()) }
     }
+
+    pub(super) fn rename_notes(&self) -> CliResult<RenameNotes> {
+        let data_dir = self.sources.program_settings()?.data_dir;
+        RenameNotes::read(&data_dir).map_err(|error| CliError::file(&data_dir, &error))
+    }
+
+    /// Maps old names to new names, for the devices whose keys the server has yet to move.
+    pub(super) fn pending_renames(&self) -> CliResult<BTreeMap<String, String>> {
+        Ok(self.rename_notes()?.in_effect(&self.device_names()?))
+    }
+
+    /// Forgets the renames that the files on disk do not have. Their notes have no effect yet, so a
+    /// failure does not matter, and must not block the repair of an invalid config.
+    pub(super) fn delete_abandoned_notes(&self) {
+        if let Ok(notes) = self.rename_notes()
+            && let Ok(on_disk) = read_sources(&self.unit)
+            && let Ok(devices) = device_files(&on_disk)
+        {
+            let _ = notes.delete_abandoned(&devices.map(|file| file.name).collect());
+        }
+    }
+}
+
+fn device_files(sources: &Sources) -> Result<impl Iterator<Item = DeviceFile>, ConfigError> {
+    Ok(sources.definitions()?.into_iter().filter_map(|Definition { item, path, .. }| match item {
+        Item::Table(TableName { kind: TableKind::Device, name }) => Some(DeviceFile { name, path }),
+        _ => None,
+    }))
 }
 
 /// Reads the current files with the service's flags and environment. Root's copy also has the

@@ -1,18 +1,26 @@
 //! Reads device states from this board's service.
 //!
-//! The files that `gpio add` and `gpio remove` change are always on this board. So this module also
+//! The files that these commands change are always on this board. So this module also
 //! rejects a command whose endpoints or device name refer to another board.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use solder_base::signal::within;
 use solder_base::system::is_own_address;
+use solder_base::types::KeyRange;
 use solder_client::client::{Client, Endpoint, Options};
+use solder_cluster::board::record::BoardName;
 use solder_config::Settings;
-use solder_device_logic::Overview;
+use solder_device_logic::{BoardList, Overview};
 
 use super::error::DefineError;
+use super::stored_keys::StoredKeys;
 use crate::support::systemd::Unit;
-use crate::{CliResult, Session};
+use crate::{CliResult, Session, store};
+
+/// Long enough for an election.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct LocalServer {
     client: Client,
@@ -38,14 +46,39 @@ impl LocalServer {
             && let Ok(name) = client.page("GET", "/self/board").await
         {
             board = name.trim_end().to_owned();
+        } else if settings.is_default_name
+            && let Some(stored) = BoardName::read(&settings.data_dir)
+        {
+            board = stored.name;
         }
 
-        if let Some(named) = named_board
-            && named.to_lowercase() != board.to_lowercase()
-        {
-            return Err(DefineError::OtherBoard { own: board, named: named.to_owned() }.coded());
+        let server = LocalServer { client, board };
+        if let Some(named) = named_board.filter(|named| !server.is_named(named)) {
+            return Err(
+                DefineError::OtherBoard { own: server.board, named: named.to_owned() }.coded()
+            );
         }
-        Ok(LocalServer { client, board })
+        Ok(server)
+    }
+
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        name.to_lowercase() == self.board.to_lowercase()
+    }
+
+    /// Tries a linearizable read.
+    pub(super) async fn has_quorum(&self) -> bool {
+        let request = store::keys_at(KeyRange::single(BoardList::key(&self.board)), 0);
+        matches!(within(QUORUM_TIMEOUT, self.client.range(&request)).await, Some(Ok(_)))
+    }
+
+    pub(super) async fn stored_keys(&self) -> CliResult<StoredKeys> {
+        Ok(StoredKeys::from_server(&self.client).await?)
+    }
+
+    /// Lists the devices that the server runs, whatever its store says.
+    pub(super) async fn own_devices(&self) -> CliResult<Overview> {
+        let body = self.client.page("GET", "/devices?local").await?;
+        Ok(serde_json::from_str(&body)?)
     }
 
     pub(super) async fn overview(&self) -> CliResult<Overview> {

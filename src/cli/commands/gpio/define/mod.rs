@@ -1,7 +1,7 @@
-//! `gpio add` and `gpio remove`: change which devices this board has, without a restart.
+//! `gpio add`, `gpio remove` and `gpio rename`: change this board's devices without a restart.
 //!
 //! A definition can run a program, so it must come from root's files and never from the network.
-//! These commands therefore edit a file in `/etc/solder/conf.d`, and only read from the server:
+//! These commands therefore edit a file in `/etc/solder`, and only read from the server:
 //!
 //! ```text
 //!   lock conf.d --> edit and validate in memory --> write --> reload --> report the result
@@ -10,11 +10,14 @@
 //! ```
 
 pub(super) mod add;
+mod cleanup;
 mod device_flags;
 mod error;
 mod files;
 mod local_server;
 pub(super) mod remove;
+pub(super) mod rename;
+mod stored_keys;
 
 use solder_base::input;
 use solder_devices::validate_name;
@@ -24,6 +27,17 @@ use crate::{CliError, CliResult};
 /// Quotes an argument of a suggested command.
 fn quote(word: &str) -> String {
     shlex::try_quote(word).unwrap_or_default().into_owned()
+}
+
+/// Writes a device's name as a key of the config file.
+fn toml_key(name: &str) -> String {
+    let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    if is_bare { name.to_owned() } else { quoted_key(name) }
+}
+
+/// `toml::Value` may choose triple quotes, which a key cannot have.
+fn quoted_key(name: &str) -> String {
+    format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 /// Splits `NAME` or `BOARD/NAME`.

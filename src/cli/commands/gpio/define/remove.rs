@@ -1,13 +1,12 @@
 //! `gpio remove`: deletes a device's file on this board, and lists the rules that outlive it.
 
 use serde::Serialize;
-use solder_device_logic::{Automation, DeviceName, DeviceState, KeyPart, Limit, Overview};
+use solder_device_logic::DeviceName;
 
 use super::error::DefineError;
 use super::files::ServiceFiles;
 use super::local_server::LocalServer;
-use super::{parse_name, quote};
-use crate::commands::gpio::automations::SCHEDULE_SOURCE;
+use super::{cleanup, parse_name};
 use crate::{CliResult, Format, Output, Report, Session};
 
 #[derive(Serialize)]
@@ -43,15 +42,13 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     files.stage(&file, None);
     let settings = files.settings()?;
     let server = LocalServer::find(session, &files.unit, &settings, board).await?;
-    let other_file = files.path_of(&file.name)?;
+    let other_file = files.definition(&file.name)?.map(|other| other.path);
 
-    // The server lists a device's rules with the device, so read them first.
     let running = files.unit.is_running;
     let removed = other_file.is_none();
-    let overview = if running && removed { Some(server.overview().await) } else { None };
     files.commit(&file)?;
 
-    let device = DeviceName { board: server.board, name: file.name };
+    let device = DeviceName::new(&server.board, &file.name);
     session.printer().print(&RemoveReport {
         device: device.to_string(),
         path: file.path.display().to_string(),
@@ -60,66 +57,19 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
         defined_in: other_file.map(|path| path.display().to_string()),
     })?;
 
-    match overview {
-        Some(Ok(overview)) => print_remaining_rules(&device, &overview),
-        Some(Err(error)) => {
-            errln!("Warning: cannot check for rules that refer to {device}: {error}");
-        }
-        None => {}
+    if running && removed {
+        print_remaining_rules(&device, &server).await;
     }
     Ok(())
 }
 
-fn print_remaining_rules(device: &DeviceName, overview: &Overview) {
-    let mut commands = Vec::new();
-    for (output, state) in &overview.devices {
-        let Some(output) = DeviceName::parse(output) else { continue };
-        commands.extend(rule_cleanup(device, &output, state));
-        commands.extend(limit_cleanup(device, &output, state));
-    }
-
-    if !commands.is_empty() {
-        errln!(
+async fn print_remaining_rules(device: &DeviceName, server: &LocalServer) {
+    match server.stored_keys().await.map(|stored| cleanup::script(device, &stored)) {
+        Ok(Some(script)) => errln!(
             "Rules or limits still refer to {device}, and apply to the next device with that \
-             name. If it is safe to do without them, remove only those references:\n  {}",
-            commands.join("\n  ")
-        );
+             name. If it is safe to do without them, remove only those references:\n{script}"
+        ),
+        Ok(None) => {}
+        Err(error) => errln!("Warning: cannot check for rules that refer to {device}: {error}"),
     }
-}
-
-/// Returns the commands that take `removed` out of the rules of `output`.
-fn rule_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState) -> Vec<String> {
-    let wires = state.wires.iter().map(|(input, text)| (input.as_str(), text));
-    let schedule = state.schedule.iter().map(|text| (SCHEDULE_SOURCE, text));
-
-    let mut commands = Vec::new();
-    for (source, text) in wires.chain(schedule) {
-        let part = KeyPart::from_automation_id(source);
-        if output == removed || part.input() == Some(removed) {
-            let output = quote(&output.to_string());
-            commands.push(format!("solder gpio automations remove {} {output}", quote(source)));
-        } else if let Ok(mut rule) = Automation::parse(&part, text)
-            && rule.gates.iter().any(|gate| gate.reads(removed))
-        {
-            // `gpio wire` would reset the rule's other options, and resume a paused rule.
-            rule.gates.retain(|gate| !gate.reads(removed));
-            let key = quote(&String::from_utf8_lossy(&output.key(&part)));
-            commands.push(format!("solder put {key} {}", quote(&rule.to_string())));
-        }
-    }
-    commands
-}
-
-/// Returns the commands that take `removed` out of the limit of `output`. The limit's other
-/// conditions must continue to protect the output.
-fn limit_cleanup(removed: &DeviceName, output: &DeviceName, state: &DeviceState) -> Vec<String> {
-    let Some(text) = &state.limit else { return Vec::new() };
-    let remove = format!("solder gpio limit {} --remove", quote(&output.to_string()));
-    if output == removed {
-        return vec![remove];
-    }
-
-    let Ok(limit) = Limit::parse(text) else { return Vec::new() };
-    let affected = limit.gates.iter().filter(|gate| gate.reads(removed));
-    affected.map(|gate| format!("{remove} --while {}", quote(&gate.to_string()))).collect()
 }
