@@ -5,6 +5,7 @@
 //!   rest          /devices                              --.
 //!   web_ui        /page/device, and the event stream    --+--> Gateway
 //!   raw_commands  puts that the store rejects           --'
+//!   rule_editor   /page/rule, with rule_fields and condition_fields
 //!   history       /page/past
 //!   metrics       the device metrics of /metrics
 //!   status        a device and its problems, for /page/overview and the event stream
@@ -15,10 +16,16 @@
 //! selects the devices that a client may see. A client commands an output through its key `set`,
 //! and a simulated button through its key `press`. A wire makes an input switch an output.
 
+#[cfg(feature = "page")]
+mod condition_fields;
 mod history;
 mod metrics;
 mod raw_commands;
 mod rest;
+#[cfg(feature = "page")]
+mod rule_editor;
+#[cfg(feature = "page")]
+mod rule_fields;
 mod status;
 mod target;
 #[cfg(feature = "page")]

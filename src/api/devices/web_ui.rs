@@ -6,11 +6,12 @@ use std::future;
 use serde::Serialize;
 use serde_json::{Value, json};
 use solder_device_logic::{
-    Automation, ChangeSet, Combine, DeviceName, DeviceRegistry, Feature, KeyPart, Limit, Overview,
-    PendingLevel,
+    ChangeSet, DeviceName, DeviceRegistry, Feature, KeyPart, Overview, PendingLevel,
 };
 use solder_devices::{Command, IfOffline, Subscription};
 
+use super::rule_editor::{RuleListing, normalize, parse_source, post_edit};
+use super::target::CommandTarget;
 use super::{
     Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, add_orphans,
     bad_request, client, device_status, overview, send_command, view, withdraw,
@@ -31,6 +32,7 @@ pub(crate) async fn handle_web_ui_post(
     match path {
         "/device" => post_command(api, caller, exchange).await,
         "/automation" => check_automation(api, caller, exchange).await,
+        "/rule" => Box::pin(post_edit(api, caller, exchange)).await,
         _ => Ok(text::not_found(exchange).await?),
     }
 }
@@ -50,7 +52,7 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
         withdraw(api, caller, &device).await.map(|()| None)
     } else {
         let sender = client(api, caller, exchange, "the web UI");
-        let command = Command::parse(value).map_err(bad_request)?;
+        let command = parse_command(api, caller, &device, value).await?;
         send_command(api, caller, &device, &command, &sender, when).await.map(|reply| reply.control)
     };
 
@@ -62,6 +64,24 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
         Err(HandlerError::Closed) => return Err(HandlerError::Closed),
     };
     send_json(exchange, response).await
+}
+
+/// The device decides whether `0` is a level or a number. A word such as `off` needs no lookup.
+async fn parse_command(
+    api: &Api,
+    caller: &Caller,
+    device: &DeviceName,
+    text: &str,
+) -> ApiResult<Command> {
+    if text.starts_with(char::is_alphabetic)
+        && let Ok(command) = Command::parse(text)
+    {
+        return Ok(command);
+    }
+
+    // A command may wait for a device that is not known yet.
+    let target = CommandTarget::find(api, caller, &device.to_string()).await.ok();
+    Command::parse_for(text, target.as_ref().and_then(CommandTarget::state)).map_err(bad_request)
 }
 
 /// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and
@@ -76,11 +96,7 @@ async fn check_automation(
     let request = read_json(exchange).await?;
     let output = parse_device(text_field(&request, "output"))?;
     let value = text_field(&request, "value");
-    let part = match text_field(&request, "source") {
-        "limit" => KeyPart::Limit,
-        "combine" => KeyPart::Combine,
-        source => KeyPart::from_automation_id(source),
-    };
+    let part = parse_source(text_field(&request, "source"));
     api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
 
     let is_linearizable = false;
@@ -89,32 +105,6 @@ async fn check_automation(
     let needs_combine = will_need_combine(&overview, &output, &part, &value);
 
     send_json(exchange, json!({ "value": value, "needs_combine": needs_combine })).await
-}
-
-/// Checks a value for one of the output's keys, and returns its normal form.
-fn normalize(
-    overview: &Overview,
-    output: &DeviceName,
-    part: &KeyPart,
-    value: &str,
-) -> ApiResult<String> {
-    match part {
-        KeyPart::Limit => {
-            let limit = Limit::parse(value).map_err(bad_request)?;
-            overview.check_limit(output, &limit).map_err(bad_request)?;
-            Ok(limit.to_string())
-        }
-        KeyPart::Combine => {
-            let mode = Combine::parse(value).map_err(bad_request)?;
-            overview.check_combine(output).map_err(bad_request)?;
-            Ok(mode.to_string())
-        }
-        _ => {
-            let automation = Automation::parse(part, value).map_err(bad_request)?;
-            overview.check_automation(output, part, &automation).map_err(bad_request)?;
-            Ok(automation.to_string())
-        }
-    }
 }
 
 /// Whether the user should choose how the output's rules combine, once `value` is stored. An older
@@ -156,6 +146,8 @@ type SseEvent = (&'static str, String);
 struct DeviceItem {
     #[serde(flatten)]
     status: DeviceStatus,
+    #[serde(flatten)]
+    rules: RuleListing,
     /// The web UI hides the controls that an older board would reject.
     is_old_board: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -229,8 +221,10 @@ impl FeedSource {
         }
         for device in &changed.devices {
             if self.readable.contains(api, &device.to_string()) {
+                let status = device_status(device, &registry);
                 items.push(json!(DeviceItem {
-                    status: device_status(device, &registry),
+                    rules: status.state.as_ref().map(RuleListing::new).unwrap_or_default(),
+                    status,
                     is_old_board: !registry.supports(&device.board, Feature::Overrides),
                     waiting: registry.waiting_command(device),
                 }));

@@ -11,6 +11,7 @@
 //!   failover   /page/onward, /page/keep   one-time codes for failing over to another board
 //!   (devices)  /page/device               switches an output, and waits for its board to confirm
 //!              /page/automation           validates an automation before its key is written
+//!              /page/rule                adds, edits, pauses or removes a rule or a limit
 //!   backup     /page/backup               downloads a snapshot
 //!   qr         /page/qr                   encodes a QR code
 //!              /page/v3/..                any RPC, with this browser's permissions

@@ -1,0 +1,167 @@
+//! A condition as the fields of the web UI's rule editor. Each field holds text, as a user types it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use solder_base::input::{self, DurationError};
+use solder_device_logic::{
+    ActionError, AutomationError, Bound, Comparison, Days, DeviceName, Gate, GateTimer, Number,
+    Test, TimeOfDay, Window,
+};
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct ConditionFields {
+    #[serde(flatten)]
+    test: TestFields,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timer: Option<TimerFields>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(tag = "kind", rename_all = "lowercase", rename_all_fields = "camelCase")]
+enum TestFields {
+    State { device: String, is_on: bool },
+    Value { device: String, is_below: bool, start: BoundFields, end: Option<BoundFields> },
+    Time { from: String, to: String, days: String },
+}
+
+#[derive(Deserialize, Serialize)]
+struct BoundFields {
+    /// Empty for a fixed number.
+    device: String,
+    /// With a device, this is the offset, which may be empty.
+    number: String,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(tag = "kind", content = "duration", rename_all = "lowercase")]
+enum TimerFields {
+    For(String),
+    Within(String),
+}
+
+/// Why the editor's fields are invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FieldError {
+    #[error(transparent)]
+    Syntax(#[from] AutomationError),
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error(transparent)]
+    Level(#[from] ActionError),
+    #[error("choose a device")]
+    NoDevice,
+    #[error("a threshold, schedule or wire cannot start with this condition. Add a rule instead")]
+    UnsupportedBase,
+    #[error("condition {position}: {error}")]
+    InCondition { position: usize, error: Box<FieldError> },
+}
+
+impl ConditionFields {
+    /// Returns one entry for each condition, and for each window of a schedule.
+    pub(super) fn from_gates(gates: &[Gate]) -> Vec<ConditionFields> {
+        let mut conditions = Vec::new();
+        for gate in gates {
+            for test in TestFields::from_test(&gate.test) {
+                conditions.push(ConditionFields { test, timer: gate.timer.map(TimerFields::from) });
+            }
+        }
+        conditions
+    }
+
+    pub(super) fn to_gate(&self) -> Result<Gate, FieldError> {
+        let timer = match &self.timer {
+            Some(TimerFields::For(time)) => Some(GateTimer::For(parse_duration(time)?)),
+            Some(TimerFields::Within(time)) => Some(GateTimer::Within(parse_duration(time)?)),
+            None => None,
+        };
+        Ok(Gate { test: self.test.to_test()?, timer })
+    }
+}
+
+impl TestFields {
+    fn from_test(test: &Test) -> Vec<TestFields> {
+        match test {
+            Test::Level { device, is_on } => {
+                vec![TestFields::State { device: device.to_string(), is_on: *is_on }]
+            }
+            Test::Value(Comparison { device, is_below, start, end }) => vec![TestFields::Value {
+                device: device.to_string(),
+                is_below: *is_below,
+                start: start.into(),
+                end: (end != start).then(|| end.into()),
+            }],
+            Test::Windows(windows) => windows.iter().map(TestFields::from_window).collect(),
+        }
+    }
+
+    fn from_window(Window { from, to, days }: &Window) -> TestFields {
+        let days = if *days == Days::ALL { String::new() } else { days.to_string() };
+        TestFields::Time { from: from.to_string(), to: to.to_string(), days }
+    }
+
+    fn to_test(&self) -> Result<Test, FieldError> {
+        match self {
+            TestFields::State { device, is_on } => {
+                Ok(Test::Level { device: parse_device(device)?, is_on: *is_on })
+            }
+            TestFields::Value { device, is_below, start, end } => Ok(Test::Value(Comparison {
+                device: parse_device(device)?,
+                is_below: *is_below,
+                start: start.to_bound()?,
+                end: end.as_ref().unwrap_or(start).to_bound()?,
+            })),
+            TestFields::Time { from, to, days } => {
+                let days = if days.is_empty() { Days::ALL } else { Days::parse(days)? };
+                let window = Window::new(TimeOfDay::parse(from)?, TimeOfDay::parse(to)?, days)?;
+                Ok(Test::Windows(vec![window]))
+            }
+        }
+    }
+}
+
+impl BoundFields {
+    fn to_bound(&self) -> Result<Bound, FieldError> {
+        if self.device.is_empty() {
+            return Ok(Bound::fixed(Number::parse(&self.number)?.0));
+        }
+
+        // An offset is often written as `+ 5`.
+        let offset = self.number.replace("+ ", "+").replace("- ", "-");
+        let number = if offset.is_empty() { 0.0 } else { Number::parse(&offset)?.0 };
+        Ok(Bound { device: Some(parse_device(&self.device)?), number })
+    }
+}
+
+impl From<&Bound> for BoundFields {
+    fn from(bound: &Bound) -> BoundFields {
+        let has_number = bound.device.is_none() || bound.number != 0.0;
+        BoundFields {
+            device: bound.device.as_ref().map(DeviceName::to_string).unwrap_or_default(),
+            number: if has_number { bound.number.to_string() } else { String::new() },
+        }
+    }
+}
+
+impl From<GateTimer> for TimerFields {
+    fn from(timer: GateTimer) -> TimerFields {
+        match timer {
+            GateTimer::For(time) => TimerFields::For(input::write_duration(time)),
+            GateTimer::Within(time) => TimerFields::Within(input::write_duration(time)),
+        }
+    }
+}
+
+fn parse_device(name: &str) -> Result<DeviceName, FieldError> {
+    DeviceName::parse(name).ok_or(FieldError::NoDevice)
+}
+
+/// An empty field means zero.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, DurationError> {
+    if text.is_empty() { Ok(Duration::ZERO) } else { input::parse_duration(text, input::SECOND) }
+}
+
+/// The inverse of [`parse_duration`].
+pub(super) fn duration_field(time: Duration) -> String {
+    if time.is_zero() { String::new() } else { input::write_duration(time) }
+}

@@ -1,0 +1,215 @@
+//! Converts between the text of a rule or a limit and the fields of the web UI's rule editor, so
+//! that the web UI neither parses nor writes that text.
+//!
+//! A threshold, a schedule or a wire keeps its form. As a named rule it would lose options, and
+//! older boards could not run it.
+
+use serde::{Deserialize, Serialize};
+use solder_device_logic::{
+    Automation, AutomationError, DeviceName, Form, Gate, GateTimer, Gesture, IfUnknown, KeyPart,
+    Limit, RuleOptions, Test, Threshold, Trigger, Window, Wire, parse_level,
+};
+
+use super::condition_fields::{ConditionFields, FieldError, duration_field, parse_duration};
+
+/// The action of a button that sets no particular level.
+const TOGGLE: &str = "toggle";
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RuleFields {
+    #[serde(flatten)]
+    form: FormFields,
+    /// What an older form tests before its first `while`: its input, or the windows of a schedule.
+    #[serde(default)]
+    base: Vec<ConditionFields>,
+    conditions: Vec<ConditionFields>,
+    #[serde(default)]
+    is_paused: bool,
+}
+
+/// The options of each form. The editor shows a field for each.
+#[derive(Deserialize, Serialize)]
+#[serde(tag = "form", rename_all = "lowercase", rename_all_fields = "camelCase")]
+enum FormFields {
+    Rule { name: String, level: String, if_unknown: String },
+    Limit,
+    Threshold { min_on: String, min_off: String, if_unknown: String },
+    Schedule,
+    Wire { debounce: String, if_unknown: String },
+    Button { action: String, gesture: String, debounce: String },
+}
+
+impl RuleFields {
+    /// Parses the value of an output's key.
+    pub(super) fn parse(part: &KeyPart, value: &str) -> Result<RuleFields, AutomationError> {
+        if *part == KeyPart::Limit {
+            return Ok(RuleFields {
+                form: FormFields::Limit,
+                base: Vec::new(),
+                conditions: ConditionFields::from_gates(&Limit::parse(value)?.gates),
+                is_paused: false,
+            });
+        }
+
+        let automation = Automation::parse(part, value)?;
+        Ok(RuleFields {
+            form: FormFields::new(part, &automation.form),
+            base: ConditionFields::from_gates(base_gate(part, &automation).as_slice()),
+            conditions: ConditionFields::from_gates(&automation.gates),
+            is_paused: automation.is_paused,
+        })
+    }
+
+    /// Returns `None` unless this is a named rule.
+    pub(super) fn name(&self) -> Option<&str> {
+        if let FormFields::Rule { name, .. } = &self.form { Some(name) } else { None }
+    }
+
+    /// Returns the value for the key. Only the single fields have been checked.
+    pub(super) fn to_text(&self) -> Result<String, FieldError> {
+        let base: Vec<Gate> =
+            self.base.iter().map(ConditionFields::to_gate).collect::<Result<_, _>>()?;
+        let gates = self.gates()?;
+
+        let form = match &self.form {
+            FormFields::Limit => return Ok(Limit { gates }.to_string()),
+            FormFields::Rule { level, if_unknown, .. } => Form::Named(RuleOptions {
+                level: parse_level(level)?,
+                if_unknown: IfUnknown::parse(if_unknown)?,
+            }),
+            FormFields::Threshold { min_on, min_off, if_unknown } => Form::Threshold(Threshold {
+                min_on: parse_duration(min_on)?,
+                min_off: parse_duration(min_off)?,
+                if_unknown: IfUnknown::parse(if_unknown)?,
+                ..base_threshold(&base)?
+            }),
+            FormFields::Schedule => Form::Schedule(base_windows(&base)?),
+            FormFields::Wire { debounce, if_unknown } => Form::Wire(Wire {
+                debounce: parse_duration(debounce)?,
+                if_unknown: parse_optional_if_unknown(if_unknown)?,
+                ..base_wire(&base)?
+            }),
+            FormFields::Button { action, gesture, debounce } => Form::Wire(Wire {
+                trigger: parse_button_action(action)?,
+                gesture: Gesture::parse(gesture)?,
+                debounce: parse_duration(debounce)?,
+                ..base_wire(&base)?
+            }),
+        };
+        Ok(Automation { form, gates, is_paused: self.is_paused }.to_string())
+    }
+
+    fn gates(&self) -> Result<Vec<Gate>, FieldError> {
+        let mut gates = Vec::new();
+        for (position, condition) in (1..).zip(&self.conditions) {
+            let locate = |error| FieldError::InCondition { position, error: Box::new(error) };
+            let gate = condition.to_gate().map_err(locate)?;
+
+            // The parser checks that the fields fit together, such as the direction of `until`.
+            Gate::parse(&gate.to_string()).map_err(|error| locate(error.into()))?;
+            gates.push(gate);
+        }
+        Ok(gates)
+    }
+}
+
+impl FormFields {
+    fn new(part: &KeyPart, form: &Form) -> FormFields {
+        match form {
+            Form::Named(options) => FormFields::Rule {
+                name: part.rule_name().unwrap_or_default().to_owned(),
+                level: options.level.to_string(),
+                if_unknown: options.if_unknown.to_string(),
+            },
+            Form::Threshold(threshold) => FormFields::Threshold {
+                min_on: duration_field(threshold.min_on),
+                min_off: duration_field(threshold.min_off),
+                if_unknown: threshold.if_unknown.to_string(),
+            },
+            Form::Schedule(_) => FormFields::Schedule,
+            Form::Wire(wire) => FormFields::from_wire(wire),
+        }
+    }
+
+    fn from_wire(wire: &Wire) -> FormFields {
+        let debounce = duration_field(wire.debounce);
+        let action = match wire.trigger {
+            Trigger::Toggle => TOGGLE.to_owned(),
+            Trigger::Set(level) => level.to_string(),
+            Trigger::Follow | Trigger::Hold(_) => {
+                let if_unknown = wire.if_unknown.map(|it| it.to_string()).unwrap_or_default();
+                return FormFields::Wire { debounce, if_unknown };
+            }
+        };
+
+        let gesture = match wire.gesture {
+            Gesture::Press => "press",
+            Gesture::Change => "change",
+            Gesture::Short => "short press",
+            Gesture::Long => "long press",
+            Gesture::Double => "double press",
+        };
+        FormFields::Button { action, gesture: gesture.to_owned(), debounce }
+    }
+}
+
+/// See [`RuleFields::base`].
+fn base_gate(part: &KeyPart, automation: &Automation) -> Option<Gate> {
+    match &automation.form {
+        Form::Named(_) => None,
+        // `to_rule` leaves out buttons, and does not tell `hold 0s` from `follow`.
+        Form::Wire(wire) => Some(wire_gate(part.input()?, wire)),
+        Form::Threshold(_) | Form::Schedule(_) => {
+            automation.to_rule(part)?.gates.into_iter().next()
+        }
+    }
+}
+
+fn wire_gate(input: &DeviceName, wire: &Wire) -> Gate {
+    let timer = match wire.trigger {
+        Trigger::Hold(time) => Some(GateTimer::Within(time)),
+        Trigger::Follow | Trigger::Toggle | Trigger::Set(_) => None,
+    };
+    Gate { test: Test::Level { device: input.clone(), is_on: !wire.inverts }, timer }
+}
+
+fn base_wire(base: &[Gate]) -> Result<Wire, FieldError> {
+    let [Gate { test: Test::Level { is_on, .. }, timer }] = base else {
+        return Err(FieldError::UnsupportedBase);
+    };
+    let trigger = match timer {
+        None => Trigger::Follow,
+        Some(GateTimer::Within(time)) => Trigger::Hold(*time),
+        Some(GateTimer::For(_)) => return Err(FieldError::UnsupportedBase),
+    };
+    Ok(Wire { trigger, inverts: !is_on, ..Wire::default() })
+}
+
+fn base_threshold(base: &[Gate]) -> Result<Threshold, FieldError> {
+    let [Gate { test: Test::Value(comparison), timer: None }] = base else {
+        return Err(FieldError::UnsupportedBase);
+    };
+    let (start, end) = comparison.fixed_bounds().ok_or(FieldError::UnsupportedBase)?;
+    Ok(Threshold::new(comparison.is_below, start, Some(end))?)
+}
+
+fn base_windows(base: &[Gate]) -> Result<Vec<Window>, FieldError> {
+    let mut windows = Vec::new();
+    for gate in base {
+        windows.extend_from_slice(gate.windows().ok_or(FieldError::UnsupportedBase)?);
+    }
+    Ok(windows)
+}
+
+/// An empty field selects the wire's default.
+fn parse_optional_if_unknown(text: &str) -> Result<Option<IfUnknown>, AutomationError> {
+    if text.is_empty() { Ok(None) } else { IfUnknown::parse(text).map(Some) }
+}
+
+fn parse_button_action(text: &str) -> Result<Trigger, FieldError> {
+    if text.eq_ignore_ascii_case(TOGGLE) {
+        return Ok(Trigger::Toggle);
+    }
+    Ok(Trigger::Set(parse_level(text)?))
+}
