@@ -159,12 +159,12 @@ fn user_sees_only_the_tabs_that_their_permissions_allow() {
 }
 
 /// Creates an access token, and returns the credentials that log in with it.
-fn create_token(server: &Server, request: Value) -> Value {
+pub(super) fn create_token(server: &Server, request: Value) -> Value {
     let token = post(server, "/v3/cluster/access", &request);
     json!({"code": login_code(&token)})
 }
 
-fn log_in(browser: &mut Browser, server: &Server, name: &str, credentials: &Value) {
+pub(super) fn log_in(browser: &mut Browser, server: &Server, name: &str, credentials: &Value) {
     let status = browser.eval(&format!(
         "fetch('/page/login', {{
             method: 'POST',

@@ -1,7 +1,7 @@
 //! Tests the web UI against real servers.
 //!
-//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `requests` and
-//! `sessions` send the web UI's HTTP requests without a browser.
+//! Most tests drive a headless Chromium through [`browser::Browser`]. The tests in `requests`,
+//! `rule_requests` and `sessions` send the web UI's HTTP requests without a browser.
 
 // Helpers.
 mod browser;
@@ -19,6 +19,7 @@ mod login;
 mod many_boards;
 mod outputs;
 mod requests;
+mod rule_requests;
 mod services;
 mod sessions;
 mod user_text;

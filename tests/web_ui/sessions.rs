@@ -23,15 +23,15 @@ fn start_server() -> Server {
     Server::new().args("--bcrypt-cost=4").started()
 }
 
-struct Session {
+pub(super) struct Session {
     /// The `Set-Cookie` header of the login response.
     set_cookie: String,
     /// `NAME=VALUE`, as a browser sends it back.
     cookie: String,
-    client: WebUiClient,
+    pub(super) client: WebUiClient,
 }
 
-fn log_in(server: &Server, credentials: &Value) -> Session {
+pub(super) fn log_in(server: &Server, credentials: &Value) -> Session {
     let response = WebUiClient::without_headers(server).post("/page/login", credentials);
     let set_cookie = response.header("set-cookie").unwrap_or_else(|| panic!("{}", response.text()));
     let cookie = set_cookie.split(';').next().unwrap();

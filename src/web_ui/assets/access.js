@@ -7,7 +7,7 @@ import { allBoards, hasQuorum, model } from "./state.js";
 
 const DAY_S = 86400;
 
-const canAdminister = () => !model.disconnectedAt && !session.limits.readOnly && !session.limits.prefix && session.allowed?.admin !== false;
+export const canAdminister = () => !model.disconnectedAt && !session.limits.readOnly && !session.limits.prefix && session.allowed?.admin !== false;
 
 /** Creating an invitation is a write, so it needs a quorum. A demo cluster accepts no new boards. */
 export const canAddBoard = () => canAdminister() && hasQuorum() && typeof model.cluster.demo !== "string";

@@ -1,6 +1,6 @@
 // Shows and asks how an output's rules combine.
 
-import { bidi, el, mutedLine, prose } from "./dom.js";
+import { bidi, el, mutedLine } from "./dom.js";
 import { capitalize } from "./format.js";
 import { openForm } from "./forms.js";
 import { apiPost, writeKey } from "./server.js";
@@ -13,13 +13,16 @@ const MODES = new Map([
   ["latest", "the rule that changed last decides"],
 ]);
 
-const LIMIT_ADVICE = "A command overrides all rules. For a safety cutoff, use `solder gpio limit`.";
+const LIMIT_ADVICE = "A command overrides all rules. For a safety cutoff, add a limit.";
 
 /**
- * Describes the output's mode. Returns null if there is nothing to combine.
+ * Describes the output's mode. Returns null if there is nothing to choose.
  * @param {Device} device
  */
-export function describeCombine({ combine, progress = {} }) {
+export function describeCombine({ combine, rules, progress = {} }) {
+  // Named rules allow no other mode.
+  if (rules && (combine ?? "any") === "any") return null;
+
   if (combine === undefined) {
     const hasSeveralRules = Object.keys(progress).length > 1;
     return hasSeveralRules ? `The rules are not combined, so ${MODES.get("latest")}.` : null;
@@ -33,7 +36,6 @@ export function describeCombine({ combine, progress = {} }) {
  * Asks for a mode and stores it. There is no default, because a second threshold may mean "or this
  * room" as well as "but not above this".
  * @param {Device} device
- * @returns {Promise<boolean>} False if the user has cancelled.
  */
 export function chooseCombine(device) {
   const choices = el("fieldset", { "aria-label": "Mode" });
@@ -44,10 +46,10 @@ export function chooseCombine(device) {
     choices.append(el("label", { class: "check" }, input, text));
   }
 
-  return openForm({
+  openForm({
     title: "Combine rules",
     subtitle: bidi`What should ${device.name} do when its rules disagree?`,
-    fields: [choices, mutedLine(prose(LIMIT_ADVICE, (text) => el("code", {}, text)))],
+    fields: [choices, mutedLine(LIMIT_ADVICE)],
     action: "Save",
     async submit() {
       const { value } = choices.querySelector(":checked");

@@ -5,7 +5,7 @@ import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
 import { describeHold } from "./priorities.js";
 import { apiPost, session } from "./server.js";
-import { describeCause, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
+import { describeCause, isAlerting, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
 /** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
 const REPORT_DELAY_MS = 1000;
@@ -51,6 +51,7 @@ function deviceStatus(device) {
 export function appearance(device) {
   if (device.health === "failed") return "failed";
   if (isOutdated(device)) return "outdated";
+  if (isAlerting(device)) return "alert";
   return device.isOn && usesPower(device) ? "on" : "off";
 }
 

@@ -105,7 +105,10 @@ export function submitForm(buttonText, submit, ...fields) {
   const message = errorLine();
   const onsubmit = (event) => {
     event.preventDefault();
-    submit().catch((error) => showError(message, error));
+    submit().catch((error) => {
+      showError(message, error);
+      message.scrollIntoView({ block: "center" });
+    });
   };
   return el("form", { onsubmit }, fields, message, el("button", { class: "main" }, buttonText));
 }
@@ -131,6 +134,7 @@ const ICONS = {
   close: "M6 6l12 12M18 6 6 18",
   phone: "M7.5 3h9v18h-9zM11 18h2",
   save: "M12 4v11M7.5 10.5 12 15l4.5-4.5M5 19.5h14",
+  minus: "M5 12h14",
   plus: "M12 5v14M5 12h14",
   copy: "M9 9h11v11H9zM15 5V4H4v11h1",
   info: "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM12 11v5M12 8v.1",

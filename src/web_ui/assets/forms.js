@@ -1,15 +1,105 @@
 // Form fields, and a dialog that holds one form.
 
-import { el, openDialog, submitForm } from "./dom.js";
+import { el, openDialog, submitForm, textInput } from "./dom.js";
+
+/** @typedef {[value: string, text: string]} Choice */
+
+/**
+ * @template T
+ * @typedef {{ element: HTMLElement, read: () => T }} Editor A part of a form, and its entries.
+ */
+
+let fieldCount = 0;
+
+const newFieldId = () => `field-${++fieldCount}`;
+
+/**
+ * A button that does not submit its form.
+ * @param {unknown} content
+ * @param {() => unknown} onclick
+ * @returns {HTMLButtonElement}
+ */
+export function button(content, onclick) {
+  return el("button", { type: "button", onclick }, content);
+}
 
 /**
  * @param {string} id
- * @param {[value: string, text: string][]} options The first option is selected.
+ * @param {Choice[]} options The first option is selected.
  * @returns {HTMLSelectElement}
  */
 export function selectInput(id, options) {
   const elements = options.map(([value, text]) => el("option", { value }, text));
   return el("select", { id }, elements);
+}
+
+/**
+ * @param {string} text
+ * @param {HTMLInputElement | HTMLSelectElement} input
+ */
+function labelledField(text, input) {
+  const label = el("label", { for: input.id }, text);
+  const element = el("div", { class: "field" }, label, input);
+
+  /** @param {boolean} isShown */
+  function show(isShown) {
+    element.hidden = !isShown;
+    // Otherwise a hidden field that is required would block the form.
+    input.disabled = !isShown;
+  }
+
+  return { element, label, input, show, read: () => input.value.trim() };
+}
+
+/**
+ * @param {string} label
+ * @param {string} value
+ * @param {object} [attributes]
+ * @param {string[]} [suggestions]
+ */
+export function textField(label, value, attributes, suggestions) {
+  const options = suggestions?.map((text) => el("option", { value: text }));
+  const list = options && el("datalist", { id: newFieldId() }, options);
+  const input = textInput({ id: newFieldId(), value, list: list?.id, ...attributes });
+
+  const field = labelledField(label, input);
+  if (list) field.element.append(list);
+  return field;
+}
+
+/**
+ * @param {string} label
+ * @param {string} value It stays selected even if it is no choice, such as a removed device.
+ * @param {Choice[]} choices
+ */
+export function selectField(label, value, choices) {
+  const isOffered = choices.some(([choice]) => choice === value);
+  const select = selectInput(newFieldId(), isOffered ? choices : [...choices, [value, value]]);
+  select.value = value;
+  return labelledField(label, select);
+}
+
+/**
+ * Puts fields side by side, if they fit.
+ * @param {{ element: HTMLElement }[]} fields
+ * @returns {HTMLElement}
+ */
+export function fieldRow(...fields) {
+  return el("div", { class: "field-row" }, fields.map(({ element }) => element));
+}
+
+/**
+ * Once the user has entered something, a tap beside the dialog no longer closes it.
+ * @param {HTMLDialogElement} dialog
+ */
+function protectEntries(dialog) {
+  /** @param {Event} event */
+  function ignoreBackdrop(event) {
+    if (event.target === dialog) event.stopImmediatePropagation();
+  }
+
+  const protect = () => dialog.addEventListener("click", ignoreBackdrop, { capture: true });
+  dialog.addEventListener("input", protect, { once: true });
 }
 
 /**
@@ -19,12 +109,10 @@ export function selectInput(id, options) {
  * @param {unknown} form.subtitle
  * @param {unknown[]} [form.fields]
  * @param {string} form.action The text of the button.
- * @param {() => Promise<boolean | void>} form.submit Returns false to leave the dialog open.
- * @returns {Promise<boolean>} Whether the form was submitted, once the dialog has closed.
+ * @param {() => Promise<void>} form.submit
  */
 export function openForm({ title, subtitle, fields = [], action, submit }) {
   let isSubmitting = false;
-  let isSubmitted = false;
 
   // A double tap must not send the request twice.
   async function submitOnce() {
@@ -32,15 +120,13 @@ export function openForm({ title, subtitle, fields = [], action, submit }) {
 
     isSubmitting = true;
     try {
-      isSubmitted = (await submit()) !== false;
+      await submit();
     } finally {
       isSubmitting = false;
     }
-    if (isSubmitted) dialog.close();
+    dialog.close();
   }
 
   const dialog = openDialog(title, subtitle, submitForm(action, submitOnce, fields));
-  return new Promise((resolve) => {
-    dialog.addEventListener("close", () => resolve(isSubmitted));
-  });
+  protectEntries(dialog);
 }

@@ -1,25 +1,24 @@
-// Describes gates: the conditions that follow `while` in a rule or a limit. The result is for
-// display only. Edits keep the stored text, so a form that is not recognized here is never lost.
+// Describes rules, limits and their gates in sentences. A gate is a condition of a rule or a limit.
 
 import { isOpening } from "./classes.js";
-import { bidi, isolate, joinNodes } from "./dom.js";
-import { withMinus } from "./format.js";
+import { bidi, joinNodes } from "./dom.js";
+import { capitalize, withMinus } from "./format.js";
 import { deviceName, model } from "./state.js";
 
-const LEVEL_GATE = /^(.+\/.+) (on|off)$/i;
-const VALUE_GATE = /^(.+\/.+) (below|above) (\S+)(?: until (\S+))?$/i;
+/** @import { Bound, Gate, RuleFields, StateGate, TimeGate, ValueGate } from "./rules.js" */
+
+const IF_UNKNOWN_SENTENCES = new Map([
+  ["on", " Also on while that is unknown."],
+  ["hold", " Unchanged while that is unknown."],
+]);
 
 /**
- * Describes the state of an input or an output: `Window is closed`.
+ * Returns the words for the states on and off of an input or an output.
  * @param {string} id
- * @param {string} level `on` or `off`.
  */
-export function describeLevel(id, level) {
+export function stateWords(id) {
   const device = model.devices.get(id);
-  if (device && isOpening(device)) {
-    return bidi`${device.name} is ${level === "on" ? "open" : "closed"}`;
-  }
-  return bidi`${deviceName(id)} is ${level}`;
+  return device && isOpening(device) ? ["open", "closed"] : ["on", "off"];
 }
 
 /**
@@ -32,35 +31,109 @@ export function withUnit(value, sensorId) {
 }
 
 /**
- * Describes one condition, such as `bath/floor below 28 until 30`.
- * @param {string} text
+ * Turns `1h30m` into `1 h 30 min`.
+ * @param {string} time
  */
-export function describeGate(text) {
-  if (!text.includes("/")) return bidi`the time is ${text}`;
-
-  const levelGate = text.match(LEVEL_GATE);
-  if (levelGate) {
-    const [, id, level] = levelGate;
-    return describeLevel(id, level.toLowerCase());
-  }
-
-  const valueGate = text.match(VALUE_GATE);
-  if (valueGate) {
-    const [, id, side, start, end] = valueGate;
-    const comparison = bidi`${deviceName(id)} is ${side} ${withUnit(start, id)}`;
-    return [comparison, end && bidi` (until ${withUnit(end, id)})`];
-  }
-
-  return isolate(text);
+function describeDuration(time) {
+  return time.replace(/[a-z]+/g, (unit) => ` ${unit === "m" ? "min" : unit} `).trim();
 }
 
 /**
- * Describes a rule's conditions as the end of a sentence.
- * @param {string} text The end of the rule's value, from its first ` while `. It may be empty.
+ * Turns `sunset-30m` into `30 min before sunset`.
+ * @param {string} time
  */
-export function describeRuleGates(text) {
-  const gates = text.split(/ while /i).filter(Boolean);
-  if (gates.length === 0) return null;
+function describeTime(time) {
+  const [event, offset] = time.split(/[+-]/);
+  if (!offset) return time;
 
-  return [", but only while ", joinNodes(gates.map(describeGate), " and ")];
+  return `${describeDuration(offset)} ${time.includes("-") ? "before" : "after"} ${event}`;
+}
+
+/** @param {TimeGate} gate */
+function describeWindow({ from, to, days }) {
+  const times = `${describeTime(from)} to ${describeTime(to)}`;
+  const dayNames = days.replace(/[a-z]+/g, capitalize).replaceAll("-", "–").replaceAll(",", ", ");
+  return days ? `${times} (${dayNames})` : times;
+}
+
+/**
+ * Names a device, with its room if another device has the same name.
+ * @param {string} id
+ */
+function uniqueName(id) {
+  const device = model.devices.get(id);
+  for (const other of model.devices.values()) {
+    if (other !== device && other.name === device?.name) return `${device.name} (${device.room})`;
+  }
+  return deviceName(id);
+}
+
+/**
+ * @param {Bound} bound
+ * @param {string} sensorId The device that is compared with the bound.
+ */
+function describeBound({ device, number }, sensorId) {
+  if (!device) return withUnit(number, sensorId);
+  if (!number) return uniqueName(device);
+
+  const offset = number.startsWith("-") ? `− ${number.slice(1)}` : `+ ${number}`;
+  return bidi`${uniqueName(device)} ${withUnit(offset, sensorId)}`;
+}
+
+/**
+ * Returns `closed`, or `below 20 °C (until 21 °C)`.
+ * @param {StateGate | ValueGate} gate
+ */
+function describeTest(gate) {
+  if (gate.kind === "state") return stateWords(gate.device)[gate.isOn ? 0 : 1];
+
+  const { device, isBelow, start, end } = gate;
+  const until = end && bidi` (until ${describeBound(end, device)})`;
+  return bidi`${isBelow ? "below" : "above"} ${describeBound(start, device)}${until}`;
+}
+
+/**
+ * Describes a condition as a phrase that follows "while".
+ * @param {Gate} gate
+ */
+export function describeGate(gate) {
+  if (gate.kind === "time") return `the time is ${describeWindow(gate)}`;
+
+  const name = uniqueName(gate.device);
+  const test = describeTest(gate);
+  if (!gate.timer) return bidi`${name} is ${test}`;
+
+  const time = describeDuration(gate.timer.duration);
+  if (gate.timer.kind === "for") return bidi`${name} has been ${test} for ${time}`;
+  return bidi`${name} was ${test} within the last ${time}`;
+}
+
+/**
+ * Describes a threshold, a schedule, a wire or a button without its conditions.
+ * @param {RuleFields} fields
+ */
+function describeBase({ form, base, action, gesture, minOn, minOff }) {
+  const [input] = base;
+  if (form === "button" && input.kind === "state") {
+    const effect = action === "toggle" ? "Toggles" : `Switches to ${action}`;
+    const event = input.isOn ? gesture : "release";
+    return bidi`${effect} at each ${event} of ${uniqueName(input.device)}`;
+  }
+
+  return [
+    "On while ",
+    joinNodes(base.map(describeGate), " or "),
+    minOn && `, on for at least ${describeDuration(minOn)}`,
+    minOff && `, off for at least ${describeDuration(minOff)}`,
+  ];
+}
+
+/** @param {RuleFields} fields */
+export function describeRule(fields) {
+  const conditions = joinNodes(fields.conditions.map(describeGate), " and ");
+  const end = [".", IF_UNKNOWN_SENTENCES.get(fields.ifUnknown ?? "")];
+
+  if (fields.form === "limit") return ["May be on only while ", conditions, end];
+  if (fields.form === "rule") return [capitalize(fields.level), " while ", conditions, end];
+  return [describeBase(fields), conditions.length && [", but only while ", conditions], end];
 }

@@ -1,11 +1,12 @@
-// The Home section: favourites as large tiles, and the devices of each room.
+// The Home section: set points and favourites as large tiles, and the devices of each room.
 
 import { canAddBoard, openAddBoard, openAddPhone } from "./access.js";
-import { automationList } from "./automations.js";
+import { automationListView } from "./automations.js";
 import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
 import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, icon, labelled, mutedLine, openDialog, prose, setContent, showToast, submitForm, syncChildren } from "./dom.js";
-import { byText, capitalize } from "./format.js";
+import { byText, capitalize, plural } from "./format.js";
 import { historyView } from "./history.js";
+import { describeVirtual, isSetPoint, numbersView, numberTiles } from "./number.js";
 import { overrideView, ruleActionsView } from "./output.js";
 import { listFilter } from "./search.js";
 import { apiPost, session, writeKey } from "./server.js";
@@ -56,21 +57,23 @@ let renderDeviceDialog = () => {};
 
 /** Shows a device's controls, automations and history. */
 function openDeviceDialog(device) {
-  const [cached, control, automations] = [elementCache(), el("div", { hidden: device.kind === "sensor" }), el("div")];
+  const [cached, control] = [elementCache(), el("div", { hidden: device.kind === "sensor" })];
   const onclick = () => {
     dialog.close();
     openLabelEditor(device);
   };
+  const numbers = numbersView();
+  const automations = automationListView();
   const override = overrideView(device);
   const ruleActions = ruleActionsView(device);
-  const footer = [device.line && mutedLine(device.virtual ? "Virtual switch, with no hardware" : bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
-  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, control, override.element, automations, ruleActions.element, historyView(device)), footer);
+  const footer = [device.line && mutedLine(device.virtual ? describeVirtual(device) : bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
+  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, numbers.element, control, override.element, automations.element, ruleActions.element, historyView(device)), footer);
   renderDeviceDialog = () => {
     const current = model.devices.get(device.id);
     if (!current || !dialog.isConnected) return;
     syncChildren(control, cached("panel", renderInputs(current), () => devicePanel(current)));
-    syncChildren(automations, cached("automations", [current.wires, current.schedule, current.progress, current.combine, current.control?.decided_by, new Date().toDateString()], () => automationList(current)));
-    automations.hidden = automations.firstChild.hidden;
+    numbers.update(current);
+    automations.update(current);
     override.update(current);
     ruleActions.update(current);
   };
@@ -132,15 +135,21 @@ function arrangeInColumns(rooms) {
 
 const kindOrder = ({ kind }) => ["output", "input", "sensor"].indexOf(kind);
 
+const hasTile = (device) => device.favourite || isSetPoint(device);
+
+/** Set points come first. */
+const tileOrder = byText((device) => `${isSetPoint(device) ? 0 : 1} ${device.name} ${device.room}`);
+
 export const homeSection = {
   title: "Home",
   filter: listFilter("devices", () => homeSection.render()),
 
   open() {
     this.cached = elementCache();
+    this.numberTile = numberTiles(openDeviceDialog);
     /** The rooms that the user has expanded (true) or collapsed (false). */
     this.expanded = new Map();
-    this.tiles = el("ul", { class: "tiles", "aria-label": "Favourites" });
+    this.tiles = el("ul", { class: "tiles", "aria-label": "Set points and favourites" });
     this.rooms = el("div", { class: "rooms" });
     this.hint = el("p", { class: "muted hint" }, "Tap a device’s name to rename it, move it to a room or make it a favourite.");
     this.empty = el("div");
@@ -161,8 +170,8 @@ export const homeSection = {
     syncChildren(this.commands, commands.map((command) => this.cached(`command ${command.id}`, [command, readOnly], () => strayCommand(command))));
     this.commands.hidden = !commands.length;
     const found = this.filter.apply(all, DEVICES_EXPANDED_MAX, ({ id, name, room, line }) => [id, name, room, line]);
-    // On a phone, favourites appear above the rooms. A room that has only favourites is left out.
-    const pinned = isWideScreen() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));
+    // On a phone, tiles appear above the rooms. A room that has only tiles is left out.
+    const pinned = isWideScreen() ? [] : found.filter(hasTile).sort(tileOrder);
     syncChildren(this.tiles, pinned.map((device) => this.tile(device)));
     this.tiles.hidden = !pinned.length;
     const listed = found.filter((device) => !pinned.includes(device));
@@ -176,6 +185,7 @@ export const homeSection = {
   },
 
   tile(device) {
+    if (isSetPoint(device)) return this.numberTile(device);
     return this.cached(`tile ${device.id}`, renderInputs(device), () => deviceTile(device, openDeviceDialog));
   },
 
@@ -183,16 +193,16 @@ export const homeSection = {
   room(name, devices, collapsesIdle, simulators) {
     const element = this.cached(`room ${name}`, name, () => {
       const summary = el("summary", { onclick: () => this.expanded.set(name, !element.open) }, el("h3", { dir: "auto" }, name), el("span", { class: "muted" }));
-      return el("details", { class: "room" }, summary, el("ul", { class: "tiles", "aria-label": `Favourites in ${name}` }), el("ul", { class: "rows" }), el("div"));
+      return el("details", { class: "room" }, summary, el("ul", { class: "tiles", "aria-label": `Set points and favourites in ${name}` }), el("ul", { class: "rows" }), el("div"));
     });
     const [summary, tiles, rows, footer] = element.children;
-    const [on, failed] = ["on", "failed"].map((state) => devices.filter((device) => appearance(device) === state).length);
-    summary.lastChild.textContent = compact([failed && `${failed} failed`, on && `${on} on`]).join(", ");
-    element.open = this.filter.isActive() || (this.expanded.get(name) ?? (!collapsesIdle || on + failed > 0));
+    const [on, failed, alerts] = ["on", "failed", "alert"].map((state) => devices.filter((device) => appearance(device) === state).length);
+    summary.lastChild.textContent = compact([alerts && plural(alerts, "alert"), failed && `${failed} failed`, on && `${on} on`]).join(", ");
+    element.open = this.filter.isActive() || (this.expanded.get(name) ?? (!collapsesIdle || on + failed + alerts > 0));
     devices.sort(byText((device) => `${kindOrder(device)}${device.name}`));
-    syncChildren(tiles, isWideScreen() && devices.filter(({ favourite }) => favourite).map((device) => this.tile(device)));
+    syncChildren(tiles, isWideScreen() && devices.filter(hasTile).sort(tileOrder).map((device) => this.tile(device)));
     tiles.hidden = !tiles.children.length;
-    syncChildren(rows, devices.filter(({ favourite }) => !favourite).map((device) => this.cached(device.id, renderInputs(device), () => deviceRow(device, openDeviceDialog))));
+    syncChildren(rows, devices.filter((device) => !hasTile(device)).map((device) => this.cached(device.id, renderInputs(device), () => deviceRow(device, openDeviceDialog))));
     const board = simulators.find((board) => capitalize(board) === name);
     syncChildren(footer, board && this.cached(`simulator ${board}`, devices.length, () => simulatorButtons(board)));
     return { element, size: rows.children.length + 2 * tiles.children.length };

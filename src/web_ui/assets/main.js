@@ -11,7 +11,7 @@ import { homeSection } from "./home.js";
 import { keysSection } from "./keys.js";
 import { apiPost, session, subscribe, unsubscribe } from "./server.js";
 import { servicesSection } from "./services.js";
-import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, model, problemSection, quorum, verdict } from "./state.js";
+import { allBoards, allDevices, applyEvent, boardNames, downServiceNames, findCondition, hasQuorum, isAlerting, model, problemSection, quorum, verdict } from "./state.js";
 
 const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
@@ -52,6 +52,7 @@ function statusParts() {
   const [offline, warned] = [boardNames("away"), boardNames("warning")];
   const { spare } = quorum();
   const failed = allDevices().filter(({ health }) => health === "failed").map(({ name, board }) => bidi`${name} on ${board}`);
+  const alerts = allDevices().filter(isAlerting).map(({ name }) => name);
   const down = downServiceNames().length;
   const tasks = model.taskFailures.length;
   // Next to a problem, "may fail" would read like a prediction.
@@ -59,6 +60,7 @@ function statusParts() {
   const tolerance = spare > 0 ? spareText : "no failover";
   const parts = [
     !hasQuorum() && ["error", "No quorum. Writes are blocked", "boards"],
+    alerts.length && ["error", alerts.length > 3 ? plural(alerts.length, "alert") : bidi`Alert: ${nameList(alerts)}`, "home"],
     failed.length && ["error", bidi`${failed.length > 3 ? plural(failed.length, "device") : nameList(failed)} failed`, "home"],
     down && spare >= 0 && ["error", `${plural(down, "service")} down`, "services"],
     findCondition("cluster-split") && ["error", "The cluster is split", "boards"],

@@ -3,9 +3,10 @@
 import { chooseCombine, describeCombine } from "./combine.js";
 import { canSwitch, sendCommand } from "./device.js";
 import { buttonRow, el, elementCache, labelled, mutedLine, setAttr, syncChildren } from "./dom.js";
-import { openForm, selectInput } from "./forms.js";
+import { button, openForm, selectInput } from "./forms.js";
 import { findOpinion, priorityView } from "./priorities.js";
-import { openScheduleForm, openThermostatForm, unusedSensors } from "./rules.js";
+import { NEW_LIMIT, NEW_RULE, openRuleEditor } from "./rule-editor.js";
+import { canEdit } from "./rules.js";
 import { apiPost } from "./server.js";
 import { isOutdated } from "./state.js";
 
@@ -21,15 +22,6 @@ import { isOutdated } from "./state.js";
 /** @param {Device} device */
 function canControl(device) {
   return device.kind === "output" && !device.isOldBoard && !isOutdated(device) && canSwitch(device);
-}
-
-/**
- * @param {string} text
- * @param {() => unknown} onclick
- * @returns {HTMLButtonElement}
- */
-function button(text, onclick) {
-  return el("button", { onclick }, text);
 }
 
 /** @param {Device} device */
@@ -99,16 +91,16 @@ export function overrideView(device) {
 }
 
 /**
- * How the rules combine, and the buttons that add a timer or a rule.
+ * How the rules combine, and the buttons that add a timer, a rule or a limit.
  * @param {Device} device
  * @returns {View}
  */
 export function ruleActionsView(device) {
   const timer = button("Start a timer", () => openTimerForm(device));
-  const schedule = button("Add a schedule", () => openScheduleForm(device));
-  const thermostat = button("Add a thermostat", () => openThermostatForm(device));
+  const rule = button("Add a rule", () => openRuleEditor(device, NEW_RULE));
+  const limit = button("Add a limit", () => openRuleEditor(device, NEW_LIMIT));
   const combine = button("Combine rules", () => chooseCombine(device));
-  const buttons = buttonRow(timer, schedule, thermostat, combine);
+  const buttons = buttonRow(timer, rule, limit, combine);
   const element = el("div", { class: "rule-actions" });
   const cached = elementCache();
 
@@ -117,8 +109,7 @@ export function ruleActionsView(device) {
     device = current;
     const mode = !device.isOldBoard && describeCombine(device);
 
-    schedule.hidden = device.schedule !== undefined;
-    thermostat.hidden = device.momentary || unusedSensors(device).length === 0;
+    limit.hidden = device.limit !== undefined || !canEdit("limit");
     combine.hidden = !mode;
 
     const modeLine = mode && cached("mode", [device.combine], () => mutedLine(mode));

@@ -7,6 +7,8 @@ import { capitalize, formatDay, formatTime } from "./format.js";
 import { describeGate } from "./gates.js";
 import { isOutdated } from "./state.js";
 
+/** @import { Gate, StoredRule } from "./rules.js" */
+
 /**
  * @typedef {"safety" | "limit" | "override" | "rules" | "command"} Priority
  *
@@ -41,11 +43,18 @@ import { isOutdated } from "./state.js";
  * @property {"input" | "output" | "sensor"} kind
  * @property {string} [class]
  * @property {boolean} [momentary]
- * @property {boolean} [counter]
+ * @property {boolean} [dims]
+ * @property {boolean} [virtual]
+ * @property {boolean} [alert]
+ * @property {{ min: number, max: number, step: number, max_age_ms?: number }} [number]
+ * @property {string} state
+ * @property {boolean} isKnown
  * @property {boolean} [isOldBoard] Its board has no limits, overrides or combining.
- * @property {Record<string, string>} wires
- * @property {string} [schedule]
- * @property {Record<string, object>} [progress] The status of each active rule.
+ * @property {StoredRule[]} storedRules Its rules, buttons and limit.
+ * @property {(Gate | null)[]} [enforcedConditions] One entry for each of `control.limits`.
+ * @property {Record<string, string>} [rules] Absent if it has no named rules.
+ * @property {Record<string, Record<"wants" | "until" | "note", string>>} [progress] The status of
+ *   each active rule.
  * @property {string} [combine]
  * @property {string} [limit]
  * @property {Control} [control]
@@ -107,26 +116,33 @@ export function describeHold({ control }) {
  * Tells whether a rule's next change may leave the output as it is.
  * @param {Device} device
  */
-export function mayIgnoreRule({ control, combine = "latest" }) {
+export function mayIgnoreRule({ control, rules, progress = {}, combine = "latest" }) {
   if (!control) return false;
+  if (rules && Object.keys(progress).length > 1) return true;
 
   return combine !== "latest" || ["safety", "limit", "override"].includes(control.decided_by);
 }
 
-/** @param {GateStatus} status */
-function limitLine({ condition, holds }) {
+/**
+ * @param {GateStatus} status
+ * @param {Gate | null | undefined} gate
+ */
+function limitLine({ condition, holds }, gate) {
   let state = "unknown";
   if (holds !== undefined) state = holds ? "met" : "not met";
 
-  return el("p", {}, "Only while ", describeGate(condition), ": ", el("strong", {}, state));
+  const description = gate ? describeGate(gate) : isolate(condition);
+  return el("p", {}, "Only while ", description, ": ", el("strong", {}, state));
 }
 
 /**
- * @param {Control} control
+ * @param {Device} device
  * @param {Priority} priority
  */
-function reasonLines(control, priority) {
-  if (priority === "limit" && control.limits?.length) return control.limits.map(limitLine);
+function reasonLines({ control, enforcedConditions }, priority) {
+  if (priority === "limit" && control?.limits?.length) {
+    return control.limits.map((status, index) => limitLine(status, enforcedConditions?.[index]));
+  }
 
   const opinion = findOpinion(control, priority);
   const lines = [opinion?.reason, describeEnd(opinion)];
@@ -134,27 +150,27 @@ function reasonLines(control, priority) {
 }
 
 /**
- * @param {Control} control
+ * @param {Device} device
  * @param {Priority} priority
  * @param {string} title
  */
-function priorityRow(control, priority, title) {
-  const decides = control.decided_by === priority;
-  const level = findOpinion(control, priority)?.level;
+function priorityRow(device, priority, title) {
+  const decides = device.control?.decided_by === priority;
+  const level = findOpinion(device.control, priority)?.level;
 
   return el(
     "tr",
     { "data-priority": priority, "aria-current": decides && "true" },
     el("th", { scope: "row" }, title, decides && el("small", {}, "in effect")),
     el("td", {}, level ? capitalize(level) : "–"),
-    el("td", {}, reasonLines(control, priority)),
+    el("td", {}, reasonLines(device, priority)),
   );
 }
 
-/** @param {Control} control */
-function priorityTable(control) {
+/** @param {Device} device */
+function priorityTable(device) {
   const headings = ["Priority", "Wants", "Reason"].map((text) => el("th", { scope: "col" }, text));
-  const rows = PRIORITY_TITLES.map(([priority, title]) => priorityRow(control, priority, title));
+  const rows = PRIORITY_TITLES.map(([priority, title]) => priorityRow(device, priority, title));
 
   return el(
     "table",
@@ -199,7 +215,7 @@ export function priorityView(device) {
     "div",
     {},
     problems?.map(conditionView),
-    control && priorityTable(control),
+    control && priorityTable(device),
     needsAuto && mutedLine("The rules want this output on. Choose Auto to let them switch it."),
     limitNotice(device),
   );

@@ -1,127 +1,91 @@
-// The forms that add a schedule or a thermostat to an output, and that remove a rule.
+// Rules and limits as the server lists them, and the request that changes them. Only the server
+// knows their syntax. Its file `rule_fields.rs` defines these types.
 
-import { chooseCombine } from "./combine.js";
-import { bidi, labelled, textInput } from "./dom.js";
-import { openForm, selectInput } from "./forms.js";
-import { apiGet, apiPost, toHex } from "./server.js";
-import { allDevices } from "./state.js";
+import { canAdminister } from "./access.js";
+import { apiPost, session } from "./server.js";
+import { model } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
 
-const CONFLICT = "Another client changed this automation. Close this dialog and try again.";
-
 /**
- * Validates a new rule and stores it. It never replaces a rule, which may have conditions.
- * @param {Device} device
- * @param {string} source A sensor's ID, or `schedule`.
- * @param {string} value
- * @returns {Promise<boolean>} False if the user has cancelled.
+ * @typedef {{ device: string, number: string }} Bound A number, or a device with an offset.
+ * @typedef {{ kind: string, duration: string }} Timer Its kind is `for` or `within`.
+ *
+ * @typedef {{ kind: "state", device: string, isOn: boolean, timer?: Timer }} StateGate
+ * @typedef {{ kind: "time", from: string, to: string, days: string }} TimeGate
+ * @typedef {object} ValueGate
+ * @property {"value"} kind
+ * @property {string} device
+ * @property {boolean} isBelow
+ * @property {Bound} start
+ * @property {Bound | null} end
+ * @property {Timer} [timer]
+ *
+ * @typedef {StateGate | ValueGate | TimeGate} Gate A condition of a rule or a limit.
+ *
+ * @typedef {object} RuleFields Each form has only some of the optional properties.
+ * @property {"rule" | "limit" | "threshold" | "schedule" | "wire" | "button"} form
+ * @property {Gate[]} base The input of a threshold, wire or button, or the windows of a schedule.
+ * @property {Gate[]} conditions
+ * @property {boolean} [isPaused]
+ * @property {string} [name]
+ * @property {string} [level]
+ * @property {string} [ifUnknown]
+ * @property {string} [minOn]
+ * @property {string} [minOff]
+ * @property {string} [debounce]
+ * @property {string} [action]
+ * @property {string} [gesture]
+ *
+ * @typedef {object} StoredRule
+ * @property {string} source `rule NAME`, `limit`, `schedule` or the ID of an input.
+ * @property {string} value The text in its key.
+ * @property {RuleFields | null} fields Null if the text is invalid.
  */
-async function addRule(device, source, value) {
-  const checked = await apiPost("automation", { output: device.id, source, value });
 
-  const suffix = source === "schedule" ? source : `wire/${source}`;
-  const key = toHex(`devices/${device.id}/${suffix}`);
-  const stored = await apiGet("key", { key });
-  if (!stored.isGone) throw new Error(CONFLICT);
-
-  // The mode comes first, so that the new rule never runs under a mode that nobody chose.
-  if (checked.needs_combine && !(await chooseCombine(device))) return false;
-
-  await apiPost("change", { key, revision: 0, value: checked.value });
-  return true;
+/** @param {string} source */
+export function canEdit(source) {
+  return source === "limit" ? canAdminister() : !session.limits.readOnly;
 }
 
-/** @param {Device} device */
-export function openScheduleForm(device) {
-  const from = textInput({ id: "schedule-from", required: true });
-  const to = textInput({ id: "schedule-to", required: true });
-  const days = textInput({ id: "schedule-days", required: true, value: "daily" });
-
-  openForm({
-    title: "Add a schedule",
-    subtitle:
-      "Enter times such as 18:00, sunrise or sunset-30m, in the board’s time zone, " +
-      "and days such as mon-fri.",
-    fields: [labelled("From", from), labelled("To", to), labelled("Days", days)],
-    action: "Save",
-    submit() {
-      const rule = `${from.value.trim()} to ${to.value.trim()} on ${days.value.trim()}`;
-      return addRule(device, "schedule", rule);
-    },
+/**
+ * Changes a rule or the limit. Fails if another client has changed it since it was `shown`.
+ * @param {Device} output
+ * @param {"add" | "replace" | "pause" | "resume" | "remove"} action
+ * @param {StoredRule} [shown]
+ * @param {RuleFields} [fields]
+ * @returns {Promise<StoredRule>} The `source` and `value` that were stored, if any.
+ */
+export function sendEdit(output, action, shown, fields) {
+  return apiPost("rule", {
+    output: output.id,
+    action,
+    shown: shown && { source: shown.source, value: shown.value },
+    fields,
   });
 }
 
+/** @param {Gate} gate */
+function deviceIds(gate) {
+  if (gate.kind === "time") return [];
+  if (gate.kind === "state") return [gate.device];
+  return [gate.device, gate.start.device, gate.end?.device];
+}
+
 /**
- * Lists the sensors for a new thermostat. An output has at most one threshold for each sensor.
- * @param {Device} device
+ * Lists the known devices that these conditions read, without duplicates.
+ * @param {Gate[]} gates
  * @returns {Device[]}
  */
-export function unusedSensors(device) {
-  const sensors = allDevices().filter(({ kind, counter }) => kind === "sensor" && !counter);
-  return sensors.filter(({ id }) => !(id in device.wires));
+export function devicesIn(gates) {
+  return [...new Set(gates.flatMap(deviceIds))].flatMap((id) => model.devices.get(id) ?? []);
 }
 
 /**
- * @param {Device} sensor
- * @returns {[string, string]}
+ * Lists the devices that an output's rules read. Those of its limit do not count.
+ * @param {Device} output
  */
-function sensorOption({ id, name, room, unit }) {
-  const text = `${name}, ${room}`;
-  return [id, unit ? `${text} (${unit})` : text];
-}
-
-/** @param {Device} device */
-export function openThermostatForm(device) {
-  const sensor = selectInput("thermostat-sensor", unusedSensors(device).map(sensorOption));
-  const side = selectInput("thermostat-side", [
-    ["below", "Heating"],
-    ["above", "Cooling"],
-  ]);
-
-  // These are text fields, because the numeric keyboard of iOS has no minus sign.
-  const start = textInput({ id: "thermostat-start", required: true });
-  const end = textInput({ id: "thermostat-end", required: true });
-
-  const startLabel = new Text("On below");
-  side.addEventListener("change", () => {
-    startLabel.data = `On ${side.value}`;
-  });
-
-  openForm({
-    title: "Add a thermostat",
-    subtitle: bidi`Leave a gap between the two values, so that ${device.name} switches less often.`,
-    fields: [
-      labelled("Sensor", sensor),
-      labelled("Mode", side),
-      labelled(startLabel, start),
-      labelled("Off at", end),
-    ],
-    action: "Save",
-    submit() {
-      const startValue = start.value.replaceAll(" ", "");
-      const endValue = end.value.replaceAll(" ", "");
-      return addRule(device, sensor.value, `${side.value} ${startValue} until ${endValue}`);
-    },
-  });
-}
-
-/**
- * Removes a rule after a confirmation, unless another client has changed it.
- * @param {{ key: string, text: string }} rule The rule's key, and its value as it was displayed.
- * @param {string} description
- */
-export function confirmRemoval(rule, description) {
-  openForm({
-    title: "Remove this automation?",
-    subtitle: description,
-    action: "Remove",
-    async submit() {
-      const key = toHex(rule.key);
-      const stored = await apiGet("key", { key });
-      if (stored.value !== rule.text) throw new Error(CONFLICT);
-
-      await apiPost("delete", { key, revision: stored.revision });
-    },
-  });
+export function ruleInputs({ storedRules }) {
+  const rules = storedRules.flatMap(({ source, fields }) => (source !== "limit" && fields) || []);
+  return devicesIn(rules.flatMap(({ base, conditions }) => [...base, ...conditions]));
 }

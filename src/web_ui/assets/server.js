@@ -9,7 +9,10 @@ let subscription = null;
 let lastEventMs = 0;
 let retryTimer = 0;
 
-/** The last `hello` event: the board's name, the CSRF token and this browser's permissions. */
+/**
+ * The last `hello` event: the board's name, the CSRF token and this browser's permissions.
+ * @type {{ board: string, token: string, limits: { readOnly?: boolean } }}
+ */
 export let session = { board: "", token: "", limits: {} };
 
 /** Returns the JSON response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */

@@ -48,14 +48,14 @@ const EVENT_HANDLERS = {
       model.lines.clear();
       delete model.denied.devices;
     }
-    for (const { board, name, device, lines, isOldBoard, conditions, waiting } of items) {
+    for (const { board, name, device, lines, isOldBoard, conditions, waiting, storedRules = [], enforcedConditions } of items) {
       const id = `${board}/${name}`;
       if (!device && conditions?.length) model.missingOutputs.set(id, conditions);
       else model.missingOutputs.delete(id);
       if (waiting && device?.kind !== "output") model.strayCommands.set(id, { id, board, name, ...waiting });
       else model.strayCommands.delete(id);
       if (lines) model.lines.set(board, lines);
-      else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, conditions }));
+      else if (device) model.devices.set(id, parseDevice(id, board, name, { ...device, isOldBoard, conditions, storedRules, enforcedConditions }));
       else model.devices.delete(id);
     }
   },
@@ -106,7 +106,6 @@ function parseDevice(id, board, key, device) {
     reason: "",
     unit: "",
     by: "",
-    wires: {},
     ...device,
     id,
     board,
@@ -125,6 +124,8 @@ function parseDevice(id, board, key, device) {
 
 export const allDevices = () => [...model.devices.values()];
 
+export const isAlerting = (device) => Boolean(device.alert) && device.isOn;
+
 export const deviceName = (id) => model.devices.get(id)?.name || id;
 
 /** The labels for on and off, by the device's icon. */
@@ -134,7 +135,7 @@ const STATE_LABELS = { __proto__: null, blinds: ["Down", "Up"], door: ["Open", "
 export function stateLabel(device) {
   const { picture, state } = device;
   const [on, off] = STATE_LABELS[picture] || classLabels(device) || ["On", "Off"];
-  const labels = { on, "100%": on, off, "0%": off, unknown: "Unknown" };
+  const labels = { on: device.alert ? "Alert" : on, "100%": on, off, "0%": off, unknown: "Unknown" };
   return labels[state] || state.replace("%", " %");
 }
 

@@ -4,6 +4,7 @@
 //! its rules, such as thermostats and schedules. The board's GPIO lines are simulated, and a
 //! `virtual` output has no hardware at all.
 
+mod numbers;
 mod priorities;
 mod rules;
 
@@ -33,6 +34,24 @@ const DEVICES: &str = "
 
     [devices.holiday]
     virtual = true
+
+    [devices.frost]
+    virtual = true
+    alert = true
+
+    [devices.target]
+    virtual = true
+    unit = '°C'
+    min = 5
+    max = 30
+    step = 0.1
+    initial = 20
+
+    [devices.outside]
+    virtual = true
+    min = -40
+    max = 60
+    max-age = '1h'
 ";
 
 /// A server, and a phone that shows the dialog of one of its devices.
@@ -47,7 +66,8 @@ impl DeviceDialog {
     fn open_heater() -> DeviceDialog {
         let browser = Browser::start();
         // `--trust-clock` lets schedules run even if NTP has not confirmed the time.
-        let server = Server::new().args("--name=house --gpio=simulated --trust-clock");
+        let server =
+            Server::new().args("--name=house --gpio=simulated --trust-clock --bcrypt-cost=4");
         let config = DEVICES.to_owned() + &thermometer_config(&server, "room", "19");
         let server = server.config(&config).started();
         wait_for_value(&server, HEATER, "off");
@@ -91,16 +111,16 @@ impl DeviceDialog {
         ));
     }
 
-    /// Fills in the field with this label.
+    /// Fills in the last field with this label.
     #[track_caller]
     fn fill(&mut self, label: &str, value: &str) {
         self.wait_for_text("label", label);
         self.browser.eval(&format!(
             "{{
                 const labels = [...{TOP_DIALOG}.querySelectorAll('label')];
-                const field = labels.find(label => label.innerText === {label:?}).control;
+                const field = labels.findLast(label => label.innerText === {label:?}).control;
                 field.value = {value:?};
-                field.dispatchEvent(new Event('change'));
+                field.dispatchEvent(new Event('change', {{ bubbles: true }}));
             }}"
         ));
     }

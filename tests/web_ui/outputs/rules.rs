@@ -1,7 +1,7 @@
 //! Tests adding, editing, pausing and removing rules in an output's dialog.
 //!
-//! A rule is a schedule, or a *wire* from an input. A thermostat is a wire from a sensor, so its
-//! key is under `wire/` too. Each rule is a line of text in a key, which the dialog shows as a
+//! Besides named rules there are schedules, and *wires* from an input or from a sensor. A wire
+//! from a sensor is a threshold. Each rule is a line of text in a key, which the dialog shows as a
 //! sentence and edits with a form. `dialog.form_error()` waits until the form shows an error, so a
 //! bare call asserts that the form was rejected.
 //!
@@ -20,8 +20,11 @@ use test_support::{Server, assert_contains, golden, wait};
 use super::{DeviceDialog, THERMOSTAT, TOP_DIALOG};
 use crate::web_ui::browser::{Browser, elements};
 use crate::web_ui::fixtures::{
-    KITCHEN_LAMP, MARKUP, get, put, start_as_kitchen, thermometer_config, wait_for_value,
+    KITCHEN_LAMP, MARKUP, delete, get, put, start_as_kitchen, thermometer_config, wait_for_value,
 };
+
+/// The key with the heater's rule `day`.
+const DAY: &str = "devices/house/heater/rule/day";
 
 /// The key with the heater's schedule.
 const SCHEDULE: &str = "devices/house/heater/schedule";
@@ -31,64 +34,122 @@ const COMBINE: &str = "devices/house/heater/combine";
 
 #[test]
 #[ignore = "needs chromium"]
-fn second_rule_is_added_only_after_choosing_how_rules_combine() {
+fn named_rule_is_added_renamed_and_paused() {
     let mut dialog = DeviceDialog::open_heater();
+    dialog.tap("Add a rule");
+    dialog.fill("Name", "day");
+    fill_window(&mut dialog, "6:00", "10pm");
+    dialog.fill("Days", "Weekdays");
 
-    // Add a first rule. The form rejects a word, and accepts a decimal comma.
-    dialog.tap("Add a thermostat");
-    dialog.fill("Mode", "above");
-    dialog.fill("On above", "18");
-    dialog.fill("Off at", "warm");
-    dialog.tap("Save");
-    assert_contains(&dialog.form_error(), "warm");
-    dialog.fill("Off at", "17,5");
-    dialog.tap("Save");
-    wait_for_value(&dialog.server, THERMOSTAT, "above 18 until 17.5");
+    dialog.tap("Add a condition");
+    dialog.fill("Device or time", "house/window");
+    dialog.fill("Is", "off");
+    dialog.fill("When", "for");
+    dialog.fill("Duration", "5 min");
 
-    // Saving a second rule opens another dialog.
-    dialog.tap("Add a schedule");
-    dialog.fill("From", "6:00");
-    dialog.fill("To", "7:30");
-    dialog.fill("Days", "mon-fri");
-    dialog.tap("Save");
-    dialog.wait_for_text("h2", "Combine rules");
+    // The editor rejects a word, and accepts a decimal comma.
+    dialog.tap("Add a condition");
+    dialog.fill("Device or time", "house/room");
+    dialog.fill("Compared with", "house/target");
+    save_field(&mut dialog, "Offset (°C)", "warm");
+    assert_contains(&dialog.form_error(), "Condition 3: \"warm\"");
+    assert_eq!(dialog.browser.eval(&format!("{TOP_DIALOG}.scrollWidth <= innerWidth")), true);
+    assert!(dialog.browser.controls().iter().all(|control| !control.name.is_empty()));
+    save_field(&mut dialog, "Offset (°C)", "-1,5");
 
-    // Closing that dialog stores nothing, and returns to the form.
-    dialog.browser.eval(&format!("{TOP_DIALOG}.querySelector('.close').click()"));
-    dialog.browser.wait_for_count("[name=combine]", 0);
-    dialog.wait_for_text("h2", "Add a schedule");
-    assert_eq!(get(&dialog.server, SCHEDULE), None);
-    assert_eq!(get(&dialog.server, COMBINE), None);
+    let others = "while house/window off for 5m while house/room below house/target - 1.5";
+    wait_for_value(&dialog.server, DAY, &format!("on while 06:00 to 22:00 on mon-fri {others}"));
+    dialog.wait_for_text(".automations", "closed for 5 min and Room is below Target − 1.5 °C.");
 
-    // Making a choice stores the rule.
-    dialog.tap("Save");
-    dialog.tap("Any");
-    dialog.tap("Save");
-    wait_for_value(&dialog.server, SCHEDULE, "06:00 to 07:30 on mon-fri");
-    dialog.wait_for_text(".rule-actions", "at least one rule");
+    dialog.tap("Edit");
+    dialog.browser.click("[aria-label='Remove condition 1']");
+    save_field(&mut dialog, "Name", "eco");
+    dialog.wait_for_text(".automations h3", "eco");
+    assert_eq!(get(&dialog.server, DAY), None);
 
-    // The choice can be changed later.
-    dialog.tap("Combine rules");
-    dialog.tap("All");
-    dialog.tap("Save");
-    wait_for_value(&dialog.server, COMBINE, "all");
+    dialog.tap("Pause");
+    wait_for_value(&dialog.server, "devices/house/heater/rule/eco", &format!("paused on {others}"));
+    dialog.browser.wait_until("document.activeElement.innerText === 'Resume'");
+}
+
+fn fill_window(dialog: &mut DeviceDialog, from: &str, to: &str) {
+    dialog.fill("Device or time", "time");
+    dialog.fill("From", from);
+    dialog.fill("To", to);
 }
 
 #[test]
 #[ignore = "needs chromium"]
 fn adding_a_rule_does_not_replace_the_rule_of_another_client() {
     let mut dialog = DeviceDialog::open_heater();
-    dialog.tap("Add a schedule");
-    dialog.fill("From", "6:00");
-    dialog.fill("To", "7:30");
+    dialog.tap("Add a rule");
+    fill_window(&mut dialog, "6:00", "7:30");
 
-    // An output has one schedule key. Another client writes it while the form is open.
-    let other_rule = "08:00 to 09:00 while house/window off";
-    dialog.put(SCHEDULE, other_rule);
-    dialog.tap("Save");
-
+    let other_rule = "on while house/window off";
+    dialog.put(DAY, other_rule);
+    dialog.browser.wait_for(".automations li");
+    save_field(&mut dialog, "Name", "day");
     golden::assert_message("error", &dialog.form_error());
-    assert_eq!(get(&dialog.server, SCHEDULE).as_deref(), Some(other_rule));
+    assert_eq!(get(&dialog.server, DAY).as_deref(), Some(other_rule));
+
+    // The editor still has its entries.
+    save_field(&mut dialog, "Name", "early");
+    wait_for_value(&dialog.server, "devices/house/heater/rule/early", "on while 06:00 to 07:30");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn saving_without_changes_keeps_every_option_of_every_form() {
+    let mut dialog = DeviceDialog::open_heater();
+    for (suffix, value) in [
+        ("rule/a", "paused on if-unknown hold while house/holiday off within 1m30s"),
+        ("rule/a", "on while house/room above house/target + 5 until house/target for 2s"),
+        ("limit", "while house/room below -2.5 until 0 while 00:00 to 24:00 on sat-sun"),
+        ("wire/house/room", "above 21 until 20 min-on 1m min-off 5m if-unknown on"),
+        ("schedule", "06:00 to 07:00:30 on mon,wed; 22:00 to 02:00 while house/holiday off"),
+        ("wire/house/window", "follow invert debounce 20ms"),
+        ("wire/house/window", "hold 2m if-unknown hold while 06:00 to 22:00"),
+        ("wire/house/window", "hold 0s"),
+        ("wire/house/window", "toggle invert debounce 1s"),
+        ("wire/house/window", "set off on double-press"),
+    ] {
+        let key = format!("devices/house/heater/{suffix}");
+        dialog.put(&key, value);
+        dialog.tap("Edit");
+        dialog.tap("Save");
+        dialog.browser.wait_for_count("dialog form", 0);
+        assert_eq!(get(&dialog.server, &key).unwrap(), value);
+
+        delete(&dialog.server, &key);
+        dialog.browser.wait_for_count(".automations li", 0);
+    }
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn limit_on_a_virtual_device_has_a_note_and_cannot_be_paused() {
+    let mut dialog = DeviceDialog::open_heater();
+    dialog.tap("Add a limit");
+    dialog.fill("Device or time", "house/holiday");
+    dialog.wait_for_text("[role=status]", "Anyone who can set the virtual device Holiday");
+    save_field(&mut dialog, "Is", "off");
+
+    wait_for_value(&dialog.server, "devices/house/heater/limit", "while house/holiday off");
+    let entry = dialog.wait_for_text(".automations", "only while Holiday is off");
+    assert!(!entry.contains("Pause"), "{entry}");
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn threshold_and_schedule_can_be_combined() {
+    let mut dialog = DeviceDialog::open_heater();
+    dialog.put(THERMOSTAT, "below 20 until 21");
+    dialog.put(SCHEDULE, "06:00 to 07:30");
+
+    dialog.tap("Combine rules");
+    dialog.tap("All");
+    dialog.tap("Save");
+    wait_for_value(&dialog.server, COMBINE, "all");
 }
 
 #[test]
@@ -103,9 +164,9 @@ fn editing_and_pausing_a_rule_keep_its_conditions() {
     );
 
     dialog.tap("Edit");
-    dialog.fill("Off at (°C)", "22");
+    dialog.fill("End value (°C)", "22");
     dialog.tap("Save");
-    dialog.wait_for_text(".automations", "20 °C, off at 22 °C");
+    dialog.wait_for_text(".automations", "20 °C (until 22 °C)");
 
     dialog.tap("Pause");
     wait_for_value(&dialog.server, THERMOSTAT, &format!("paused below 20 until 22 {conditions}"));
@@ -155,7 +216,7 @@ fn open_lamp_with_two_rules() -> DeviceDialog {
 fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     let mut dialog = open_lamp_with_two_rules();
     let description = format!(
-        "On when {MARKUP} is below 20 °C, off at 21 °C, off for at least 1 ms, \
+        "On while {MARKUP} is below 20 °C (until 21 °C), off for at least 1 ms, \
          but only while GPIO27 is off."
     );
     dialog.wait_for_text(".automations", &description);
@@ -168,27 +229,27 @@ fn each_of_two_rules_can_be_edited_paused_and_resumed() {
     assert_eq!(dialog.browser.eval(&fits), true);
 
     // Edit the thermostat. It must switch off above the 20 °C at which it switches on.
-    dialog.browser.click("[aria-label^='Edit: On when']");
-    save_field(&mut dialog, "Off at (°C)", "19");
+    dialog.browser.click("[aria-label^='Edit: Threshold']");
+    save_field(&mut dialog, "End value (°C)", "19");
     dialog.form_error();
-    save_field(&mut dialog, "Off at (°C)", "22,5");
+    save_field(&mut dialog, "End value (°C)", "22,5");
     dialog.browser.wait_for_text("body", "Next: off at 22.5 °C");
     let thermostat = get(&dialog.server, LAMP_THERMOSTAT).unwrap();
     assert_eq!(thermostat, "below 20 until 22.5 min-off 1ms while kitchen/GPIO27 off");
 
     // Pausing the thermostat switches the lamp off.
-    dialog.browser.click("[aria-label^='Pause: On when']");
+    dialog.browser.click("[aria-label^='Pause: Threshold']");
     dialog.browser.wait_for(&format!("{KITCHEN_LAMP}[aria-checked=false]"));
     dialog.browser.wait_for_count("dialog form", 0);
 
     // Edit the schedule. `sunset` is rejected, because the board has no location.
-    dialog.browser.click("[aria-label='Edit: On from 18:00 to 23:00 (Mon–Fri).']");
+    dialog.browser.click("[aria-label^='Edit: Schedule']");
     save_field(&mut dialog, "From", "sunset");
     dialog.form_error();
     save_field(&mut dialog, "From", "5pm");
 
     // Resume the schedule. Whether it next switches on or off depends on the time of day.
-    dialog.browser.click("[aria-label^='Resume: On from 17:00']");
+    dialog.browser.click("[aria-label^='Resume: Schedule. On while the time is 17:00']");
     dialog.browser.wait_until("/Next: (on|off)/.test(document.body.innerText)");
     assert_eq!(get(&dialog.server, LAMP_SCHEDULE).unwrap(), "17:00 to 23:00 on mon-fri");
 

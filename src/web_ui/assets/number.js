@@ -1,0 +1,246 @@
+// Controls for virtual numbers: a stepper for a set point, and a field that sets a reading.
+
+import { appearance, canSwitch } from "./device.js";
+import { announce, el, errorLine, errorText, icon, isolate } from "./dom.js";
+import { setAttr, syncChildren, textInput } from "./dom.js";
+import { button } from "./forms.js";
+import { ruleInputs } from "./rules.js";
+import { apiPost } from "./server.js";
+import { isOutdated } from "./state.js";
+
+/** @import { View } from "./output.js" */
+/** @import { Device } from "./priorities.js" */
+
+/** A board reports a value after it confirms the command. The field waits this long for that. */
+const REPORT_TIMEOUT_MS = 3000;
+
+/** Hides the rounding errors of steps such as 0.1. */
+const DECIMALS_MAX = 9;
+
+/** @param {Device} device */
+export function isSetPoint({ number }) {
+  return number !== undefined && number.max_age_ms === undefined;
+}
+
+/** Sends the values for one number, one at a time. Only the newest value waits for its turn. */
+class ValueSender {
+  /** @param {() => void} onChange */
+  constructor(onChange) {
+    this.onChange = onChange;
+    /** @type {string | null} The user's newest value, until it is reported or has failed. */
+    this.pending = null;
+    this.isSending = false;
+    this.error = "";
+    this.timer = 0;
+  }
+
+  /**
+   * @param {Device} device
+   * @param {string} text
+   */
+  async send({ id, board, key }, text) {
+    clearTimeout(this.timer);
+    const wasSending = this.isSending;
+    this.pending = text;
+    this.error = "";
+    this.isSending = true;
+    this.onChange();
+    if (wasSending) return;
+
+    let value;
+    let response;
+    do {
+      value = this.pending;
+      const request = apiPost("device", { board, name: key, value });
+      response = await request.catch((error) => ({ error: error.message }));
+    } while (value !== this.pending);
+
+    this.isSending = false;
+    this.error = response.error?.replace(`${id}: `, "") ?? "";
+    if (this.error) this.pending = null;
+    else this.timer = setTimeout(() => this.stopWaiting(), REPORT_TIMEOUT_MS);
+    this.onChange();
+  }
+
+  stopWaiting() {
+    this.pending = null;
+    this.onChange();
+  }
+
+  /**
+   * Returns the value to show, which is empty if the number is unknown.
+   * @param {Device} device
+   */
+  currentText({ state, isKnown }) {
+    if (!this.isSending && toNumber(this.pending ?? "") === toNumber(state)) this.pending = null;
+    return this.pending ?? (isKnown ? state : "");
+  }
+}
+
+/** @param {string} text */
+function toNumber(text) {
+  return parseFloat(text.replace(",", "."));
+}
+
+/** @param {Device} device */
+function describeNumber(device) {
+  if (isOutdated(device)) return `${device.room}. ${device.isKnown ? "Last known" : "Unknown"}`;
+  if (device.isKnown) return device.room;
+
+  // The board's reason suggests a command, but the field is right here.
+  return `${device.room}. ${isSetPoint(device) ? "Enter a value" : "No recent value"}`;
+}
+
+/** A tile for a virtual number. It is updated in place, so that no event interrupts typing. */
+class NumberTile {
+  /**
+   * @param {Device} device
+   * @param {(device: Device) => void} [openDetails]
+   */
+  constructor(device, openDetails) {
+    this.device = device;
+    this.sender = new ValueSender(() => this.update(this.device));
+    this.isTyping = false;
+
+    this.input = this.createInput();
+    this.unit = el("span", { class: "unit", dir: "auto" });
+    this.lower = button(icon("minus"), () => this.step(-1));
+    this.raise = button(icon("plus"), () => this.step(1));
+    this.set = button("Set", () => this.submit());
+    this.controls = el("fieldset", { class: "stepper" });
+    this.controls.append(this.lower, this.input, this.unit, this.raise, this.set);
+
+    this.name = el("span", { class: "name", dir: "auto" });
+    this.status = el("span", { class: "subtitle" });
+    const caption = el(openDetails ? "button" : "p", { class: "caption" }, this.name, this.status);
+    if (openDetails) {
+      caption.dataset.id = `${device.id} details`;
+      caption.setAttribute("aria-haspopup", "dialog");
+      caption.addEventListener("click", () => openDetails(this.device));
+    }
+
+    // The focus stays on a step button, so a screen reader would not read the new value.
+    this.spoken = el("span", { class: "hidden", role: "status" });
+    this.error = errorLine();
+    this.element = el("li", { class: "tile virtual-number" });
+    this.element.append(caption, this.controls, this.spoken, this.error);
+  }
+
+  /** @returns {HTMLInputElement} */
+  createInput() {
+    return textInput({
+      dir: "ltr",
+      enterkeyhint: "done",
+      oninput: () => {
+        this.isTyping = true;
+      },
+      // The numeric keyboard of iOS has no Enter key.
+      onblur: () => this.isTyping && isSetPoint(this.device) && this.submit(),
+      onkeydown: (/** @type {KeyboardEvent} */ { key }) => {
+        if (key === "Enter") this.submit();
+        if (key === "Escape") this.revert();
+      },
+    });
+  }
+
+  /** @param {Device} device */
+  update(device) {
+    this.device = device;
+    const text = this.sender.currentText(device);
+    if (!this.isTyping && this.input.value !== text) this.input.value = text;
+
+    announce(this.name, device.name);
+    announce(this.unit, device.unit);
+    announce(this.status, isolate(describeNumber(device)));
+    announce(this.error, errorText({ message: this.sender.error }));
+    setAttr(this.element, "data-appearance", appearance(device));
+
+    const label = `${device.name}, ${device.room}`;
+    setAttr(this.input, "aria-label", device.unit ? `${label} (${device.unit})` : label);
+    setAttr(this.lower, "aria-label", `Lower: ${label}`);
+    setAttr(this.raise, "aria-label", `Raise: ${label}`);
+    setAttr(this.input, "aria-busy", this.sender.isSending && "true");
+    // The numeric keyboard of iOS has no minus sign.
+    setAttr(this.input, "inputmode", (device.number?.min ?? 0) >= 0 && "decimal");
+
+    this.controls.disabled = !canSwitch(device) || isOutdated(device);
+    this.set.hidden = isSetPoint(device);
+    for (const control of [this.lower, this.raise]) {
+      control.hidden = !isSetPoint(device);
+      control.disabled = text === "";
+    }
+  }
+
+  /** @param {1 | -1} direction */
+  step(direction) {
+    if (!this.device.number) return;
+
+    // The server rejects a typed value that is out of range. A step must not make it the maximum.
+    const { min, max, step } = this.device.number;
+    const current = toNumber(this.input.value);
+    if (!(current >= min && current <= max)) return;
+
+    const stepped = Number((current + direction * step).toFixed(DECIMALS_MAX));
+    this.input.value = String(Math.min(max, Math.max(min, stepped)));
+    announce(this.spoken, `${this.input.value} ${this.device.unit}`);
+    this.submit();
+  }
+
+  submit() {
+    const text = this.input.value.trim();
+    if (text && !this.controls.disabled) this.sender.send(this.device, text);
+    this.revert();
+  }
+
+  /** Discards what the user has typed and not sent. */
+  revert() {
+    this.isTyping = false;
+    this.update(this.device);
+  }
+}
+
+/**
+ * Returns a function that renders a virtual number, always into the same element.
+ * @param {(device: Device) => void} [openDetails]
+ * @returns {(device: Device) => HTMLElement}
+ */
+export function numberTiles(openDetails) {
+  /** @type {Map<string, NumberTile>} */
+  const tiles = new Map();
+  return (device) => {
+    const tile = tiles.get(device.id) ?? new NumberTile(device, openDetails);
+    tiles.set(device.id, tile);
+    tile.update(device);
+    return tile.element;
+  };
+}
+
+/**
+ * The top of a device's dialog: a virtual number itself, or the set points of an output's rules.
+ * @returns {View}
+ */
+export function numbersView() {
+  const element = el("ul", { class: "numbers" });
+  const renderTile = numberTiles();
+
+  /** @param {Device} device */
+  function update(device) {
+    const numbers = device.number ? [device] : ruleInputs(device).filter(isSetPoint);
+    syncChildren(element, numbers.map(renderTile));
+    element.hidden = numbers.length === 0;
+  }
+
+  return { element, update };
+}
+
+/**
+ * Says what kind of virtual device this is.
+ * @param {Device} device
+ */
+export function describeVirtual(device) {
+  if (!device.number) return `Virtual ${device.alert ? "alert " : ""}switch, with no hardware`;
+
+  const { min, max } = device.number;
+  const kind = isSetPoint(device) ? "Set point" : "Reading that clients set,";
+  return `${kind} from ${min} to ${max} ${device.unit}`;
+}
