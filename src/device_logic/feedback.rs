@@ -1,4 +1,4 @@
-//! Finds a cycle through conditions in which an output would undo its own change.
+//! Finds a cycle through conditions in which an output would undo its own change, or stay on.
 //!
 //! Suppose that a fan follows a heater, and the heater has the limit `while fan off`. The heater
 //! starts the fan, which stops the heater, which stops the fan, and so on.
@@ -12,6 +12,8 @@
 //!   are.
 //! - A toggle, set or hold wire remembers a press, so it can lock out its own input.
 //! - A condition with `for` or `within` sets the pace of its cycle.
+//!
+//! In a *latch*, outputs keep each other on, and no other condition can end that.
 //!
 //! `wiring` rejects cycles that consist only of wires. A cycle that is already stored, or that a
 //! client writes directly to the keys, runs under the rate limit for switching.
@@ -135,4 +137,76 @@ fn find_unstable_cycle(closing: &Link, links: &[&Link]) -> Option<Vec<DeviceName
         }
     }
     None
+}
+
+/// Checks that `output` being on is not enough to make all conditions of its new automation true.
+/// A stored latch can still be edited and resumed.
+pub(super) fn check_latch(
+    devices: &BTreeMap<String, DeviceState>,
+    output: &DeviceName,
+    part: &KeyPart,
+    automation: &Automation,
+) -> Result<(), WiringError> {
+    let Some(closing) = Follower::new(output, part, automation) else { return Ok(()) };
+    let followers = stored_followers(devices);
+    if followers.contains(&closing) {
+        return Ok(());
+    }
+
+    let mut paths = Paths::from([(output, vec![output.clone()])]);
+    loop {
+        if let Some(cycle) = closing.extend_path(&paths) {
+            return Err(WiringError::Latch(cycle));
+        }
+
+        let mut still_off = followers.iter().filter(|it| !paths.contains_key(&it.output));
+        match still_off.find_map(|it| Some((&it.output, it.extend_path(&paths)?))) {
+            Some((device, path)) => paths.insert(device, path),
+            None => return Ok(()),
+        };
+    }
+}
+
+/// The devices that one output switches on, each with the chain of devices that leads to it.
+type Paths<'a> = BTreeMap<&'a DeviceName, Vec<DeviceName>>;
+
+/// A rule whose only conditions are that other devices are on.
+#[derive(PartialEq)]
+struct Follower {
+    output: DeviceName,
+    inputs: Vec<DeviceName>,
+}
+
+impl Follower {
+    fn new(output: &DeviceName, part: &KeyPart, automation: &Automation) -> Option<Follower> {
+        let inputs = automation.to_rule(part)?.gates.into_iter().map(|gate| match gate.test {
+            Test::Level { device, is_on: true } => Some(device),
+            _ => None,
+        });
+        Some(Follower { output: output.clone(), inputs: inputs.collect::<Option<_>>()? })
+    }
+
+    /// Returns the path to this rule's output, if all of its inputs are on.
+    fn extend_path(&self, paths: &Paths) -> Option<Vec<DeviceName>> {
+        if !self.inputs.iter().all(|input| paths.contains_key(input)) {
+            return None;
+        }
+
+        let mut path = paths.get(self.inputs.first()?)?.clone();
+        path.push(self.output.clone());
+        Some(path)
+    }
+}
+
+fn stored_followers(devices: &BTreeMap<String, DeviceState>) -> Vec<Follower> {
+    let mut followers = Vec::new();
+    for (name, state) in devices {
+        let Some(output) = DeviceName::parse(name) else { continue };
+        for (part, value) in state.automation_keys() {
+            if let Ok(automation) = Automation::parse(&part, value) {
+                followers.extend(Follower::new(&output, &part, &automation));
+            }
+        }
+    }
+    followers
 }

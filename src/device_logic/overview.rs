@@ -108,10 +108,12 @@ impl Overview {
 
         if !only_pauses {
             check.automation(part, automation)?;
+            feedback::check(&self.devices, output, part, &automation.to_string())?;
+            feedback::check_latch(&self.devices, output, part, automation)?;
             if let Form::Named(options) = &automation.form {
                 self.check_named_rule(output, part, options.level)?;
             }
-            return feedback::check(&self.devices, output, part, &automation.to_string());
+            return Ok(());
         }
         if self.boards.contains_key(&output.board) {
             check.require(output, Feature::Pausing)?;
@@ -119,6 +121,7 @@ impl Overview {
         Ok(())
     }
 
+    /// `DependsOnMode` is the last of all checks, so it means that nothing else is wrong.
     fn check_named_rule(
         &self,
         output: &DeviceName,
@@ -128,8 +131,13 @@ impl Overview {
         let Some(state) = self.devices.get(&output.to_string()) else { return Ok(()) };
         let output = output.clone();
 
-        // A program may accept percentages without being listed as a dimmer.
-        if level != Level::ON && !state.dims && !state.line.starts_with('/') {
+        if let Some(name) = part.rule_name()
+            && let Some(stored) = self.stored_rule_name(&output, name)
+            && stored != name
+        {
+            return Err(WiringError::SimilarRuleName { output, stored });
+        }
+        if level != Level::ON && !state.may_dim() {
             return Err(WiringError::NotDimmable { output, level });
         }
         if state.automation_keys().filter(|(other, _)| other != part).count() >= RULES_MAX {
@@ -139,6 +147,21 @@ impl Overview {
             Some(mode) => Err(WiringError::DependsOnMode { output, mode }),
             None => Ok(()),
         }
+    }
+
+    /// Finds a rule by its exact name, or else in any letter case. Its output need not exist.
+    pub fn stored_rule_name(&self, output: &DeviceName, name: &str) -> Option<String> {
+        let output = output.to_string();
+        let orphans = self.orphans.iter().filter(|orphan| orphan.output == output);
+        let mut parts: Vec<KeyPart> =
+            orphans.map(|orphan| KeyPart::from_automation_id(&orphan.source)).collect();
+        if let Some(state) = self.devices.get(&output) {
+            parts.extend(state.automation_keys().map(|(part, _)| part));
+        }
+
+        let names = parts.iter().filter_map(KeyPart::rule_name);
+        let similar = names.filter(|stored| stored.to_lowercase() == name.to_lowercase());
+        similar.min_by_key(|stored| *stored != name).map(str::to_owned)
     }
 
     /// Tells whether the transaction that stores this automation must also set the output's key
@@ -194,7 +217,7 @@ impl Overview {
     }
 
     /// Tells whether the server that sent this overview may support a feature.
-    fn server_supports(&self, feature: Feature) -> bool {
+    pub fn server_supports(&self, feature: Feature) -> bool {
         /// Servers up to this protocol leave `Overview::protocol` at zero.
         const LAST_UNREPORTED_PROTOCOL: u64 = 3;
 

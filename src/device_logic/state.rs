@@ -44,6 +44,9 @@ pub struct DeviceState {
     /// It is a virtual switch that raises an alert while it is on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub alert: bool,
+    /// The output's setting `longest-on`. Boards before version 0.4.0 do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_on_ms: Option<u64>,
     /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
@@ -232,6 +235,33 @@ impl DeviceState {
         }
     }
 
+    /// Tells whether the output may accept a level between off and on. Its board cannot know that
+    /// for a program, or for an LED that it has not opened yet.
+    pub fn may_dim(&self) -> bool {
+        let is_program = self.line.starts_with('/');
+        let is_unopened_led = self.line.starts_with("led ") && !self.is_known();
+        self.dims || is_program || is_unopened_led
+    }
+
+    /// Sets or deletes an automation, the limit or the mode, in order to preview an edit.
+    pub fn set_key(&mut self, part: &KeyPart, value: Option<String>) {
+        let set_entry = |entries: &mut BTreeMap<String, String>, name, value| {
+            match value {
+                Some(value) => entries.insert(name, value),
+                None => entries.remove(&name),
+            };
+        };
+
+        match part {
+            KeyPart::Rule(name) => set_entry(&mut self.rules, name.clone(), value),
+            KeyPart::Wire(input) => set_entry(&mut self.wires, input.to_string(), value),
+            KeyPart::Schedule => self.schedule = value,
+            KeyPart::Limit => self.limit = value,
+            KeyPart::Combine => self.combine = value,
+            _ => {}
+        }
+    }
+
     /// How the output merges its rules.
     pub fn mode(&self) -> Combine {
         Combine::of_output(self.combine.as_deref(), !self.rules.is_empty())
@@ -248,7 +278,7 @@ impl DeviceState {
     }
 
     /// Counts the wires, thresholds and schedules that are not buttons, even if paused or invalid.
-    pub(super) fn unnamed_rule_count(&self) -> usize {
+    pub fn unnamed_rule_count(&self) -> usize {
         let unnamed = self.automation_keys().filter(|(part, _)| part.rule_name().is_none());
         unnamed
             .filter(|(part, value)| !Automation::parse(part, value).is_ok_and(|it| it.is_button()))

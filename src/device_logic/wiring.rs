@@ -22,7 +22,10 @@ pub enum WiringError {
     Reversed { input: DeviceName, output: DeviceName },
     #[error("{0} is not an output, so it cannot be switched")]
     NotAnOutput(DeviceName),
-    #[error("{0} is a sensor, so it needs a threshold: add for example --below 20 --until 21")]
+    #[error(
+        "{0} is a sensor, so it needs a threshold: use `solder gpio rule` with a condition such as \
+         '{0} below 20 until 21'"
+    )]
     SensorWithoutThreshold(DeviceName),
     #[error("{0} is not a sensor, so it cannot have a threshold")]
     ThresholdWithoutSensor(DeviceName),
@@ -46,6 +49,12 @@ pub enum WiringError {
         format_path(.0)
     )]
     UnstableCycle(Vec<DeviceName>),
+    #[error(
+        "this would form a cycle (loop) in which outputs keep each other on forever: {}. To switch \
+         outputs together, let each follow a virtual switch: `sudo solder gpio add NAME --virtual`",
+        format_path(.0)
+    )]
+    Latch(Vec<DeviceName>),
 
     // Conditions.
     #[error("a condition needs {0}, which is not a device. `solder gpio list` shows all devices")]
@@ -65,6 +74,8 @@ pub enum WiringError {
     ComparedWithItself(DeviceName),
 
     // Named rules.
+    #[error("{output} has the rule {stored}, and names must differ in more than their letter case")]
+    SimilarRuleName { output: DeviceName, stored: String },
     #[error("{output} can only be on or off, so a rule cannot want {level}")]
     NotDimmable { output: DeviceName, level: Level },
     #[error("{0} has {RULES_MAX} rules, which is the limit for one output. Remove one first")]

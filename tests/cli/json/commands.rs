@@ -272,6 +272,8 @@ const DEVICE_STEPS: &[Step] = &[
     Client("gpio combine kitchen/lamp any"),
     Client("gpio schedule kitchen/lamp --from 18:00 --to 23:00"),
     Client("gpio automations add schedule kitchen/lamp --from 19:00 --to 23:00"),
+    Client("gpio rule kitchen/lamp pressed --while 'kitchen/button on'"),
+    Client("gpio rule"),
     Client("gpio automations list"),
     Client("gpio limit kitchen/lamp --while 'kitchen/button off'"),
     Local("gpio add fan --line GPIO22 --output"),

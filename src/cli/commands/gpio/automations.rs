@@ -1,19 +1,20 @@
 //! `gpio automations` and `gpio wires`: list and remove what controls the outputs.
 //!
 //! Each entry of the list is one key of an output. Its *source*, in the column `INPUT`, is the
-//! input of a wire, or one of the words `schedule`, `limit` and `combine`. `gpio wires` lists only
-//! the wires, including thresholds. An *orphan* is an entry whose output no longer exists.
+//! input of a wire, `rule NAME`, or one of the words `schedule`, `limit` and `combine`. `gpio wires`
+//! lists only the wires, including thresholds. An *orphan* is an entry whose output no longer
+//! exists.
 
 use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
-use solder_device_logic::{AutomationStatus, DeviceState, KeyPart, Overview};
+use solder_device_logic::{Automation, AutomationStatus, DeviceState, KeyPart, Overview};
 
 use super::list::filter_board;
 use super::output_key::OutputKey;
 use super::schedule::{self, ScheduleArgs};
 use super::wire::{self, WireArgs};
-use super::{combine, limit, lookup_stored, requests, rule};
+use super::{combine, conditions, edit, limit, lookup_stored, requests, rule};
 use crate::{CliResult, Format, Output, Report, Session};
 
 pub(super) const SCHEDULE_SOURCE: &str = "schedule";
@@ -38,10 +39,10 @@ pub(crate) enum WiresCommand {
 pub(crate) enum RulesCommand {
     /// List all automations with their next change.
     List(ListArgs),
-    /// Add a wire, a threshold or a schedule.
+    /// Add a wire, a threshold or a schedule. For a rule, use 'solder gpio rule'.
     #[command(subcommand)]
     Add(NewRule),
-    /// Remove a wire, a threshold, a schedule or a whole limit.
+    /// Remove a rule, a wire, a threshold, a schedule or a whole limit.
     Remove(RemoveArgs),
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct ListArgs {
 #[derive(Args)]
 pub(crate) struct RemoveArgs {
     /// The input or sensor, as BOARD/NAME. The words 'schedule', 'limit' and 'combine' select
-    /// those settings of the output.
+    /// those settings of the output, and 'rule NAME' selects a rule.
     pub(super) input: String,
     /// The output, as BOARD/NAME.
     pub(super) output: String,
@@ -87,53 +88,69 @@ pub(super) async fn run(command: RulesCommand, session: &Session) -> CliResult {
 
 async fn remove(args: &RemoveArgs, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
+    let output = lookup_stored(&args.output, overview)?;
     let part = match &*args.input {
         SCHEDULE_SOURCE => KeyPart::Schedule,
         LIMIT_SOURCE => KeyPart::Limit,
         COMBINE_SOURCE => KeyPart::Combine,
-        input => KeyPart::Wire(lookup_stored(input, overview)?),
+        input => match KeyPart::from_automation_id(input) {
+            KeyPart::Rule(name) => rule::find(&output, &name, overview),
+            _ => KeyPart::Wire(lookup_stored(input, overview)?),
+        },
     };
 
-    let key = OutputKey::read(lookup_stored(&args.output, overview)?, part, session).await?;
+    let key = OutputKey::read(output, part, session).await?;
     match key.part {
         KeyPart::Limit => limit::remove(&key, overview, session).await,
-        KeyPart::Combine => combine::remove(&key, session).await,
-        _ => rule::remove(&key, overview, session).await,
+        KeyPart::Combine => combine::remove(&key, overview, session).await,
+        _ => edit::remove(&key, overview, session).await,
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Listing {
+pub(super) enum Listing {
     /// Only wires and thresholds, without their status.
     Wires,
     All,
 }
 
-struct Entry<'a> {
-    source: &'a str,
-    output: &'a str,
-    value: &'a str,
+pub(super) struct Entry<'a> {
+    pub(super) part: KeyPart,
+    pub(super) output: &'a str,
+    pub(super) value: &'a str,
     /// The output's state. `None` for an orphan.
-    state: Option<&'a DeviceState>,
+    pub(super) state: Option<&'a DeviceState>,
 }
 
 impl Entry<'_> {
-    /// Returns what this rule wants now and until when, if the output's board reports that.
-    fn progress(&self) -> Option<&AutomationStatus> {
-        self.state?.progress.get(self.source)
+    fn source(&self) -> String {
+        match &self.part {
+            KeyPart::Limit => LIMIT_SOURCE.to_owned(),
+            KeyPart::Combine => COMBINE_SOURCE.to_owned(),
+            part => part.automation_id(),
+        }
     }
 
-    fn status(&self, overview: &Overview) -> String {
+    /// Returns what this rule wants now and until when, if the output's board reports that.
+    pub(super) fn progress(&self) -> Option<&AutomationStatus> {
+        self.state?.progress.get(&self.source())
+    }
+
+    pub(super) fn status(&self, overview: &Overview) -> String {
         let Some(state) = self.state else { return ORPHAN_STATUS.to_owned() };
-        match self.source {
-            LIMIT_SOURCE => limit::status(self.output, state, overview),
-            COMBINE_SOURCE => String::new(),
-            _ => self.progress().map_or_else(|| state.reason.clone(), describe_progress),
+        match &self.part {
+            KeyPart::Limit => limit::status(self.output, state, overview),
+            KeyPart::Combine => String::new(),
+            part => {
+                let status =
+                    self.progress().map_or_else(|| state.reason.clone(), describe_progress);
+                with_readings(status, part, self.value, overview)
+            }
         }
     }
 
     fn to_json(&self, listing: Listing) -> Value {
-        let mut item = json!({ "input": self.source, "output": self.output, "does": self.value });
+        let mut item = json!({ "input": self.source(), "output": self.output, "does": self.value });
         if listing == Listing::All
             && let Some(progress) = self.progress()
         {
@@ -147,13 +164,15 @@ impl Entry<'_> {
 }
 
 struct AutomationList {
+    /// The boards whose outputs are listed. Their rules may read any device in `overview`.
+    selected: Overview,
     overview: Overview,
     listing: Listing,
 }
 
 impl Serialize for AutomationList {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let entries = entries(&self.overview, self.listing);
+        let entries = entries(&self.selected, self.listing);
         serializer.collect_seq(entries.iter().map(|entry| entry.to_json(self.listing)))
     }
 }
@@ -161,9 +180,11 @@ impl Serialize for AutomationList {
 impl Report for AutomationList {
     fn write_text(&self, output: &mut Output, format: Format) {
         let mut rows = vec![["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned)];
-        for entry in entries(&self.overview, self.listing) {
+        for entry in entries(&self.selected, self.listing) {
             let status = entry.status(&self.overview);
-            rows.push([entry.source, entry.output, entry.value, &status].map(str::to_owned));
+            rows.push(
+                [entry.source().as_str(), entry.output, entry.value, &status].map(str::to_owned),
+            );
         }
 
         let columns = if self.listing == Listing::All { 4 } else { 3 };
@@ -176,42 +197,47 @@ impl Report for AutomationList {
 }
 
 async fn list(args: &ListArgs, listing: Listing, session: &Session) -> CliResult {
-    let overview = filter_board(&requests::overview(session).await?, args.board.as_deref());
-    session.printer().print(&AutomationList { overview, listing })
+    let overview = requests::overview(session).await?;
+    let selected = filter_board(&overview, args.board.as_deref());
+    session.printer().print(&AutomationList { selected, overview, listing })
 }
 
-fn entries(overview: &Overview, listing: Listing) -> Vec<Entry<'_>> {
+pub(super) fn entries(overview: &Overview, listing: Listing) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     for (output, state) in &overview.devices {
-        for (source, value) in &state.wires {
-            entries.push(Entry { source, output, value, state: Some(state) });
-        }
-
-        let other_keys = [
-            (SCHEDULE_SOURCE, &state.schedule),
-            (COMBINE_SOURCE, &state.combine),
-            (LIMIT_SOURCE, &state.limit),
-        ];
-        for (source, value) in other_keys {
-            if listing == Listing::All
-                && let Some(value) = value
-            {
-                entries.push(Entry { source, output, value, state: Some(state) });
-            }
+        let mode = state.combine.iter().map(|value| (KeyPart::Combine, value));
+        let limit = state.limit.iter().map(|value| (KeyPart::Limit, value));
+        for (part, value) in state.automation_keys().chain(mode).chain(limit) {
+            entries.push(Entry { part, output, value, state: Some(state) });
         }
     }
+    if listing == Listing::Wires {
+        entries.retain(|entry| entry.part.input().is_some());
+        return entries;
+    }
 
-    if listing == Listing::All {
-        for orphan in &overview.orphans {
-            entries.push(Entry {
-                source: &orphan.source,
-                output: &orphan.output,
-                value: &orphan.value,
-                state: None,
-            });
-        }
+    for orphan in &overview.orphans {
+        let part = match orphan.source.as_str() {
+            LIMIT_SOURCE => KeyPart::Limit,
+            source => KeyPart::from_automation_id(source),
+        };
+        entries.push(Entry { part, output: &orphan.output, value: &orphan.value, state: None });
     }
     entries
+}
+
+/// If the key holds a named rule, appends the readings of its devices to `text`.
+pub(super) fn with_readings(
+    text: String,
+    part: &KeyPart,
+    value: &str,
+    overview: &Overview,
+) -> String {
+    let readings = match (part, Automation::parse(part, value)) {
+        (KeyPart::Rule(_), Ok(rule)) => conditions::readings(&rule.gates, overview),
+        _ => String::new(),
+    };
+    if readings.is_empty() { text } else { format!("{text} ({readings})").trim_start().to_owned() }
 }
 
 /// Describes what a rule wants, as in `on until 21`.

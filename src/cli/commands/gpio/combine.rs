@@ -1,16 +1,18 @@
 //! `gpio combine`: chooses how an output merges the levels that its rules want.
 //!
 //! Solder cannot guess the mode. A second threshold may mean "or this room", or "but not above
-//! this". So the commands that add a rule use this module to ask, or to warn.
+//! this". So the commands that add a rule use this module to ask, or to warn. An output with
+//! named rules needs no choice, because it always has the mode `any`.
 
 use clap::Args;
 use serde::{Serialize, Serializer};
-use solder_device_logic::{Combine, DeviceName, KeyPart, Overview};
+use solder_client::rpc::RequestOp;
+use solder_device_logic::{Combine, DeviceName, DeviceState, Feature, KeyPart, Overview};
 
 use super::output_key::OutputKey;
-use super::{lookup, output_state, rejected, requests, require_current_server};
+use super::{lookup, output_state, quote, rejected, requests, require_current_server};
 use crate::support::prompt;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 #[derive(Args)]
 pub(crate) struct CombineArgs {
@@ -53,27 +55,33 @@ pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
     overview.check_combine(&output).map_err(rejected)?;
 
     let Some(mode) = args.mode else {
-        let stored = output_state(&output, overview)?.combine.as_deref();
-        let mode = stored.map(Combine::parse).transpose().map_err(|error| {
+        let state = output_state(&output, overview)?;
+        state.combine.as_deref().map(Combine::parse).transpose().map_err(|error| {
             CliError::other(format!("the stored mode is invalid, so `all` applies: {error}"))
                 .with_code(ErrorCode::InvalidInput)
         })?;
         return session.printer().print(&CombineReport {
             output: output.to_string(),
-            combine: mode.unwrap_or_default(),
+            combine: state.mode(),
             is_edit: false,
         });
     };
 
+    overview.check_mode(&output, mode).map_err(rejected)?;
     let key = OutputKey::read(output, KeyPart::Combine, session).await?;
     key.put(&mode.to_string(), session).await?;
     print_edit(key.output.to_string(), mode, session)
 }
 
 /// Deletes the stored mode, so that the default applies.
-pub(super) async fn remove(key: &OutputKey, session: &Session) -> CliResult {
+pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     key.delete(session).await?;
-    print_edit(key.output.to_string(), Combine::default(), session)
+    let mode = state_after(key, None, overview).map(|state| state.mode());
+    print_edit(key.output.to_string(), mode.unwrap_or_default(), session)
+}
+
+pub(super) fn put_op(output: &DeviceName, mode: Combine) -> RequestOp {
+    store::put(output.key(&KeyPart::Combine), mode.to_string().as_str(), 0)
 }
 
 fn print_edit(output: String, combine: Combine, session: &Session) -> CliResult {
@@ -95,14 +103,54 @@ fn meaning(mode: Combine) -> &'static str {
 /// Whether the output needs a mode once the rule in `key` has this value: a threshold competes with
 /// another rule, and no mode is stored.
 pub(super) fn is_needed_after(key: &OutputKey, value: &str, overview: &Overview) -> bool {
-    let Ok(mut state) = output_state(&key.output, overview).cloned() else { return false };
+    state_after(key, Some(value), overview).is_some_and(|state| state.needs_combine())
+}
 
-    if let Some(input) = key.part.input() {
-        state.wires.insert(input.to_string(), value.to_owned());
-    } else {
-        state.schedule = Some(value.to_owned());
+/// Whether the output has `any` only because of the named rule in `key`, and its other rules would
+/// fall back to `latest`.
+pub(super) fn is_lost_by_removal(key: &OutputKey, overview: &Overview) -> bool {
+    let Some(state) = state_after(key, None, overview) else { return false };
+    let is_named = key.part.rule_name().is_some() && supports_named_rules(&key.output, overview);
+    is_named && state.combine.is_none() && state.conflicting_mode().is_some()
+}
+
+fn state_after(key: &OutputKey, value: Option<&str>, overview: &Overview) -> Option<DeviceState> {
+    let mut state = output_state(&key.output, overview).ok()?.clone();
+    state.set_key(&key.part, value.map(str::to_owned));
+    Some(state)
+}
+
+fn supports_named_rules(output: &DeviceName, overview: &Overview) -> bool {
+    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::NamedRules))
+}
+
+/// Says what the other rules do under `all` or `latest`, now that the rule in `key` is withdrawn.
+/// `paused` is its new value, or `None` if it was removed.
+pub(super) fn explain_withdrawal(key: &OutputKey, paused: Option<&str>, overview: &Overview) {
+    let output = &key.output;
+    let Ok(mode) = output_state(output, overview).map(DeviceState::mode) else { return };
+    let Some(after) = state_after(key, paused, overview) else { return };
+    let active = after.active_automations().filter(|(_, rule)| !rule.is_button()).count();
+    if mode == Combine::Any || active == 0 {
+        return;
     }
-    state.needs_combine()
+
+    let has_inactive = active < after.unnamed_rule_count() + after.rules.len();
+    let start = format!("{output} combines its rules with `{mode}`");
+    if !supports_named_rules(output, overview) {
+        errln!(
+            "Warning: {start}, and its board runs an older version of Solder, so the other rules \
+             may switch it on now. To keep it off, run `solder gpio set {} off --keep`.",
+            quote(output)
+        );
+    } else if mode == Combine::All && has_inactive {
+        errln!("Note: {start}, so no rule switches it on while one is paused or invalid.");
+    } else {
+        errln!(
+            "Warning: {start}, so the other rules can switch it on without this one: at their next \
+             change, or within an hour if one is a threshold."
+        );
+    }
 }
 
 /// Asks the user for a mode. Returns `None` if the reply is empty, if there is no terminal, or if
@@ -116,7 +164,7 @@ pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<
     for mode in [Combine::Any, Combine::All, Combine::Latest] {
         lines.push(format!("  {:<8}{}", mode.to_string(), meaning(mode)));
     }
-    lines.push("For a safety cutoff, press Ctrl-C and use `solder gpio limit` instead.".to_owned());
+    lines.push("Or press Ctrl-C, and use `solder gpio rule`. For a safety cutoff, use `solder gpio limit`.".to_owned());
     lines.push("How should the rules combine? [any/all/latest, Enter to decide later]".to_owned());
 
     let reply = prompt::read_reply(&lines.join("\n")).unwrap_or_default();
@@ -136,6 +184,10 @@ pub(super) fn warn(output: &DeviceName, overview: &Overview) {
          the latest change wins."
     );
     match overview.check_combine(output) {
+        Ok(()) if supports_named_rules(output, overview) => errln!(
+            "Replace them with `solder gpio rule`: the output is then on while any rule wants it. \
+             For a safety cutoff, use `solder gpio limit`."
+        ),
         Ok(()) => errln!(
             "Run `solder gpio combine {output} any` (or all, or latest). For a safety cutoff, use \
              `solder gpio limit`."

@@ -3,6 +3,7 @@
 //! A [`Limit`] is stored in one key of an output. Only the output's board enforces it, so an edit
 //! succeeds only after that board has confirmed it in its report.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -34,8 +35,8 @@ pub(crate) struct LimitArgs {
     pub(super) output: Option<String>,
     /// Keep the output off unless this condition is true, for example 'hall/window off',
     /// 'bath/floor below 28 until 30' or '06:00 to 22:00'. Repeat the flag for more conditions.
-    #[arg(long = "while", value_name = "CONDITION", requires = "output", value_parser = Gate::parse)]
-    gates: Vec<Gate>,
+    #[arg(long = "while", value_name = "CONDITION", requires = "output", value_parser = conditions::parse)]
+    pub(super) gates: Vec<Gate>,
     /// Replace the whole limit, instead of adding conditions.
     #[arg(long, requires = "gates", conflicts_with = "remove")]
     replace: bool,
@@ -135,10 +136,20 @@ async fn add_conditions(
         let limit = Limit { gates };
         overview.check_limit(&output, &limit).map_err(rejected)?;
         if key.try_commit(vec![key.put_op(&encode(&limit)?)], session).await? {
+            note_virtual_inputs(&added, overview);
             return confirm(&key, &limit, overview, session).await;
         }
     }
     Err(conflict())
+}
+
+/// Editing a limit needs unrestricted access, but writing a virtual device does not.
+fn note_virtual_inputs(gates: &[Gate], overview: &Overview) {
+    for device in BTreeSet::from_iter(gates.iter().flat_map(Gate::devices)) {
+        if overview.devices.get(&device.to_string()).is_some_and(|state| state.is_virtual) {
+            errln!("Note: {device} is virtual, so whoever can write it can affect this limit.");
+        }
+    }
 }
 
 /// Removes the `typed` conditions, or the whole limit if there are none.
@@ -201,7 +212,10 @@ async fn confirm(
     let text = limit.to_string();
     let previous = stored_conditions(key).unwrap_or_default();
 
-    conditions::warn_about_changes(&previous, &limit.gates);
+    if let (Some(invalid), Err(_)) = (&key.value, stored_conditions(key)) {
+        errln!("Warning: this replaces {invalid:?}, which was invalid.");
+    }
+    conditions::warn_about_changes(&previous, &limit.gates, overview);
     if !can_confirm(output, overview) {
         return session.printer().print(&LimitReport::unconfirmed(output, Some(&text)));
     }
@@ -246,7 +260,7 @@ fn extends_edit(reported: &str, previous: &[Gate], written: &[Gate]) -> bool {
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     let output = &key.output;
     key.delete(session).await?;
-    conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &[]);
+    conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &[], overview);
 
     let has_no_limit =
         |control: &Control| control.limits.is_empty() && trip_reason(control).is_none();

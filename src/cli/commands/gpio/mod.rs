@@ -14,7 +14,9 @@ mod automations;
 mod combine;
 mod compat;
 mod conditions;
+mod conversion;
 mod define;
+mod edit;
 pub(crate) mod fail_safe;
 mod get;
 mod guards;
@@ -32,8 +34,10 @@ mod server_settings;
 mod set;
 mod short_names;
 mod why;
+mod windows;
 mod wire;
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -158,11 +162,45 @@ pub(crate) enum GpioCommand {
         /// The device, as BOARD/NAME.
         device: String,
     },
-    /// Let an input, a sensor or another output switch an output on any board
+    /// Switch an output on while conditions are true
+    ///
+    /// A rule has a name, and wants its output on while all of its conditions are true. The output
+    /// is on while any rule wants that, at the highest of their levels. A limit keeps it off, and a
+    /// command overrides its rules. Without flags, lists rules.
+    ///
+    /// A condition is a state such as 'hall/window off', a time window such as 'sunset to 23:00 on
+    /// mon-fri', or a comparison such as 'office/temp below 20 until 21'. Each number can also be a
+    /// device with an optional offset, such as 'pool/temp + 5'. After a state or a comparison, 'for
+    /// 5m' delays its start, and 'within 2m' delays its end.
+    ///
+    /// Repeat a name, in any letter case, to edit that rule. --while replaces all of its
+    /// conditions. The rule keeps what you do not repeat, and a paused rule stays paused. To keep
+    /// the output on or off for a minimum time, set min-on or min-off in its config.
+    #[command(alias = "rules")]
+    Rule(rule::RuleArgs),
+    /// Keep an output off unless conditions are true
+    ///
+    /// A limit beats all rules and commands. A condition that is unknown counts as false. A new
+    /// condition replaces a stored condition of the same kind on the same device, and a new time
+    /// window replaces the stored windows. Without flags, lists limits.
+    ///
+    /// A limit takes the same conditions as 'solder gpio rule'. If a condition reads a virtual
+    /// device, whoever can write that device can affect the limit.
+    ///
+    /// When you add 'below 28 until 30', and after a restart, the limit keeps the output off until
+    /// the value is less than 28. Any new condition keeps the output off for a moment, until the
+    /// board has read its device. An output whose program has failed satisfies no condition.
+    #[command(alias = "limits")]
+    Limit(limit::LimitArgs),
+    /// Let a button or another device switch an output on any board
+    ///
+    /// With --toggle or --set, each press of the button sends a command. The other kinds of wires
+    /// are older forms of 'solder gpio rule'.
     ///
     /// By default, the wire is a follow wire: the output has the level of the input. An output
     /// with several --hold wires stays on until all their times have expired. Repeating the command
-    /// replaces the wire, and resumes it if it was paused.
+    /// replaces the wire, and resumes it if it was paused. It keeps the wire's conditions, and
+    /// warns about each safety option that you have not repeated.
     ///
     /// A long press lasts 0.8 seconds. In a double press, the second press starts within 0.4
     /// seconds of the first one's end. A short press is neither, so its wire acts 0.4 seconds after
@@ -180,60 +218,13 @@ pub(crate) enum GpioCommand {
     /// The command rejects a cycle of wires, and a cycle of conditions in which an output undoes
     /// its own change. Outputs may exclude each other: give each of them --while 'OTHER off'.
     Wire(wire::WireArgs),
-    /// Switch an output on during a daily time window
+    /// List all rules, limits and buttons
     ///
-    /// Run the command again to add more windows. An output can have 24 windows, and its conditions
-    /// apply to all of them. A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset.
-    /// Sunrise and sunset can have an offset of up to 6 hours.
-    ///
-    /// A window such as '22:00 to 06:00', 'sunset to 02:00', '23:00 to sunrise' or 'sunset to
-    /// sunrise' ends on the next day. So does a window from sunrise to a time before 04:00, unless
-    /// that time is still ahead when the window starts. Other windows with sunrise or sunset end on
-    /// the same day. For example, 'sunset to 21:00' does not open if the sun sets after 21:00.
-    ///
-    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change. A
-    /// window that lies wholly in that hour does not open. When the clocks go back, a time that
-    /// occurs twice counts only the first time.
-    ///
-    /// Under the midnight sun, windows from sunset or to sunrise do not open, and 'sunrise to
-    /// sunset' is always open. In the polar night, windows from sunrise or to sunset do not open.
-    /// In other windows, both events then mean solar noon, so 'sunset to sunrise' is always open.
-    Schedule(schedule::ScheduleArgs),
-    /// Keep an output off unless conditions are true
-    ///
-    /// A limit beats all rules and commands. A condition that is unknown counts as false. A new
-    /// condition replaces a stored condition of the same kind on the same device, and a new time
-    /// window replaces the stored windows. Without flags, lists limits.
-    ///
-    /// When you add 'below 28 until 30', and after a restart, the limit keeps the output off until
-    /// the value is less than 28. Any new condition keeps the output off for a moment, until the
-    /// board has read its device. An output whose program has failed satisfies no condition.
-    #[command(alias = "limits")]
-    Limit(limit::LimitArgs),
-    /// Choose how an output combines its rules
-    ///
-    /// Without a mode, prints the current mode.
-    ///
-    /// With 'latest', a wire or a schedule takes over from a threshold for one hour at most. When
-    /// the timer of a --hold wire expires, the output stays on if a threshold or the schedule wants
-    /// it on. Changing from 'latest' to another mode ends the override of a plain 'on'.
-    Combine(combine::CombineArgs),
-    /// List, add or remove wires, thresholds and schedules
-    ///
-    /// Without a command, lists all automations with their next change, and all limits and combine
-    /// modes.
+    /// Without a command, lists everything that controls the outputs, with its status and its next
+    /// change. Times are in the time zone of the output's board.
     Automations {
         #[command(subcommand)]
         command: Option<RulesCommand>,
-        #[command(flatten)]
-        list: ListArgs,
-    },
-    /// List, add or remove wires and thresholds
-    ///
-    /// Without a command, lists them.
-    Wires {
-        #[command(subcommand)]
-        command: Option<WiresCommand>,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -248,6 +239,44 @@ pub(crate) enum GpioCommand {
         /// Hold the button down for this time.
         #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::duration)]
         held: Duration,
+    },
+    /// Switch an output on during a daily time window (an older form of 'rule')
+    ///
+    /// Run the command again to add more windows. An output can have 24 windows, and its conditions
+    /// apply to all of them. For a window with conditions of its own, use 'solder gpio rule'.
+    ///
+    /// A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset. Sunrise and sunset can
+    /// have an offset of up to 6 hours.
+    ///
+    /// A window such as '22:00 to 06:00', 'sunset to 02:00', '23:00 to sunrise' or 'sunset to
+    /// sunrise' ends on the next day. So does a window from sunrise to a time before 04:00, unless
+    /// that time is still ahead when the window starts. Other windows with sunrise or sunset end on
+    /// the same day. For example, 'sunset to 21:00' does not open if the sun sets after 21:00.
+    ///
+    /// When the clocks go forward, a time in the skipped hour moves to the moment of the change. A
+    /// window that lies wholly in that hour does not open. When the clocks go back, a time that
+    /// occurs twice counts only the first time.
+    ///
+    /// Under the midnight sun, windows from sunset or to sunrise do not open, and 'sunrise to
+    /// sunset' is always open. In the polar night, windows from sunrise or to sunset do not open.
+    /// In other windows, both events then mean solar noon, so 'sunset to sunrise' is always open.
+    Schedule(schedule::ScheduleArgs),
+    /// Choose how wires and a schedule combine (not needed with 'rule')
+    ///
+    /// Without a mode, prints the current mode. An output with named rules can only have 'any'.
+    ///
+    /// With 'latest', a wire or a schedule takes over from a threshold for one hour at most. When
+    /// the timer of a --hold wire expires, the output stays on if a threshold or the schedule wants
+    /// it on. Changing from 'latest' to another mode ends the override of a plain 'on'.
+    Combine(combine::CombineArgs),
+    /// List only wires and thresholds (an older form of 'automations')
+    ///
+    /// Without a command, lists them.
+    Wires {
+        #[command(subcommand)]
+        command: Option<WiresCommand>,
+        #[command(flatten)]
+        list: ListArgs,
     },
 }
 
@@ -274,6 +303,7 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
             let device = requests::cancel(session, &device).await?;
             session.printer().print(&CancelReport::new(device))
         }
+        GpioCommand::Rule(args) => rule::run(args, session).await,
         GpioCommand::Wire(args) => wire::run(args, session).await,
         GpioCommand::Schedule(args) => schedule::run(args, session).await,
         GpioCommand::Limit(args) => limit::run(args, session).await,
@@ -293,14 +323,15 @@ fn is_current_server(overview: &Overview) -> bool {
 }
 
 fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
-    if is_current_server(overview) {
-        return Ok(());
-    }
-    Err(CliError::other(format!(
+    if is_current_server(overview) { Ok(()) } else { Err(outdated_server(feature)) }
+}
+
+fn outdated_server(feature: impl Display) -> CliError {
+    CliError::other(format!(
         "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
          or use another board"
     ))
-    .with_code(ErrorCode::Unsupported))
+    .with_code(ErrorCode::Unsupported)
 }
 
 /// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,
@@ -344,6 +375,11 @@ fn output_state<'a>(device: &DeviceName, overview: &'a Overview) -> CliResult<&'
                 .with_code(ErrorCode::Rejected))
         }
     }
+}
+
+/// Quotes an argument of a suggested command.
+fn quote(word: impl Display) -> String {
+    shlex::try_quote(&word.to_string()).unwrap_or_default().into_owned()
 }
 
 /// A state as a number: a sensor's reading, or a level from 0 (off) to 1 (on).

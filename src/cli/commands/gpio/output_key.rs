@@ -1,4 +1,4 @@
-//! Reads and edits one key of an output: a wire, the schedule, the limit or the `combine` mode.
+//! Reads and edits one key of an output: an automation, the limit or the `combine` mode.
 //!
 //! An edit succeeds only if the key is unchanged since it was read, so two users cannot overwrite
 //! each other's conditions.
@@ -38,6 +38,7 @@ impl OutputKey {
         self.value.as_deref().ok_or_else(|| {
             CliError::other(match &self.part {
                 KeyPart::Wire(input) => format!("{input} is not wired to {output}"),
+                KeyPart::Rule(name) => format!("{output} has no rule {name}"),
                 KeyPart::Limit => format!("{output} has no limit"),
                 KeyPart::Combine => format!("{output} has no combine mode"),
                 _ => format!("{output} has no schedule"),
@@ -51,8 +52,13 @@ impl OutputKey {
     }
 
     pub(super) async fn delete(&self, session: &Session) -> CliResult {
+        self.commit(vec![self.delete_op()?], session).await
+    }
+
+    /// Fails if the key did not exist.
+    pub(super) fn delete_op(&self) -> CliResult<RequestOp> {
         self.require_value()?;
-        self.commit(vec![store::delete(self.key())], session).await
+        Ok(store::delete(self.key()))
     }
 
     pub(super) fn put_op(&self, value: &str) -> RequestOp {

@@ -1,211 +1,217 @@
-//! Validates, stores and removes one rule. `gpio wire` and `gpio schedule` share these steps.
+//! `gpio rule`: edits and lists named rules.
 //!
-//! A rule is a wire, a threshold or a schedule. An `Automation` is a rule with its conditions, and
-//! is stored in one key of the output that it switches.
+//! An edit changes only what its flags name. `--while` replaces all conditions of the rule.
 
 use clap::Args;
 use serde::Serialize;
+use solder_base::input;
 use solder_device_logic::{
-    Automation, Combine, DeviceName, Form, Gate, KeyPart, Overview, Trigger,
+    Automation, AutomationStatus, DeviceName, Feature, Form, Gate, IfUnknown, KeyPart, Level,
+    Overview, Rule, RuleOptions, parse_level,
 };
 
+use super::automations::{self, Entry, Listing};
+use super::edit::{self, ChangeArgs};
 use super::output_key::OutputKey;
-use super::{combine, conditions, lookup, lookup_stored, output_state, rejected};
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
+use super::{
+    conditions, is_orphan, lookup, lookup_stored, outdated_server, output_state, requests,
+};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 #[derive(Args)]
-#[group(id = "change", multiple = false)]
-pub(super) struct ChangeArgs {
-    /// Pause the automation and keep its settings.
-    #[arg(long)]
-    pub(super) pause: bool,
-    /// Resume a paused automation.
-    #[arg(long)]
-    pub(super) resume: bool,
-    /// Remove the automation.
-    #[arg(long)]
-    pub(super) remove: bool,
+pub(crate) struct RuleArgs {
+    /// The output, as BOARD/NAME.
+    pub(super) output: Option<String>,
+    /// A name for the rule, for example day or frost-guard.
+    name: Option<String>,
+    /// Switch the output on while this condition is true. Repeat the flag to require more
+    /// conditions.
+    #[arg(long = "while", value_name = "CONDITION", conflicts_with = "remove", value_parser = conditions::parse)]
+    pub(super) gates: Vec<Gate>,
+    /// The level for a dimmable output, for example 40%. A new rule has the level on.
+    #[arg(long, conflicts_with = "remove", value_parser = parse_level)]
+    level: Option<Level>,
+    /// What the rule wants while a device has failed or is offline, unless another condition is
+    /// false. A new rule wants off.
+    #[arg(long, value_name = "off|on|hold", conflicts_with = "remove", value_parser = IfUnknown::parse)]
+    if_unknown: Option<IfUnknown>,
+    #[command(flatten)]
+    change: ChangeArgs,
+    /// `gpio wire` has these flags, so they get an error that names their replacement.
+    #[arg(long = "min-on", alias = "min-off", hide = true)]
+    minimum_times: Vec<String>,
 }
 
-impl ChangeArgs {
-    /// Resolves a device of the rule. A rule can be paused or removed after its devices are gone.
-    pub(super) fn lookup(&self, name: &str, overview: &Overview) -> CliResult<DeviceName> {
-        if self.pause || self.remove {
-            lookup_stored(name, overview)
-        } else {
-            lookup(name, overview)
+impl RuleArgs {
+    fn is_edit(&self) -> bool {
+        let ChangeArgs { pause, resume, remove } = self.change;
+        let has_options = self.level.is_some() || self.if_unknown.is_some();
+        pause || resume || remove || has_options || !self.gates.is_empty()
+    }
+
+    fn apply(&self, rule: &mut Automation, overview: &Overview) -> CliResult {
+        if let Form::Named(options) = &mut rule.form {
+            options.level = self.level.unwrap_or(options.level);
+            options.if_unknown = self.if_unknown.unwrap_or(options.if_unknown);
         }
+        if !self.gates.is_empty() {
+            rule.gates = conditions::resolve(&self.gates, |name| lookup(name, overview))?;
+        }
+        if self.change.pause || self.change.resume {
+            rule.is_paused = self.change.pause;
+        }
+        Ok(())
     }
 }
 
-/// The result of an edit. `input`, `output` and `does` are the fields of `gpio automations`.
-#[derive(Serialize)]
-struct RuleReport<'a> {
-    input: String,
-    output: String,
-    /// `None` if the rule was removed.
-    does: Option<&'a str>,
-    removed: bool,
-    paused: bool,
-    /// The rule competes with another rule, and nobody has chosen how they combine.
-    needs_combine: bool,
-    #[serde(skip)]
-    source: String,
-    /// The mode that the user has chosen at the prompt.
-    #[serde(skip)]
-    chosen_mode: Option<Combine>,
-}
+pub(super) async fn run(args: RuleArgs, session: &Session) -> CliResult {
+    if !args.minimum_times.is_empty() {
+        return Err(CliError::usage(
+            "min-on and min-off are settings of the output, and apply to all of its rules. Add for \
+             example min-off = \"5m\" to the output in its board's config file, and run `sudo \
+             solder reload` there",
+        ));
+    }
+    if args.is_edit() && args.name.is_none() {
+        return Err(CliError::usage(
+            "name the output and the rule, as in `solder gpio rule porch/lamp evening --while \
+             '18:00 to 23:00'`",
+        ));
+    }
 
-impl<'a> RuleReport<'a> {
-    fn new(key: &OutputKey, does: Option<&'a str>) -> Self {
-        RuleReport {
-            input: key.part.automation_id(),
-            output: key.output.to_string(),
-            does,
-            removed: does.is_none(),
-            paused: false,
-            needs_combine: false,
-            source: source(key),
-            chosen_mode: None,
+    // Removal works through any server, so that a user can clean up after a downgrade.
+    let overview = &requests::overview(session).await?;
+    if !args.change.remove && !overview.server_supports(Feature::NamedRules) {
+        return Err(outdated_server(Feature::NamedRules));
+    }
+
+    match (&args.output, &args.name) {
+        (Some(output), Some(name)) if args.is_edit() => {
+            let output = args.change.lookup(output, overview)?;
+            let part = find(&output, name, overview);
+            let key = OutputKey::read(output, part, session).await?;
+            change(&key, &args, overview, session).await
         }
+        _ => list(&args, overview, session),
     }
 }
 
-impl Report for RuleReport<'_> {
-    fn write_text(&self, output: &mut Output, _: Format) {
-        let RuleReport { source, output: device, .. } = self;
-        match self.does {
-            Some(rule) => output.line(format_args!("{source} switches {device}: {rule}")),
-            None => output.line(format_args!("{source} no longer switches {device}")),
-        }
-        if let Some(mode) = self.chosen_mode {
-            output.line(combine::describe_mode(device, mode));
-        }
+/// Returns the key of the stored rule with this name in any letter case, or else of a new rule.
+pub(super) fn find(output: &DeviceName, typed: &str, overview: &Overview) -> KeyPart {
+    let name = input::unquote(typed);
+    KeyPart::Rule(overview.stored_rule_name(output, name).unwrap_or_else(|| name.to_owned()))
+}
+
+async fn change(
+    key: &OutputKey,
+    args: &RuleArgs,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    if args.change.remove {
+        return edit::remove(key, overview, session).await;
     }
-}
 
-/// Parses the automation in `key`. Fails if it is missing or invalid.
-pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
-    Automation::parse(&key.part, key.require_value()?).map_err(|error| {
-        CliError::other(format!("the stored automation is invalid and must be removed: {error}"))
-            .with_code(ErrorCode::InvalidInput)
-    })
-}
-
-/// Returns the conditions in `key`. A missing or invalid automation has none.
-pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
-    stored(key).map(|automation| automation.gates).unwrap_or_default()
-}
-
-/// Deletes the rule, and prints the result.
-pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
-    key.delete(session).await?;
-    session.printer().print(&RuleReport::new(key, None))?;
-
-    // Other rules release the output. For a follow wire, whose output is on while its input is on,
-    // that depends on the board's config file.
-    let Ok(Automation { form: Form::Wire(wire), .. }) = stored(key) else { return Ok(()) };
-    let output = &key.output;
-    let Ok(state) = output_state(output, overview) else { return Ok(()) };
-    let verb = match wire.trigger {
-        Trigger::Toggle | Trigger::Set(_) => "keeps",
-        Trigger::Follow if state.limit.is_some() => return Ok(()),
-        Trigger::Follow => "may keep",
-        Trigger::Hold(_) => return Ok(()),
+    let mut rule = match edit::stored(key) {
+        Ok(rule) => rule,
+        Err(error) if args.gates.is_empty() => return Err(error),
+        Err(_) => {
+            Rule::check_name(key.part.rule_name().unwrap_or_default()).map_err(CliError::usage)?;
+            let form = Form::Named(RuleOptions::default());
+            Automation { form, gates: Vec::new(), is_paused: false }
+        }
     };
-    errln!("{output} {verb} its level. To switch it off, run `solder gpio set {output} off`.");
+    args.apply(&mut rule, overview)?;
+    edit::write(key, &rule, overview, session).await?;
+
+    if !args.change.pause && !args.change.resume {
+        edit::note_pause(key, &rule);
+    }
     Ok(())
 }
 
-pub(super) async fn set_paused(
-    key: &OutputKey,
-    is_paused: bool,
+#[derive(Serialize)]
+struct RuleList<'a>(Vec<ListedRule<'a>>);
+
+#[derive(Serialize)]
+struct ListedRule<'a> {
+    output: &'a str,
+    name: &'a str,
+    does: &'a str,
+    /// Empty if the rule is invalid.
+    conditions: Vec<String>,
+    paused: bool,
+    orphaned: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    now: Option<&'a AutomationStatus>,
+    status: String,
+}
+
+impl<'a> ListedRule<'a> {
+    /// Returns `None` unless the entry is a named rule.
+    fn new(entry: &'a Entry, overview: &Overview) -> Option<Self> {
+        let name = entry.part.rule_name()?;
+        let rule = Automation::parse(&entry.part, entry.value).ok();
+        Some(ListedRule {
+            output: entry.output,
+            name,
+            does: entry.value,
+            conditions: rule.iter().flat_map(|rule| &rule.gates).map(Gate::to_string).collect(),
+            paused: rule.is_some_and(|rule| rule.is_paused),
+            orphaned: entry.state.is_none(),
+            now: entry.progress(),
+            status: entry.status(overview),
+        })
+    }
+}
+
+impl Report for RuleList<'_> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        let mut rows = vec![["OUTPUT", "NAME", "RULE", "STATUS"].map(str::to_owned)];
+        for rule in &self.0 {
+            rows.push([rule.output, rule.name, rule.does, &rule.status].map(str::to_owned));
+        }
+        output.list(&rows, format);
+    }
+}
+
+/// Prints all rules, the rules of one output, or one rule.
+fn list(args: &RuleArgs, overview: &Overview, session: &Session) -> CliResult {
+    let mut entries = automations::entries(overview, Listing::All);
+    if let Some(output) = &args.output {
+        select(&mut entries, output, args.name.as_deref(), overview)?;
+    }
+
+    let rules = entries.iter().filter_map(|entry| ListedRule::new(entry, overview));
+    session.printer().print(&RuleList(rules.collect()))?;
+
+    let is_unlisted = |entry: &Entry| !matches!(entry.part, KeyPart::Rule(_) | KeyPart::Combine);
+    session.hint_if(
+        entries.iter().any(is_unlisted),
+        "Note: limits, wires or schedules also apply. `solder gpio automations` lists them.",
+    );
+    Ok(())
+}
+
+fn select(
+    entries: &mut Vec<Entry>,
+    typed_output: &str,
+    name: Option<&str>,
     overview: &Overview,
-    session: &Session,
 ) -> CliResult {
-    let automation = Automation { is_paused, ..stored(key)? };
-    write(key, &automation, overview, session).await
-}
-
-/// Validates and stores the automation, and prints the result. If it competes with the output's
-/// other rules, asks how they combine, or warns if nobody replies.
-pub(super) async fn write(
-    key: &OutputKey,
-    automation: &Automation,
-    overview: &Overview,
-    session: &Session,
-) -> CliResult {
-    validate(key, automation, overview)?;
-
-    let output = &key.output;
-    let text = automation.to_string();
-    let needs_mode = !automation.is_paused && combine::is_needed_after(key, &text, overview);
-    let mode = if needs_mode { combine::ask(output, overview)? } else { None };
-
-    // In one transaction, so that the rule never runs under the wrong mode.
-    let mut ops = Vec::new();
-    if let Some(mode) = mode {
-        ops.push(store::put(output.key(&KeyPart::Combine), mode.to_string().as_str(), 0));
+    let output = lookup_stored(typed_output, overview)?;
+    let full_name = output.to_string();
+    if !is_orphan(&full_name, overview) {
+        output_state(&lookup(typed_output, overview)?, overview)?;
     }
-    ops.push(key.put_op(&text));
-    key.commit(ops, session).await?;
+    entries.retain(|entry| entry.output == full_name);
 
-    let needs_combine = needs_mode && mode.is_none();
-    session.printer().print(&RuleReport {
-        paused: automation.is_paused,
-        needs_combine,
-        chosen_mode: mode,
-        ..RuleReport::new(key, Some(&text))
-    })?;
-
-    if needs_combine {
-        combine::warn(output, overview);
-    }
-    conditions::warn_about_changes(&stored_conditions(key), &automation.gates);
-    warn_if_level_is_held(key, automation, overview);
-    Ok(())
-}
-
-fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> CliResult {
-    let output = &key.output;
-
-    // The boards will parse the stored text, so it must pass their checks.
-    Automation::parse(&key.part, &automation.to_string()).map_err(CliError::usage)?;
-    overview.check_automation(output, &key.part, automation).map_err(rejected)?;
-
-    if let Form::Wire(wire) = automation.form
-        && wire.if_unknown.is_some()
-        && is_momentary(output, overview)
-    {
-        return Err(CliError::other(format!(
-            "{output} is momentary, so only presses switch it. Leave out --if-unknown"
-        ))
-        .with_code(ErrorCode::Rejected));
+    let Some(name) = name else { return Ok(()) };
+    let part = find(&output, name, overview);
+    entries.retain(|entry| entry.part == part);
+    if entries.is_empty() {
+        let message = format!("{output} has no rule {name}. To create it, add --while CONDITION");
+        return Err(CliError::other(message).with_code(ErrorCode::NotFound));
     }
     Ok(())
-}
-
-/// Points out that a plain follow wire leaves the output on when its input fails.
-fn warn_if_level_is_held(key: &OutputKey, automation: &Automation, overview: &Overview) {
-    let Form::Wire(wire) = automation.form else { return };
-    let output = &key.output;
-
-    let holds_level = wire.trigger == Trigger::Follow && wire.if_unknown.is_none();
-    if holds_level && !automation.is_paused && !is_momentary(output, overview) {
-        errln!(
-            "If {} fails or goes offline, {output} will hold its level. Add --if-unknown off to \
-             switch it off instead.",
-            source(key)
-        );
-    }
-}
-
-/// Whether the output gives a pulse instead of keeping a level.
-fn is_momentary(output: &DeviceName, overview: &Overview) -> bool {
-    overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary)
-}
-
-/// What switches the output, for messages.
-fn source(key: &OutputKey) -> String {
-    key.part.input().map_or("the schedule".to_owned(), DeviceName::to_string)
 }

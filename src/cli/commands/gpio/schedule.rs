@@ -4,21 +4,16 @@
 
 use std::time::Duration;
 
-use async_io::Timer;
 use clap::Args;
-use solder_base::signal::within;
-use solder_device_logic::{Automation, Days, DeviceName, Form, Health, KeyPart, TimeOfDay, Window};
+use solder_device_logic::{
+    Automation, Days, Form, Gate, KeyPart, Overview, Test, TimeOfDay, Window,
+};
 
-use super::automations::SCHEDULE_SOURCE;
-use super::conditions::ConditionArgs;
+use super::conditions::{self, ConditionArgs};
+use super::edit::{self, ChangeArgs};
 use super::output_key::OutputKey;
 use super::requests;
-use super::rule::{self, ChangeArgs};
 use crate::{CliError, CliResult, ErrorCode, Session, values};
-
-/// How long to wait for a board to check its clock. `solder status` reports a later result.
-const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct ScheduleArgs {
@@ -38,7 +33,7 @@ pub(crate) struct ScheduleArgs {
     #[arg(long, requires = "from", value_parser = Days::parse)]
     days: Option<Days>,
     #[command(flatten)]
-    conditions: ConditionArgs,
+    pub(super) conditions: ConditionArgs,
     /// Replace all windows, instead of adding a window.
     #[arg(long, requires = "from", conflicts_with = "change")]
     replace: bool,
@@ -96,59 +91,75 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, KeyPart::Schedule, session).await?;
     if removes_all {
-        return rule::remove(&key, overview, session).await;
+        return edit::remove(&key, overview, session).await;
     }
     if pause || resume {
-        rule::set_paused(&key, pause, overview, session).await?;
-        if resume {
-            warn_about_clock(&key.output, session).await;
-        }
-        return Ok(());
+        return edit::set_paused(&key, pause, overview, session).await;
     }
+    update(&key, &args, window, overview, session).await
+}
 
-    let adds_first_window = key.value.is_none() && window.is_some() && !remove;
-    let mut automation = if args.replace || adds_first_window {
+async fn update(
+    key: &OutputKey,
+    args: &ScheduleArgs,
+    window: Option<Window>,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let adds_window = window.is_some() && !args.change.remove;
+    let mut automation = if args.replace || (adds_window && key.value.is_none()) {
         Automation { form: Form::Schedule(Vec::new()), gates: Vec::new(), is_paused: false }
     } else {
-        rule::stored(&key)?
+        edit::stored(key)?
     };
     // `gates` are the conditions. Even `--replace` keeps them, unless a flag changes them.
-    automation.gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
+    automation.gates = args.conditions.apply(edit::stored_conditions(key), overview)?;
 
     if let Some(window) = window
         && let Form::Schedule(windows) = &mut automation.form
     {
         args.edit_windows(windows, window)?;
         if windows.is_empty() {
-            return rule::remove(&key, overview, session).await;
+            return edit::remove(key, overview, session).await;
+        }
+        if *windows != [window] {
+            require_same_conditions(key, &automation.gates, adds_window.then_some(window))?;
         }
     }
-    rule::write(&key, &automation, overview, session).await?;
-    if !automation.is_paused {
-        warn_about_clock(&key.output, session).await;
+    edit::write(key, &automation, overview, session).await?;
+
+    if adds_window && !args.conditions.is_given() && !automation.gates.is_empty() {
+        errln!(
+            "Warning: the schedule's conditions also apply to this window: {}. For a window \
+             without them, use `solder gpio rule`.",
+            conditions::to_flags(&automation.gates)
+        );
     }
+    edit::note_pause(key, &automation);
     Ok(())
 }
 
-async fn warn_about_clock(output: &DeviceName, session: &Session) {
-    if within(CLOCK_TIMEOUT, needs_clock(output, session)).await == Some(true) {
-        errln!(
-            "Warning: the schedule will not run until the clock of {} is synchronized. Set up NTP \
-             or an RTC there, or add `trust-clock = true` to its config file.",
-            output.board
+/// A command about one window must not change the conditions of the other windows.
+fn require_same_conditions(key: &OutputKey, gates: &[Gate], added: Option<Window>) -> CliResult {
+    let stored = edit::stored_conditions(key);
+    let includes = |all: &[Gate], some: &[Gate]| some.iter().all(|gate| all.contains(gate));
+    if includes(&stored, gates) && includes(gates, &stored) {
+        return Ok(());
+    }
+
+    let output = &key.output;
+    let mut message = format!(
+        "this would also change the conditions of the other windows of {output}. To do that, run \
+         the command without a window"
+    );
+    if let Some(window) = added {
+        let mut rule_gates = vec![Gate::from(Test::Windows(vec![window]))];
+        rule_gates.extend_from_slice(gates);
+        message += &format!(
+            ".\nFor a window with its own conditions, add a rule:\n  {} {}",
+            edit::command_for(output, &KeyPart::Rule("NAME".to_owned())),
+            conditions::to_flags(&rule_gates)
         );
     }
-}
-
-/// A board checks its clock only once it has a use for it, so wait until it reports the schedule.
-async fn needs_clock(output: &DeviceName, session: &Session) -> bool {
-    while let Ok(state) = requests::device_state(session, output).await
-        && state.health != Health::Away
-    {
-        if state.progress.contains_key(SCHEDULE_SOURCE) {
-            return state.control.is_some_and(|control| control.needs_clock);
-        }
-        Timer::after(POLL_INTERVAL).await;
-    }
-    false
+    Err(CliError::other(message).with_code(ErrorCode::Rejected))
 }

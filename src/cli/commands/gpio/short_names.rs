@@ -7,12 +7,14 @@
 //! check of the other boards if the server cannot list them.
 
 use solder_base::input;
-use solder_device_logic::{DeviceName, Overview};
+use solder_device_logic::{DeviceName, Gate, Overview};
 
 use super::automations::{
     COMBINE_SOURCE, LIMIT_SOURCE, NewRule, RulesCommand, SCHEDULE_SOURCE, WiresCommand,
 };
-use super::{GpioCommand, own_board, requests};
+use super::schedule::ScheduleArgs;
+use super::wire::WireArgs;
+use super::{GpioCommand, conditions, own_board, requests};
 use crate::{CliError, CliResult, Session};
 
 pub(super) async fn expand(command: &mut GpioCommand, session: &Session) -> CliResult {
@@ -85,20 +87,36 @@ fn device_arguments(command: &mut GpioCommand) -> Vec<&mut String> {
         | GpioCommand::Cancel { device }
         | GpioCommand::Press { device, .. } => vec![device],
         GpioCommand::Set(args) => args.devices_mut(),
-        GpioCommand::Wire(args) => vec![&mut args.input, &mut args.output],
-        GpioCommand::Schedule(args) => vec![&mut args.output],
-        GpioCommand::Limit(args) => Vec::from_iter(&mut args.output),
+        GpioCommand::Rule(args) => with_conditions(&mut args.output, &mut args.gates),
+        GpioCommand::Wire(args) => wire_arguments(args),
+        GpioCommand::Schedule(args) => schedule_arguments(args),
+        GpioCommand::Limit(args) => with_conditions(&mut args.output, &mut args.gates),
         GpioCommand::Combine(args) => vec![&mut args.output],
         GpioCommand::Wires { command, .. } => match command {
-            Some(WiresCommand::Add(args)) => vec![&mut args.input, &mut args.output],
+            Some(WiresCommand::Add(args)) => wire_arguments(args),
             Some(WiresCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
             Some(WiresCommand::List(_)) | None => Vec::new(),
         },
         GpioCommand::Automations { command, .. } => match command {
-            Some(RulesCommand::Add(NewRule::Wire(args))) => vec![&mut args.input, &mut args.output],
-            Some(RulesCommand::Add(NewRule::Schedule(args))) => vec![&mut args.output],
+            Some(RulesCommand::Add(NewRule::Wire(args))) => wire_arguments(args),
+            Some(RulesCommand::Add(NewRule::Schedule(args))) => schedule_arguments(args),
             Some(RulesCommand::Remove(args)) => vec![&mut args.input, &mut args.output],
             Some(RulesCommand::List(_)) | None => Vec::new(),
         },
     }
+}
+
+fn wire_arguments(args: &mut WireArgs) -> Vec<&mut String> {
+    with_conditions([&mut args.input, &mut args.output], &mut args.conditions.gates)
+}
+
+fn schedule_arguments(args: &mut ScheduleArgs) -> Vec<&mut String> {
+    with_conditions([&mut args.output], &mut args.conditions.gates)
+}
+
+fn with_conditions<'a>(
+    names: impl IntoIterator<Item = &'a mut String>,
+    gates: &'a mut [Gate],
+) -> Vec<&'a mut String> {
+    names.into_iter().chain(conditions::short_names(gates)).collect()
 }

@@ -6,7 +6,7 @@
 //!    1 safety        -
 //! -> 2 limit         off    house/floor below 28 until 30: false (40 °C)
 //!    3 override      -
-//!    4 rules (any)   on     house/bath below 20 until 21: on until 21
+//!    4 rules         on     rule warm on while house/bath below 20: on until 20 (house/bath: 18 °C)
 //!    5 last command  -
 //! ```
 //!
@@ -18,15 +18,15 @@ use std::collections::BTreeSet;
 
 use serde::{Serialize, Serializer};
 use solder_device_logic::{
-    Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion, Overview,
-    Priority,
+    Combine, Control, DeviceName, DeviceState, Feature, Gate, GateStatus, Health, Opinion,
+    Overview, Priority,
 };
 
-use super::automations::{SCHEDULE_SOURCE, describe_progress};
+use super::automations::{describe_progress, with_readings};
 use super::get::DeviceReport;
 use super::list::describe_cause;
 use super::own_board::{self, KnownDevices};
-use super::{limit, lookup, output_state, require_current_server, with_unit};
+use super::{conditions, limit, lookup, output_state, require_current_server, with_unit};
 use crate::{CliResult, Format, Output, Report, Session};
 
 const PRIORITIES: [(Priority, &str); 5] = [
@@ -153,7 +153,8 @@ impl Explanation<'_> {
     fn label(&self, priority: Priority, name: &str) -> String {
         let decides = self.control.as_ref().is_some_and(|control| control.decided_by == priority);
         let marker = if decides { "->" } else { "  " };
-        if priority != Priority::Rules {
+        let has_only_one_mode = !self.state.rules.is_empty() && self.state.mode() == Combine::Any;
+        if priority != Priority::Rules || has_only_one_mode {
             return format!("{marker} {name}");
         }
 
@@ -199,24 +200,27 @@ impl Explanation<'_> {
         }
     }
 
-    /// The state of the device that a condition tests, or why the device has no state.
+    /// The state of each device in a condition, or why its only device has no state.
     fn reading(&self, condition: &str) -> Option<String> {
         let gate = Gate::parse(condition).ok()?;
+        if gate.devices().count() > 1 {
+            return Some(conditions::readings(&[gate], self.overview)).filter(|it| !it.is_empty());
+        }
+
         let state = self.overview.devices.get(&gate.subject()?.to_string())?;
         Some(if state.health == Health::Healthy { with_unit(state) } else { state.reason.clone() })
     }
 
     /// Each stored rule, and what it wants.
     fn rules(&self) -> Vec<String> {
-        let wires = self.state.wires.iter().map(|(input, rule)| (input.as_str(), rule));
-        let schedule = self.state.schedule.iter().map(|rule| (SCHEDULE_SOURCE, rule));
-
         let mut lines = Vec::new();
-        for (source, rule) in wires.chain(schedule) {
-            lines.push(match self.state.progress.get(source) {
+        for (part, rule) in self.state.automation_keys() {
+            let source = part.automation_id();
+            let line = match self.state.progress.get(&source) {
                 Some(progress) => format!("{source} {rule}: {}", describe_progress(progress)),
                 None => format!("{source} {rule}"),
-            });
+            };
+            lines.push(with_readings(line, &part, rule, self.overview));
         }
         lines
     }

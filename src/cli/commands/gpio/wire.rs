@@ -16,10 +16,10 @@ use solder_device_logic::{
 };
 
 use super::automations::SCHEDULE_SOURCE;
-use super::conditions::ConditionArgs;
+use super::conditions::{ConditionArgs, normalize_unit};
+use super::edit::{self, ChangeArgs};
 use super::output_key::OutputKey;
 use super::requests;
-use super::rule::{self, ChangeArgs};
 use crate::{CliError, CliResult, Session, values};
 
 const THRESHOLD: &str = "Thresholds";
@@ -70,7 +70,7 @@ pub(crate) struct WireArgs {
     #[arg(long, value_name = "off|on|hold", conflicts_with_all = ["toggle", "set"], value_parser = IfUnknown::parse)]
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
-    conditions: ConditionArgs,
+    pub(super) conditions: ConditionArgs,
     #[command(flatten)]
     change: ChangeArgs,
     /// Switch the output on when the sensor falls below this value.
@@ -134,6 +134,29 @@ impl WireArgs {
         })
     }
 
+    /// Returns the safety options of the `old` wire that this command does not repeat.
+    fn dropped_flags(&self, old: &Form) -> Vec<String> {
+        let (times, if_unknown) = match old {
+            Form::Wire(wire) => (vec![("debounce", wire.debounce, self.debounce)], wire.if_unknown),
+            Form::Threshold(old) => (
+                vec![("min-on", old.min_on, self.min_on), ("min-off", old.min_off, self.min_off)],
+                Some(old.if_unknown).filter(|choice| *choice != IfUnknown::Off),
+            ),
+            Form::Named(_) | Form::Schedule(_) => return Vec::new(),
+        };
+
+        let mut flags = Vec::new();
+        for (flag, old_time, new_time) in times {
+            if !old_time.is_zero() && new_time.is_none() {
+                flags.push(format!("--{flag} {}", input::write_duration(old_time)));
+            }
+        }
+        if let (Some(choice), None) = (if_unknown, self.if_unknown) {
+            flags.push(format!("--if-unknown {choice}"));
+        }
+        flags
+    }
+
     /// Rejects a value whose unit differs from the sensor's unit, because values are not converted.
     fn check_units(&self, sensor: &str, overview: &Overview) -> CliResult {
         let unit = overview.devices.get(sensor).map_or("", |state| &state.unit);
@@ -141,10 +164,9 @@ impl WireArgs {
             return Ok(());
         }
 
-        let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
         for quantity in [&self.below, &self.above, &self.until].into_iter().flatten() {
-            let typed = normalize(&quantity.unit);
-            if !typed.is_empty() && typed != normalize(unit) {
+            let typed = normalize_unit(&quantity.unit);
+            if !typed.is_empty() && typed != normalize_unit(unit) {
                 return Err(CliError::usage(format!(
                     "{sensor} measures in {unit}, not in {}. Convert the values",
                     quantity.unit
@@ -180,32 +202,36 @@ pub(super) async fn run(args: WireArgs, session: &Session) -> CliResult {
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, part, session).await?;
     if remove {
-        return rule::remove(&key, overview, session).await;
+        return edit::remove(&key, overview, session).await;
     }
     if pause || resume {
-        return rule::set_paused(&key, pause, overview, session).await;
+        return edit::set_paused(&key, pause, overview, session).await;
     }
 
-    let gates = args.conditions.apply(rule::stored_conditions(&key), overview)?;
+    let gates = args.conditions.apply(edit::stored_conditions(&key), overview)?;
     let automation = Automation { form: rule, gates, is_paused: false };
-    rule::write(&key, &automation, overview, session).await?;
-    print_replaced(&key, &automation);
+    edit::write(&key, &automation, overview, session).await?;
+    print_replaced(&key, &automation, &args);
+    edit::note_pause(&key, &automation);
     Ok(())
 }
 
 /// Shows the rule that `new` has replaced, so that no option is lost unnoticed.
-fn print_replaced(key: &OutputKey, new: &Automation) {
-    let Ok(old) = rule::stored(key) else { return };
+fn print_replaced(key: &OutputKey, new: &Automation, args: &WireArgs) {
+    let Ok(old) = edit::stored(key) else { return };
     if old.form != new.form {
         errln!("Note: this replaces '{old}'.");
+    }
+    for flag in args.dropped_flags(&old.form) {
+        errln!("Warning: {flag} no longer applies, because the command did not repeat it.");
     }
 
     // The user probably wanted two thresholds, such as a day and a night temperature.
     let is_dropped_window = |gate: &Gate| gate.windows().is_some() && !new.gates.contains(gate);
     if matches!(old.form, Form::Threshold(_)) && old.gates.iter().any(is_dropped_window) {
         errln!(
-            "A sensor has one threshold for each output. For a second time of day, use `solder \
-             gpio schedule` with --while: see \"Day and night temperatures\" in the manual."
+            "A sensor has one threshold for each output. For several times of day, give each a \
+             rule with `solder gpio rule`."
         );
     }
 }

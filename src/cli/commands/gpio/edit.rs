@@ -1,0 +1,263 @@
+//! Validates, stores and removes one `Automation`, which is one key of the output that it switches.
+//! `gpio rule`, `gpio wire` and `gpio schedule` share these steps.
+
+use clap::Args;
+use serde::Serialize;
+use solder_device_logic::{
+    Automation, Combine, DeviceName, Form, Gate, KeyPart, Overview, Trigger, WiringError,
+};
+
+use super::output_key::OutputKey;
+use super::{
+    combine, conditions, conversion, lookup, lookup_stored, output_state, quote, rejected, windows,
+};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
+
+#[derive(Args)]
+#[group(id = "change", multiple = false)]
+pub(super) struct ChangeArgs {
+    /// Pause the automation and keep its settings.
+    #[arg(long)]
+    pub(super) pause: bool,
+    /// Resume a paused automation.
+    #[arg(long)]
+    pub(super) resume: bool,
+    /// Remove the automation.
+    #[arg(long)]
+    pub(super) remove: bool,
+}
+
+impl ChangeArgs {
+    /// Resolves a device of the rule. A rule can be paused or removed after its devices are gone.
+    pub(super) fn lookup(&self, name: &str, overview: &Overview) -> CliResult<DeviceName> {
+        if self.pause || self.remove {
+            lookup_stored(name, overview)
+        } else {
+            lookup(name, overview)
+        }
+    }
+}
+
+/// The result of an edit. `input`, `output` and `does` are the fields of `gpio automations`.
+#[derive(Serialize)]
+struct RuleReport<'a> {
+    input: String,
+    output: String,
+    /// Only for a named rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    /// `None` if the rule was removed.
+    does: Option<&'a str>,
+    removed: bool,
+    paused: bool,
+    /// The rule competes with another rule, and nobody has chosen how they combine.
+    needs_combine: bool,
+    #[serde(skip)]
+    source: String,
+    /// The mode that the user has chosen at the prompt.
+    #[serde(skip)]
+    chosen_mode: Option<Combine>,
+}
+
+impl<'a> RuleReport<'a> {
+    fn new(key: &'a OutputKey, does: Option<&'a str>) -> Self {
+        RuleReport {
+            input: key.part.automation_id(),
+            output: key.output.to_string(),
+            name: key.part.rule_name(),
+            does,
+            removed: does.is_none(),
+            paused: false,
+            needs_combine: false,
+            source: source(key),
+            chosen_mode: None,
+        }
+    }
+}
+
+impl Report for RuleReport<'_> {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let RuleReport { source, output: device, .. } = self;
+        match self.does {
+            Some(rule) => output.line(format_args!("{source} switches {device}: {rule}")),
+            None => output.line(format_args!("{source} no longer switches {device}")),
+        }
+        if let Some(mode) = self.chosen_mode {
+            output.line(combine::describe_mode(device, mode));
+        }
+    }
+}
+
+/// Parses the automation in `key`. Fails if it is missing or invalid.
+pub(super) fn stored(key: &OutputKey) -> CliResult<Automation> {
+    Automation::parse(&key.part, key.require_value()?).map_err(|error| {
+        CliError::other(format!("the stored automation is invalid and must be removed: {error}"))
+            .with_code(ErrorCode::InvalidInput)
+    })
+}
+
+/// Returns the conditions in `key`. A missing or invalid automation has none.
+pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
+    stored(key).map(|automation| automation.gates).unwrap_or_default()
+}
+
+/// Deletes the rule, and prints the result.
+pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
+    let mut ops = Vec::new();
+    if combine::is_lost_by_removal(key, overview) {
+        ops.push(combine::put_op(&key.output, Combine::Any));
+    }
+    ops.push(key.delete_op()?);
+    key.commit(ops, session).await?;
+    session.printer().print(&RuleReport::new(key, None))?;
+
+    if !stored(key).is_ok_and(|automation| automation.is_button()) {
+        combine::explain_withdrawal(key, None, overview);
+    }
+    warn_if_level_remains(key, overview);
+    Ok(())
+}
+
+/// Most rules release their output when they are removed. For a follow wire, whose output is on
+/// while its input is on, that depends on the board's config file.
+fn warn_if_level_remains(key: &OutputKey, overview: &Overview) {
+    let Ok(Automation { form: Form::Wire(wire), .. }) = stored(key) else { return };
+    let output = &key.output;
+    let Ok(state) = output_state(output, overview) else { return };
+    let verb = match wire.trigger {
+        Trigger::Toggle | Trigger::Set(_) => "keeps",
+        Trigger::Follow if state.limit.is_some() || state.mode() != Combine::Latest => return,
+        Trigger::Follow => "may keep",
+        Trigger::Hold(_) => return,
+    };
+    errln!("{output} {verb} its level. To switch it off, run `solder gpio set {output} off`.");
+}
+
+pub(super) async fn set_paused(
+    key: &OutputKey,
+    is_paused: bool,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    let automation = Automation { is_paused, ..stored(key)? };
+    write(key, &automation, overview, session).await
+}
+
+/// Validates and stores the automation, and prints the result. If it competes with the output's
+/// other rules, asks how they combine, or warns if nobody replies.
+pub(super) async fn write(
+    key: &OutputKey,
+    automation: &Automation,
+    overview: &Overview,
+    session: &Session,
+) -> CliResult {
+    validate(key, automation, overview)?;
+
+    let output = &key.output;
+    let text = automation.to_string();
+    let needs_mode = !automation.is_paused && combine::is_needed_after(key, &text, overview);
+    let mode = if needs_mode { combine::ask(output, overview)? } else { None };
+
+    // In one transaction, so that the rule never runs under the wrong mode.
+    let mut ops = Vec::new();
+    if let Some(mode) = mode {
+        ops.push(combine::put_op(output, mode));
+    } else if overview.must_store_any(output, &key.part, automation) {
+        ops.push(combine::put_op(output, Combine::Any));
+    }
+    ops.push(key.put_op(&text));
+    key.commit(ops, session).await?;
+
+    let needs_combine = needs_mode && mode.is_none();
+    session.printer().print(&RuleReport {
+        paused: automation.is_paused,
+        needs_combine,
+        chosen_mode: mode,
+        ..RuleReport::new(key, Some(&text))
+    })?;
+
+    if needs_combine {
+        combine::warn(output, overview);
+    }
+    if automation.is_paused && !automation.is_button() {
+        combine::explain_withdrawal(key, Some(&text), overview);
+    }
+    if let (Some(invalid), Err(_)) = (&key.value, stored(key)) {
+        errln!("Warning: this replaces {invalid:?}, which was invalid.");
+    }
+    conditions::warn_about_changes(&stored_conditions(key), &automation.gates, overview);
+    warn_if_level_is_held(key, automation, overview);
+    windows::warn(key, automation, overview, session).await;
+    Ok(())
+}
+
+/// Says what an edit without `--pause` or `--resume` has done to a paused automation.
+pub(super) fn note_pause(key: &OutputKey, new: &Automation) {
+    let command = command_for(&key.output, &key.part);
+    if new.is_paused {
+        errln!("Note: the automation is still paused. To resume it, run `{command} --resume`.");
+    } else if stored(key).is_ok_and(|old| old.is_paused) {
+        errln!("Warning: the paused automation has resumed. To pause it, run `{command} --pause`.");
+    }
+}
+
+/// The command that edits an automation, without flags.
+pub(super) fn command_for(output: &DeviceName, part: &KeyPart) -> String {
+    let output = quote(output);
+    match part {
+        KeyPart::Rule(name) => format!("solder gpio rule {output} {}", quote(name)),
+        KeyPart::Wire(input) => format!("solder gpio wire {} {output}", quote(input)),
+        _ => format!("solder gpio schedule {output}"),
+    }
+}
+
+fn validate(key: &OutputKey, automation: &Automation, overview: &Overview) -> CliResult {
+    let output = &key.output;
+
+    // The boards will parse the stored text, so it must pass their checks.
+    Automation::parse(&key.part, &automation.to_string()).map_err(CliError::usage)?;
+    overview.check_automation(output, &key.part, automation).map_err(|error| match error {
+        WiringError::DependsOnMode { .. } => {
+            let name = key.part.rule_name().unwrap_or_default();
+            let advice = conversion::advice(output, name, overview);
+            rejected(error).map_message(|message| format!("{message}.\n{advice}"))
+        }
+        error => rejected(error),
+    })?;
+
+    if let Form::Wire(wire) = automation.form
+        && wire.if_unknown.is_some()
+        && is_momentary(output, overview)
+    {
+        return Err(CliError::other(format!(
+            "{output} is momentary, so only presses switch it. Leave out --if-unknown"
+        ))
+        .with_code(ErrorCode::Rejected));
+    }
+    Ok(())
+}
+
+/// Points out that a plain follow wire leaves the output on when its input fails.
+fn warn_if_level_is_held(key: &OutputKey, automation: &Automation, overview: &Overview) {
+    let Form::Wire(wire) = automation.form else { return };
+    let output = &key.output;
+
+    let holds_level = wire.trigger == Trigger::Follow && wire.if_unknown.is_none();
+    if holds_level && !automation.is_paused && !is_momentary(output, overview) {
+        errln!(
+            "If {} fails or goes offline, {output} will hold its level. Add --if-unknown off to \
+             switch it off instead.",
+            source(key)
+        );
+    }
+}
+
+/// Whether the output gives a pulse instead of keeping a level.
+fn is_momentary(output: &DeviceName, overview: &Overview) -> bool {
+    overview.devices.get(&output.to_string()).is_some_and(|state| state.momentary)
+}
+
+/// What switches the output, for messages.
+pub(super) fn source(key: &OutputKey) -> String {
+    key.part.input().map_or(format!("the {}", key.part.automation_id()), DeviceName::to_string)
+}
