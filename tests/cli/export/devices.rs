@@ -3,6 +3,7 @@
 //!
 //! | Key | Meaning |
 //! |---|---|
+//! | `rule/NAME` | A named rule |
 //! | `wire/BOARD/INPUT` | A rule that makes the output follow an input |
 //! | `schedule` | A rule that switches the output at certain times |
 //! | `combine` | How the output merges several rules |
@@ -99,6 +100,37 @@ fn automations_work_on_a_new_cluster_and_no_command_is_replayed() {
     new.cli().ok("gpio set home/window on");
     wait_for_level(&new, "heater", "off");
     assert_eq!(new.cli().ok("gpio get home/lamp"), "off\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn named_rules_get_the_checks_of_gpio_rule() {
+    let server = start_with_devices();
+    let key = |path: &str| format!("devices/home/{path}");
+    let day = (key("heater/rule/day"), "on while home/lamp on");
+
+    for (path, value, reason) in [
+        ("heater/rule/night", "on", "needs a condition"),
+        ("heater/rule/two words", "while 1 to 2", "not a rule name"),
+        ("heater/rule/Day", "while 1 to 2", "letter case"),
+        ("heater/rules/night", "while 1 to 2", "`rule/NAME`"),
+        ("heater/combine", "all", "named rules need `any`"),
+        ("lamp/rule/back", "while home/heater on", "keep each other on"),
+    ] {
+        let result = import_devices(&server, &[day.clone(), (key(path), value)]);
+        assert_contains(result.assert_error("invalid-input"), reason);
+    }
+
+    // These two wires depend on `latest`, so the file must choose `any` explicitly.
+    server.cli().ok("gpio wire home/switch home/heater");
+    server.cli().ok("gpio wire home/window home/heater");
+    let mut entries = vec![day, (key("heater/rule/night"), "on while home/lamp off")];
+    assert_contains(import_devices(&server, &entries).assert_error("invalid-input"), "`latest`");
+
+    entries.push((key("heater/combine"), "any"));
+    import_devices(&server, &entries).assert_changes(Changes { created: 3, ..NO_CHANGES });
+    wait_for_level(&server, "heater", "on");
+    assert_contains(&server.cli().ok("export"), "on while home/lamp off");
 }
 
 /// A limit is weaker if it allows the output to be on in any new situation.

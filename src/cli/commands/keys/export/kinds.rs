@@ -106,7 +106,7 @@ impl KeyKind {
             | KeyPart::Limit
             | KeyPart::Combine => KeyKind::Control(device, part),
             KeyPart::Set | KeyPart::Asked | KeyPart::Press => KeyKind::Omitted(Omitted::Command),
-            // Counters and overrides are part of `Info` and `Saved`.
+            // Counters, overrides and the values of virtual numbers are part of `Info` and `Saved`.
             KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved => {
                 KeyKind::Omitted(Omitted::LiveState)
             }
@@ -123,7 +123,7 @@ pub(super) fn check_syntax(key: &[u8], value: &[u8]) -> Result<(), SyntaxError> 
         KeyPart::Label => check_label(&text)?,
         KeyPart::Limit => Limit::parse(&text).map(drop)?,
         KeyPart::Combine => Combine::parse(&text).map(drop)?,
-        KeyPart::Wire(_) | KeyPart::Schedule => Automation::parse(&part, &text).map(drop)?,
+        _ if part.is_automation() => Automation::parse(&part, &text).map(drop)?,
         _ => {}
     }
     Ok(())

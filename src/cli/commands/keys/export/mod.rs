@@ -18,6 +18,8 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 use solder_base::types::{Bytes, is_private};
+use solder_device_logic::controller::SavedState;
+use solder_device_logic::{DeviceName, KeyPart};
 
 use self::file::ExportFile;
 use self::kinds::Omitted;
@@ -57,6 +59,7 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
         }
         (None, None) => source::read_cluster(&source::bulk_client(session), &prefix).await?,
     };
+    note_set_points(&stored);
     let total = stored.len();
     let keys = configuration(stored);
 
@@ -70,6 +73,21 @@ pub(crate) async fn run(args: ExportArgs, session: &Session) -> CliResult {
         errln!("Note: left out {omitted} with a lease, live state or a command.");
     }
     session.printer().print(&ExportFile { prefix, keys })
+}
+
+/// People change a set point from day to day, and importing an old file must not undo that. So its
+/// value is left out, like the level of a switch.
+fn note_set_points(stored: &StoredKeys) {
+    for (key, stored) in stored {
+        if let Some((device, KeyPart::Saved)) = DeviceName::from_key(key)
+            && let Ok(SavedState { value: Some(value), .. }) = serde_json::from_slice(&stored.value)
+        {
+            errln!(
+                "Note: left out the set point {device}, which is {value}. On a new cluster, set it \
+                 with `solder gpio set`."
+            );
+        }
+    }
 }
 
 fn configuration(stored: StoredKeys) -> BTreeMap<Bytes, Bytes> {

@@ -7,8 +7,8 @@
 use solder_base::types::{Bytes, KeyRev, LeaseId};
 use solder_client::client::{Client, ErrorKind};
 use solder_device_logic::{
-    Automation, AutomationError, DEVICES, DeviceName, DeviceRegistry, DeviceState, Feature, Form,
-    KeyPart, KeyRow, Limit, Overview, WiringError,
+    Automation, AutomationError, Combine, DEVICES, DeviceName, DeviceRegistry, DeviceState,
+    Feature, Form, Health, KeyPart, KeyRow, Limit, Overview, Rule, WiringError, inputs_of,
 };
 
 use super::plan::{Change, Plan};
@@ -28,6 +28,11 @@ enum CheckError {
     MissingDevice(DeviceName),
     #[error("{0} is momentary, so only presses switch it. Leave out if-unknown")]
     Momentary(DeviceName),
+    #[error(
+        "{output} combines its automations with `{mode}`, but named rules need `any`. If it should \
+         be on while any of them wants that, set {DEVICES}{output}/combine to \"any\" in the file"
+    )]
+    Mode { output: DeviceName, mode: Combine },
     #[error(transparent)]
     Wiring(WiringError),
     #[error(transparent)]
@@ -53,7 +58,8 @@ pub(super) async fn check(plan: &mut Plan, allows_missing: bool, client: &Client
     if plan.changes.iter().any(needs_devices) {
         let overview = read_overview(client).await?;
         check_labels(plan, allows_missing, &overview);
-        check_changes(plan, allows_missing, overview);
+        check_changes(plan, allows_missing, &overview);
+        warn_about_set_points(plan, &overview);
     }
     Ok(())
 }
@@ -99,7 +105,8 @@ async fn read_overview(client: &Client) -> CliResult<Overview> {
     Ok(registry.overview())
 }
 
-fn check_changes(plan: &mut Plan, allows_missing: bool, mut overview: Overview) {
+fn check_changes(plan: &mut Plan, allows_missing: bool, before: &Overview) {
+    let mut overview = before.clone();
     for change in &plan.changes {
         if let KeyKind::Control(output, part) = &change.kind {
             set_key(&mut overview, output, part, change.new.as_ref());
@@ -111,8 +118,10 @@ fn check_changes(plan: &mut Plan, allows_missing: bool, mut overview: Overview) 
         let KeyKind::Control(output, part) = &change.kind else { continue };
         let Some(value) = &change.new else { continue };
 
+        let text = String::from_utf8_lossy(value);
+        let as_named_rule = check_named_rule(change, before, &overview);
         set_key(&mut overview, output, part, change.old.as_ref());
-        match check_key(&overview, output, part, &String::from_utf8_lossy(value)) {
+        match as_named_rule.and_then(|()| check_key(&overview, output, part, &text)) {
             Ok(()) => {}
             Err(CheckError::MissingDevice(device)) if allows_missing => {
                 plan.warnings.push(change.problem(format_args!("{device} is not a device yet")));
@@ -124,9 +133,59 @@ fn check_changes(plan: &mut Plan, allows_missing: bool, mut overview: Overview) 
         let is_first = last_output.replace(output) != Some(output);
         if is_first && state(&overview, output).is_some_and(DeviceState::needs_combine) {
             plan.warnings.push(change.problem(format_args!(
-                "{output} has a threshold and another rule, so the latest change wins. Choose a \
-                 mode with `solder gpio combine`"
+                "{output} has a threshold and another rule, so the latest change wins. Replace \
+                 them with `solder gpio rule`"
             )));
+        }
+    }
+}
+
+/// Checks the name of a new rule, and that its output's other automations keep their meaning.
+fn check_named_rule(
+    change: &Change,
+    before: &Overview,
+    after: &Overview,
+) -> Result<(), CheckError> {
+    let KeyKind::Control(output, KeyPart::Rule(name)) = &change.kind else { return Ok(()) };
+    if change.old.is_none() {
+        Rule::check_name(name)?;
+    }
+
+    let states = state(before, output).zip(state(after, output));
+    match states.and_then(|(before, after)| conflicting_mode(before, after)) {
+        Some(mode) => Err(CheckError::Mode { output: output.clone(), mode }),
+        None => Ok(()),
+    }
+}
+
+/// An import writes only the file's keys, so it cannot store `any` as `gpio rule` does.
+fn conflicting_mode(before: &DeviceState, after: &DeviceState) -> Option<Combine> {
+    if after.combine.is_some() {
+        return Some(after.mode()).filter(|mode| *mode != Combine::Any);
+    }
+
+    // Named rules imply `any`, so the other automations must no longer depend on the old mode.
+    before.conflicting_mode()?;
+    let mut others = DeviceState { combine: before.combine.clone(), ..after.clone() };
+    others.rules.clear();
+    others.conflicting_mode()
+}
+
+/// A file has no values of virtual numbers, so a new cluster may lack a set point.
+fn warn_about_set_points(plan: &mut Plan, overview: &Overview) {
+    let is_unset = |state: &DeviceState| {
+        state.number.is_some_and(|range| range.is_set_point()) && state.health == Health::Failed
+    };
+
+    for change in &plan.changes {
+        let (KeyKind::Control(_, part), Some(value)) = (&change.kind, &change.new) else {
+            continue;
+        };
+        for input in inputs_of(part, &String::from_utf8_lossy(value)) {
+            if state(overview, &input).is_some_and(is_unset) {
+                let message = format!("{input} has no value yet. Set one with `solder gpio set`");
+                plan.warnings.push(change.problem(message));
+            }
         }
     }
 }
@@ -139,7 +198,7 @@ fn check_key(
 ) -> Result<(), CheckError> {
     match part {
         KeyPart::Limit => check_limit(overview, output, &Limit::parse(text)?),
-        KeyPart::Combine => Ok(overview.check_combine(output)?),
+        KeyPart::Combine => Ok(overview.check_mode(output, Combine::parse(text)?)?),
         _ => check_rule(overview, output, part, &Automation::parse(part, text)?),
     }
 }
@@ -163,7 +222,12 @@ fn check_rule(
     if has_if_unknown && state(overview, output).is_some_and(|state| state.momentary) {
         return Err(CheckError::Momentary(output.clone()));
     }
-    Ok(overview.check_automation(output, part, automation)?)
+
+    match overview.check_automation(output, part, automation) {
+        // `check_named_rule` has judged the mode for the import as a whole.
+        Err(WiringError::DependsOnMode { .. }) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 fn state<'a>(overview: &'a Overview, device: &DeviceName) -> Option<&'a DeviceState> {
@@ -172,19 +236,7 @@ fn state<'a>(overview: &'a Overview, device: &DeviceName) -> Option<&'a DeviceSt
 
 /// Sets or deletes one key of an output in the overview.
 fn set_key(overview: &mut Overview, output: &DeviceName, part: &KeyPart, value: Option<&Bytes>) {
-    let Some(state) = overview.devices.get_mut(&output.to_string()) else { return };
-
-    let text = value.map(|value| String::from_utf8_lossy(value).into_owned());
-    match (part, text) {
-        (KeyPart::Wire(input), Some(text)) => {
-            state.wires.insert(input.to_string(), text);
-        }
-        (KeyPart::Wire(input), None) => {
-            state.wires.remove(&input.to_string());
-        }
-        (KeyPart::Schedule, text) => state.schedule = text,
-        (KeyPart::Limit, text) => state.limit = text,
-        (KeyPart::Combine, text) => state.combine = text,
-        _ => {}
+    if let Some(state) = overview.devices.get_mut(&output.to_string()) {
+        state.set_key(part, value.map(|value| String::from_utf8_lossy(value).into_owned()));
     }
 }

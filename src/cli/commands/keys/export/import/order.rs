@@ -199,8 +199,26 @@ fn is_separable(
     let mode = mode.map(|mode| Combine::parse(&String::from_utf8_lossy(mode)));
     let needs_all_rules = matches!(mode, Some(Ok(Combine::All) | Err(_)));
 
+    let changes_mode = mode_change.is_some()
+        || (mode.is_none() && may_change_implied_mode(output, changes, stored));
     let edits_keys = changes.iter().any(|change| change.old.is_some());
     let replaces_limit =
         changes.iter().any(|change| change.tightens_limit() && change.weakens_limit());
-    !(needs_all_rules || replaces_limit || (mode_change.is_some() && edits_keys))
+    !(needs_all_rules || replaces_limit || (changes_mode && edits_keys))
+}
+
+/// Without a key `combine`, an output's wires and schedule have `any` only while it has a named rule.
+fn may_change_implied_mode(output: &DeviceName, changes: &[Change], stored: &StoredKeys) -> bool {
+    let adds_or_deletes_rule = changes.iter().any(|change| {
+        matches!(change.kind, KeyKind::Control(_, KeyPart::Rule(_)))
+            && change.old.is_some() != change.new.is_some()
+    });
+
+    let start = output.key(&KeyPart::State);
+    let nearby = stored.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
+    let keys = nearby.map(|(key, _)| key).chain(changes.iter().map(|change| &change.key));
+    let has_older_forms = keys.filter_map(|key| DeviceName::from_key(key)).any(|(device, part)| {
+        device == *output && matches!(part, KeyPart::Wire(_) | KeyPart::Schedule)
+    });
+    adds_or_deletes_rule && has_older_forms
 }
