@@ -53,18 +53,40 @@ fn each_newer_feature_prevents_a_downgrade_until_it_is_removed() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn named_rules_and_timed_conditions_need_version_0_4() {
+    let cluster = start_board();
+    let check = check_command(&cluster, "0.3.0");
+
+    for (command, flags, reason) in [
+        ("rule m0/heater day", "--while 'm0/permit on'", "its rule day"),
+        ("rule m0/heater night", "--while 'm0/permit on' --pause", "its rule night"),
+        ("limit m0/heater", "--while 'm0/permit on for 5m'", "a condition of its limit"),
+        ("wire m0/permit m0/heater", "--while 'm0/fan on within 1m'", "its wire from m0/permit"),
+    ] {
+        cluster.cli(0).ok(format!("gpio {command} {flags}"));
+        wait::until(reason, || Cli::new().run(&check).stderr.contains(reason));
+
+        cluster.cli(0).ok(format!("gpio {command} --remove"));
+        Cli::new().retry(&check);
+    }
+}
+
 /// Version 0.3.0 does not record the rules in the guard file.
 #[test]
 #[ignore = "slow"]
 fn finds_the_rules_in_the_store_of_a_stopped_server() {
     let mut cluster = start_board();
     cluster.cli(0).ok("gpio combine m0/heater all");
+    cluster.cli(0).ok("gpio rule m0/fan day --while 'm0/permit on'");
     cluster.stop(0);
     fs::remove_file(cluster.server(0).data_dir().join("past/guards.json")).unwrap();
 
     let error = Cli::new().fails(check_command(&cluster, "0.2.0"));
 
     assert_contains(&error, "m0/heater: `gpio combine`");
+    assert_contains(&Cli::new().fails(check_command(&cluster, "0.3.0")), "m0/fan: its rule day");
 }
 
 fn needed_version(config: &str) -> String {

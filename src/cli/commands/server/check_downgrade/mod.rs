@@ -1,6 +1,8 @@
 //! `solder check-downgrade`: reports which version this board's data and configuration need. It
 //! reads only files, so it needs neither a running server nor a login.
 
+#[cfg(feature = "gpio")]
+mod outputs;
 mod requirements;
 mod version;
 

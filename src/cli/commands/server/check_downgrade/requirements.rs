@@ -12,21 +12,14 @@ use solder_services::newer_instance_ids;
 use super::version::Version;
 use crate::commands::singleton;
 
-/// Removing a limit, or one of several combined rules, can switch the output on. Hence the order.
-const OUTPUT_FIX: &str = "Make each output safe, in this order, while the server is running:
-  1. Hold it off: `solder gpio set OUTPUT off --keep`.
-  2. Remove its rules, which `solder gpio automations` lists. If its `failsafe` or `initial` is not off, remove that setting and reload.
-  3. Run `solder gpio limit OUTPUT --remove` and `solder gpio combine OUTPUT latest`, as needed.
-  4. End the hold: `solder gpio set OUTPUT off`. Disconnect a load that must never run without its limit.";
-
 #[derive(Serialize)]
 pub(super) struct Requirement {
     /// The oldest version that supports the items.
     pub(super) version: Version,
     /// What older versions would do.
-    problem: &'static str,
-    items: Vec<String>,
-    fix: &'static str,
+    pub(super) problem: &'static str,
+    pub(super) items: Vec<String>,
+    pub(super) fix: &'static str,
 }
 
 impl fmt::Display for Requirement {
@@ -43,13 +36,10 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
     let large_request = board::has_large_requests(data_dir)
         .then(|| "it has accepted a request above 1.5 MiB or 128 operations".to_owned());
 
-    let mut requirements = vec![
-        Requirement {
-            version: Version::V0_3,
-            problem: "ignore what controls these outputs, and could switch them on",
-            items: outputs(data_dir),
-            fix: OUTPUT_FIX,
-        },
+    let mut requirements = Vec::new();
+    #[cfg(feature = "gpio")]
+    requirements.extend(super::outputs::requirements(data_dir));
+    requirements.extend([
         Requirement {
             version: Version::V0_3,
             problem: "cannot run in this cluster",
@@ -96,26 +86,7 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
             items: Vec::from_iter(board::unrepaired_damage(data_dir)),
             fix: "Run `solder status`, and finish the repair first.",
         },
-    ];
+    ]);
     requirements.retain(|requirement| !requirement.items.is_empty());
     requirements
-}
-
-#[cfg(feature = "gpio")]
-fn outputs(data_dir: &Path) -> Vec<String> {
-    let outputs = match solder_devices::newer_features(data_dir) {
-        Ok(outputs) => outputs,
-        Err(error) => return vec![format!("any output may have a limit: {error}")],
-    };
-
-    let mut items = Vec::new();
-    for (output, features) in outputs.into_iter().filter(|(_, features)| !features.is_empty()) {
-        items.push(format!("{output}: {}", Vec::from_iter(features).join(", ")));
-    }
-    items
-}
-
-#[cfg(not(feature = "gpio"))]
-fn outputs(_: &Path) -> Vec<String> {
-    Vec::new()
 }
