@@ -97,11 +97,12 @@ fn serves_example_data_survives_a_killed_member_and_stops_on_ctrl_c() {
 
     // The examples include a lamp, a schedule, a thermostat and a service.
     assert_eq!(demo.wait_for_value(N1, "devices/n2/lamp"), "off");
-    // `wants` is the state that a schedule or an input requests for an output. 6600 is the port of
+    // `wants` is the state that a rule requests for an output. 6600 is the port of
     // the music service.
     for (key, part) in [
-        ("devices/n1/worktop/info", r#""schedule":{"wants""#),
-        ("devices/n2/heater/info", r#""n2/temperature":{"wants""#),
+        ("devices/n1/worktop/info", r#""rule evening":{"wants""#),
+        ("devices/n2/heater/info", r#""rule day":{"wants""#),
+        ("devices/n2/target", "20"),
         ("services/music/n3", "6600"),
     ] {
         wait::until(&format!("{key} includes {part}"), || {

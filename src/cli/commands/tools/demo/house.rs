@@ -69,8 +69,11 @@ const BOARDS: [ExampleBoard; 3] = [
     },
     ExampleBoard {
         config: "[devices.shelf]\npwm = \"pwmchip0:0\"\n\n\
-                 [devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n",
+                 [devices.heater]\nline = \"GPIO23\"\ndirection = \"output\"\n\n\
+                 [devices.target]\nvirtual = true\nmin = 10\nmax = 28\nstep = 0.5\ninitial = 20\n\
+                 unit = \"°C\"\n",
         labels: &[
+            ("target", r#"{"name":"Target temperature","room":"Living room"}"#),
             ("heater", r#"{"name":"Heater","room":"Living room","picture":"heater"}"#),
             ("lamp", r#"{"name":"Hall light","room":"Hall","picture":"ceiling","favourite":true}"#),
             ("shelf", r#"{"name":"Shelf lights","room":"Living room","picture":"lamp"}"#),
@@ -98,17 +101,27 @@ struct ExampleAutomation {
     value: &'static str,
 }
 
-/// A thermostat and a schedule.
-const AUTOMATIONS: [ExampleAutomation; 2] = [
+/// A thermostat with a day and a night temperature, and a light for the dark hours.
+const AUTOMATIONS: [ExampleAutomation; 4] = [
     ExampleAutomation {
         boards_needed: 2,
-        key: "devices/n2/heater/wire/n2/temperature",
-        value: "below 20 until 20.3",
+        key: "devices/n2/heater/rule/day",
+        value: "on while 06:00 to 22:00 while n2/temperature below n2/target",
+    },
+    ExampleAutomation {
+        boards_needed: 2,
+        key: "devices/n2/heater/rule/night",
+        value: "on while n2/temperature below 16 until 17",
     },
     ExampleAutomation {
         boards_needed: 1,
-        key: "devices/n1/worktop/schedule",
-        value: "06:30 to sunrise on mon-fri; sunset-30m to 23:00",
+        key: "devices/n1/worktop/rule/morning",
+        value: "on while 06:30 to sunrise on mon-fri",
+    },
+    ExampleAutomation {
+        boards_needed: 1,
+        key: "devices/n1/worktop/rule/evening",
+        value: "60% while sunset-30m to 23:00",
     },
 ];
 
