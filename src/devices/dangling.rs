@@ -1,12 +1,12 @@
-//! Finds dangling references: wires and access tokens that name a board or device that does not
-//! exist.
+//! Finds dangling references: rules, wires and access tokens that name a board or device that does
+//! not exist.
 //!
 //! An offline board causes no warnings, because its list still names its devices. If a board's list
 //! does not name its devices, any device is assumed to exist on that board.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_device_logic::{BoardList, DEVICES, DeviceName, KeyPart};
+use solder_device_logic::{BoardList, DEVICES, DeviceName, DeviceRegistry, KeyPart};
 
 /// The device names of each board that has a list. `None`: the list does not name its devices.
 pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
@@ -42,6 +42,24 @@ pub fn wires<'a>(
             "the wire from {input} to {output} does nothing: {missing}. Add the device again with \
              `sudo solder gpio add` on its board, or remove the wire with `solder del '{key}'`"
         ));
+    }
+    messages
+}
+
+/// Returns a message with a suggested fix for each active named rule that reads a missing device.
+pub fn rules(registry: &DeviceRegistry, boards: &DevicesByBoard) -> Vec<String> {
+    let mut messages = Vec::new();
+    for (output, state) in registry.devices().filter(|(_, state)| !state.rules.is_empty()) {
+        for (part, rule) in state.active_automations() {
+            let missing = rule.inputs(&part).find_map(|input| missing_in_name(input, boards));
+            let Some((name, missing)) = part.rule_name().zip(missing) else { continue };
+
+            messages.push(format!(
+                "the rule {name} of {output} has an unknown condition: {missing}. Add the device \
+                 again with `sudo solder gpio add` on its board, or edit the rule with `solder \
+                 gpio rule`"
+            ));
+        }
     }
     messages
 }
