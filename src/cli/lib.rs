@@ -127,8 +127,8 @@ enum Command {
     /// Print keys as a text file for version control
     ///
     /// The file has the automations, limits and labels of devices, and your own keys. It leaves out
-    /// live state, commands, overrides, queued jobs, drains, Solder's secrets, and all keys with a
-    /// lease. To apply the file, run 'solder import FILE'.
+    /// live state, the values of virtual numbers, commands, overrides, queued jobs, drains,
+    /// Solder's secrets, and all keys with a lease. To apply the file, run 'solder import FILE'.
     ///
     /// The exported keys must fit in memory.
     Export(ExportArgs),

@@ -243,6 +243,9 @@ pub struct ListedDevice {
     /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
+    /// Since 0.4.0: the setting `longest-on` of an output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_on_ms: Option<u64>,
     /// Since 0.3.0: the safe level of an output, unless that is "off".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub safe: String,

@@ -174,6 +174,7 @@ impl DeviceState {
             is_virtual: listed.is_virtual,
             number: listed.number,
             alert: listed.alert,
+            longest_on_ms: listed.longest_on_ms,
             class: listed.class.clone(),
             line: listed.line.clone(),
             unit: listed.unit.clone(),

@@ -70,7 +70,7 @@ pub use self::markers::Marker;
 pub use self::names::{
     NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
 };
-pub use self::newer_features::newer_features;
+pub use self::newer_features::{NewerFeatures, newer_features};
 pub use self::reload::{DeviceChanges, RetireError};
 pub use self::rename::RenameNotes;
 pub use self::settings::{

@@ -262,11 +262,12 @@ impl ReadScope {
     }
 }
 
-/// Describes the wires and access tokens that refer to a renamed or removed board or device.
+/// Describes the rules, wires and access tokens that refer to a missing board or device.
 fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
     let boards = devices_by_board(registry);
     let wires: Vec<(DeviceName, DeviceName)> = registry.wires().collect();
     let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
+    notes.extend(dangling::rules(registry, &boards));
 
     let mut tokens: Vec<(String, String)> = Vec::new();
     for (name, prefix) in api.member.auth().token_prefixes() {

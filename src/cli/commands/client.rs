@@ -159,7 +159,10 @@ pub(crate) enum ClientCommand {
     /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(users::RoleCommand),
-    /// Read and switch lamps, relays and buttons on any board.
+    /// Read and switch lamps, relays and buttons on any board
+    ///
+    /// A rule switches an output on ('rule'), a limit keeps it off ('limit'), a command overrides
+    /// the rules ('set'), and a button sends a command ('wire').
     #[cfg(feature = "gpio")]
     #[command(subcommand)]
     Gpio(super::gpio::GpioCommand),

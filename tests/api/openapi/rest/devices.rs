@@ -83,6 +83,7 @@ pub(super) fn device_schema() -> Value {
         "kind": string_enum(&["input", "output", "sensor"]),
         "dims": boolean().doc("The output has levels between off and on."),
         "momentary": boolean().doc("The output only pulses."),
+        "longest_on_ms": integer().doc("The setting `longest-on` of an output."),
         "throttled": boolean()
             .doc("The device changes so often that its reports or wires are delayed."),
         "counter": boolean().doc("The sensor counts pulses."),
