@@ -8,7 +8,8 @@
 //! ```
 //!
 //! All outputs start off, and must keep their level until a line names them. A change may take
-//! [`PROMPT`]. It may take [`SLOW`] after an event of a sensor, and if the time starts with `~`.
+//! [`PROMPT`]. It may take [`SLOW`] after a reading or a failure, and if the time starts with `~`.
+//! A command that starts with `!` must fail.
 
 use std::fs;
 use std::time::Duration;
@@ -52,8 +53,8 @@ pub(super) enum Event {
     Start,
 }
 
-pub(super) fn read_day(anchor: &str) -> Vec<Step> {
-    let path = format!("tests/device_logic/recipes/days/{anchor}.txt");
+pub(super) fn read_day(name: &str) -> Vec<Step> {
+    let path = format!("tests/device_logic/recipes/days/{name}.txt");
     let text = fs::read_to_string(repo_path(&path))
         .unwrap_or_else(|error| panic!("every recipe needs a day: {path}: {error}"));
 

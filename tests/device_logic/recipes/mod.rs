@@ -26,11 +26,17 @@ const DAY_S: u64 = 86_400;
 fn every_recipe_does_what_its_owner_expects_all_day() {
     let mut failures = Vec::new();
     for recipe in Recipe::all() {
-        for failure in run_day(&recipe) {
-            failures.push(format!("{}: {failure}", recipe.anchor));
-        }
+        failures.extend(run_day(&recipe, &recipe.anchor));
     }
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn command_ends_if_a_window_has_changed_during_an_outage() {
+    for anchor in ["dusk-lamp", "holiday-mode"] {
+        let failures = run_day(&Recipe::read(anchor), &format!("{anchor}.outage"));
+        assert!(failures.is_empty(), "{failures:#?}");
+    }
 }
 
 #[test]
@@ -53,9 +59,9 @@ fn every_day_has_a_command_a_timer_a_pause_a_restart_and_a_failure() {
 }
 
 /// Returns a message for each difference from what the owner expects.
-fn run_day(recipe: &Recipe) -> Vec<String> {
+fn run_day(recipe: &Recipe, day: &str) -> Vec<String> {
     let mut board = RecipeBoard::new(recipe);
-    let mut steps = read_day(&recipe.anchor).into_iter().peekable();
+    let mut steps = read_day(day).into_iter().peekable();
     let mut outputs: BTreeMap<String, Expectation> =
         board.outputs().map(|name| (name.clone(), Expectation::default())).collect();
 
@@ -73,11 +79,11 @@ fn run_day(recipe: &Recipe) -> Vec<String> {
             output.compare(now, board.observe(name));
         }
     }
-    assert!(steps.next().is_none(), "the steps of {} are out of order", recipe.anchor);
+    assert!(steps.next().is_none(), "the steps of {day} are out of order");
 
     let mut failures = Vec::new();
     for (name, output) in outputs {
-        failures.extend(output.failures().iter().map(|failure| format!("{name} {failure}")));
+        failures.extend(output.failures().iter().map(|failure| format!("{day}: {name} {failure}")));
     }
     failures
 }
