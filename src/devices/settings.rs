@@ -131,7 +131,7 @@ impl DeviceConfig {
     }
 
     /// Describes the device to the controller, which does not know the kinds of hardware.
-    pub(super) fn spec(&self) -> DeviceSpec {
+    pub fn spec(&self) -> DeviceSpec {
         let role = match self.kind.clone() {
             HardwareKind::Input(_) => match &self.counter {
                 Some(counter) => Role::Counter(counter.clone()),

@@ -12,6 +12,7 @@
 //! | [`year`] | Schedules and a thermostat against a model, for a whole year |
 //! | [`single_board`] | Commands, wires and keys on one board, step by step |
 //! | [`board_pair`] | Automations, limits and overrides on two boards, step by step |
+//! | [`recipes`] | Each recipe of the manual, for a whole day |
 //! | [`calendar`] | The times at which schedules change |
 //! | [`syntax`] | The text form of automations |
 //!
@@ -28,6 +29,7 @@
 mod board_pair;
 mod calendar;
 mod priorities;
+mod recipes;
 mod reloads;
 mod sim;
 mod single_board;

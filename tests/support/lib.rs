@@ -25,6 +25,7 @@
 //! | Choose the seeds and the length of a random test | [`random`] |
 //! | Check a recorded run | [`checkers`] |
 //! | Check a prerequisite, such as root | [`require`] |
+//! | Read an example in the manual | [`recipe`] |
 //! | Create TLS certificates | `certificates`, `tls_setup` |
 //! | Run an async test | `runtime` |
 //! | Find the path of a program to run | `program` |
@@ -56,6 +57,7 @@ pub mod process;
 pub mod program;
 pub mod prometheus;
 pub mod random;
+pub mod recipe;
 pub mod require;
 pub mod runtime;
 pub mod server;

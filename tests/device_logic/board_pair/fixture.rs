@@ -435,7 +435,7 @@ impl BoardPair {
             Effect::Drive(name, level) => {
                 controller.driven(uptime, &name, hardware.drive(&name, level))
             }
-            Effect::OpenInput(name) => controller.opened(uptime, &name, Ok(hardware.is_on(&name))),
+            Effect::OpenInput(name) => controller.opened(uptime, &name, hardware.open_input(&name)),
             Effect::Measure(name) => controller.measured(uptime, &name, hardware.measure(&name)),
             // A sync requests a snapshot of the keys. The watch continues from that snapshot.
             Effect::Sync if member.gets_no_snapshot => {}

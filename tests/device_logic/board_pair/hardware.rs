@@ -3,7 +3,7 @@
 //! `BoardPair` is the test fixture that runs two boards' device controllers. It calls `drive` and
 //! `measure` when a controller switches an output or reads a sensor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use solder_device_logic::{EffectError, Level};
 
@@ -21,11 +21,20 @@ pub(crate) struct Hardware {
     pub(crate) on_counts: BTreeMap<String, u64>,
     /// The output whose driver fails.
     pub(crate) broken_output: Option<&'static str>,
+    /// The inputs whose lines cannot be opened.
+    pub(crate) broken_inputs: BTreeSet<String>,
 }
 
 impl Hardware {
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.levels.get(name) == Some(&true)
+    }
+
+    pub(crate) fn open_input(&self, name: &str) -> Result<bool, EffectError> {
+        if self.broken_inputs.contains(name) {
+            return Err(EffectError::new(DRIVER_ERROR));
+        }
+        Ok(self.is_on(name))
     }
 
     pub(crate) fn drive(&mut self, name: &str, level: Level) -> Result<(), EffectError> {
