@@ -7,12 +7,15 @@
 //!
 //! Each entry starts with a Unix time. A measurement then has the last, lowest and highest value of
 //! its interval. A change has the new state and its cause.
+//!
+//! Since 0.4.0, `events` lists the changes together with the holds. Each is an object with `at_s` and
+//! the fields of [`StateChange`]. Older clients reject a longer entry in `changes`.
 
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_device_logic::{DeviceName, KeyPart};
-use solder_devices::DeviceHistory;
+use solder_devices::{DeviceHistory, StateChange};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad_request, view};
 use crate::board_calls::BoardCall;
@@ -59,8 +62,13 @@ pub(crate) async fn handle_history(
 
 /// Returns the history of one of this board's devices.
 pub(crate) async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<Value> {
+    let view = view(api)?;
+    if let Some(agent) = view.agent().filter(|agent| agent.has_started()) {
+        view.history().catch_up(agent).await;
+    }
+
     let period_s = i64::from(hours) * SECONDS_PER_HOUR;
-    let history = view(api)?.history().query(name, period_s).await;
+    let history = view.history().query(name, period_s).await;
     Ok(history_json(&history))
 }
 
@@ -82,8 +90,23 @@ fn history_json(history: &DeviceHistory) -> Value {
         .iter()
         .map(|(at, sample)| json!([at, sample.last, sample.low, sample.high]))
         .collect();
-    let changes: Vec<Value> =
-        history.changes.iter().map(|(at, change)| json!([at, change.state, change.by])).collect();
 
-    json!({ "measured": measured, "changes": changes })
+    let mut changes = Vec::new();
+    let mut events = Vec::new();
+    for (at_s, change) in &history.changes {
+        let StateChange { state, by, detail, wanted_by, omitted } = change;
+        if !change.is_hold() {
+            changes.push(json!([at_s, state, by]));
+        }
+        events.push(json!({
+            "at_s": at_s,
+            "state": state,
+            "by": by,
+            "detail": detail,
+            "wanted_by": wanted_by,
+            "omitted": omitted,
+        }));
+    }
+
+    json!({ "measured": measured, "changes": changes, "events": events })
 }

@@ -1,22 +1,29 @@
 //! Buffers the history entries that have not been written yet. This module does no I/O and reads no
 //! clock.
 //!
-//! A sensor gets one *sample* for each 15-minute interval. Any other device gets an entry for each
-//! change of its state. Times are relative to the start of the process, because the board may not
-//! know the date yet.
+//! A sensor gets one *sample* for each 15-minute interval. Any other device, including a set point,
+//! gets its entries from a [`DeviceObserver`]. Times are relative to the start of the process,
+//! because the board may not know the date yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use solder_device_logic::controller::STARTUP_CAUSE;
-use solder_device_logic::{Report, UNKNOWN};
+use solder_device_logic::Report;
 
-use super::{CHANGES_MAX, DeviceHistory};
+use super::changes::EntryLimits;
+use super::observer::{DeviceObserver, Phase};
+use super::{DeviceHistory, StateChange};
 
-/// Enough for one hour of a hundred sensors. This also limits the buffer on a board whose clock is
-/// never set.
-const ENTRIES_MAX: usize = 400;
+/// The entries of one device between two writes: enough for a thermostat with a cycle of three
+/// minutes. A flapping device adds about one block of the SD card to each write.
+const BUFFERED_MAX: EntryLimits = EntryLimits { changes: 40, holds: 10 };
+
+/// One day of a sensor. Samples accumulate only while the board's clock is not set.
+const SAMPLES_MAX: usize = 96;
+
+/// With more devices than this, the buffer drops the entries of those that were removed.
+const DEVICES_MAX: usize = 100;
 
 /// A summary of a sensor's values during 15 minutes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -27,29 +34,13 @@ pub struct Sample {
     pub high: f64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StateChange {
-    /// `on`, `off`, `40%`, or `unknown`.
-    pub state: String,
-    /// What caused it, or why the state is unknown. It may be empty.
-    pub by: String,
-}
-
-impl StateChange {
-    /// Tells whether this only repeats an earlier change, as it does after a restart.
-    pub(super) fn repeats(&self, earlier: &StateChange) -> bool {
-        let has_same_cause = !self.by.is_empty() && self.by == earlier.by;
-        self.state == earlier.state && (self.by == STARTUP_CAUSE || has_same_cause)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum HistoryEvent {
     Sample(Sample),
     Change(StateChange),
 }
 
-/// One history entry. Outside of `HistoryBuffer`, its time is in Unix seconds.
+/// One line of a history file. Its time is in Unix seconds.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct HistoryEntry {
     pub(super) at_s: i64,
@@ -57,38 +48,48 @@ pub(super) struct HistoryEntry {
     pub(super) event: HistoryEvent,
 }
 
-/// A device has changed if any of these differs. The counts reveal a change that is already over.
-#[derive(PartialEq)]
-struct LastState {
-    state: String,
-    changes: u64,
-    presses: u64,
-}
-
 #[derive(Default)]
 pub(super) struct HistoryBuffer {
     /// The summary of the current interval for each sensor that has a value.
     sensors: BTreeMap<String, Sample>,
-    /// The last state of each other device.
-    states: BTreeMap<String, LastState>,
-    /// The unwritten entries, oldest first. Their times count from the start of this process.
-    entries: VecDeque<HistoryEntry>,
+    /// The observer of each other device.
+    observers: BTreeMap<String, DeviceObserver>,
+    /// The unwritten entries of each device. Their times count from the start of this process.
+    entries: BTreeMap<String, DeviceHistory>,
+    has_recorded: bool,
 }
 
 impl HistoryBuffer {
     /// Takes the current reports of all devices. A sensor updates its summary, and any other device
     /// gets an entry if it has changed. Reports that only carry an error about an unknown device
     /// name are skipped. Devices without a report are forgotten.
-    pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
+    pub(super) fn record(
+        &mut self,
+        now: Duration,
+        reports: &BTreeMap<String, Report>,
+        phase: Phase,
+    ) {
+        let is_starting = !mem::replace(&mut self.has_recorded, true);
         let previous_samples = mem::take(&mut self.sensors);
-        let previous_states = mem::take(&mut self.states);
+        let mut observers = mem::take(&mut self.observers);
 
         for (name, report) in reports.iter().filter(|(_, report)| report.device.exists()) {
-            if report.device.is_sensor() {
+            let is_set_point = report.device.number.is_some_and(|range| range.is_set_point());
+            if report.device.is_sensor() && !is_set_point {
                 self.record_value(name, report, previous_samples.get(name));
-            } else {
-                self.record_state(now, name, report, previous_states.get(name));
+                continue;
             }
+
+            let mut observer =
+                observers.remove(name).unwrap_or_else(|| DeviceObserver::new(is_starting));
+            for (at, change) in observer.observe(now, report, phase) {
+                self.add_change(at, name, change);
+            }
+            self.observers.insert(name.clone(), observer);
+        }
+
+        if self.entries.len() > DEVICES_MAX {
+            self.entries.retain(|name, _| reports.contains_key(name));
         }
     }
 
@@ -105,86 +106,59 @@ impl HistoryBuffer {
         self.sensors.insert(name.to_owned(), sample);
     }
 
-    fn record_state(
-        &mut self,
-        now: Duration,
-        name: &str,
-        report: &Report,
-        previous: Option<&LastState>,
-    ) {
-        let current = LastState {
-            state: report.shown_state().to_owned(),
-            changes: report.changes,
-            presses: report.presses,
-        };
-
-        if previous != Some(&current) {
-            let by = if report.shown_state() == UNKNOWN { &report.error } else { &report.by };
-            let change = StateChange { state: report.shown_state().to_owned(), by: by.clone() };
-            self.add(now, name, HistoryEvent::Change(change));
-        }
-        self.states.insert(name.to_owned(), current);
-    }
-
-    fn add(&mut self, now: Duration, device: &str, event: HistoryEvent) {
-        // Keep only the latest changes of each device, so that a blinking lamp cannot fill the
-        // buffer.
-        let is_device_change = |entry: &HistoryEntry| {
-            entry.device == device && matches!(entry.event, HistoryEvent::Change(_))
-        };
-        let changes = self.entries.iter().filter(|entry| is_device_change(entry)).count();
-        if changes >= CHANGES_MAX
-            && let Some(oldest) = self.entries.iter().position(is_device_change)
-        {
-            self.entries.remove(oldest);
-        }
-
-        if self.entries.len() >= ENTRIES_MAX {
-            self.entries.pop_front();
-        }
-
-        let at_s = now.as_secs() as i64;
-        self.entries.push_back(HistoryEntry { at_s, device: device.to_owned(), event });
+    fn add_change(&mut self, at: Duration, device: &str, change: StateChange) {
+        let changes = &mut self.entries.entry(device.to_owned()).or_default().changes;
+        changes.push((at.as_secs() as i64, change));
+        BUFFERED_MAX.apply(changes);
     }
 
     /// Moves entries from old device names to new names. Entries that already have a new name
     /// belong to a different device, and are dropped.
     pub(super) fn rename(&mut self, names: &BTreeMap<String, String>) {
-        self.entries.retain_mut(|entry| match names.get(&entry.device) {
-            Some(new_name) => {
-                entry.device.clone_from(new_name);
-                true
-            }
-            None => !names.values().any(|new_name| *new_name == entry.device),
-        });
-
-        for (name, sample) in mem::take(&mut self.sensors) {
-            self.sensors.insert(names.get(&name).cloned().unwrap_or(name), sample);
-        }
+        rename_keys(&mut self.entries, names);
+        rename_keys(&mut self.sensors, names);
+        rename_keys(&mut self.observers, names);
     }
 
     /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the
     /// interval.
     pub(super) fn end_interval(&mut self, now: Duration) {
-        for (name, sample) in mem::take(&mut self.sensors) {
-            self.add(now, &name, HistoryEvent::Sample(sample));
-            self.sensors.insert(name, Sample::starting_at(sample.last));
+        for (name, sample) in &mut self.sensors {
+            let samples = &mut self.entries.entry(name.clone()).or_default().samples;
+            if samples.len() >= SAMPLES_MAX {
+                samples.remove(0);
+            }
+            samples.push((now.as_secs() as i64, *sample));
+            *sample = Sample::starting_at(sample.last);
         }
     }
 
     /// Removes all entries and converts their times. `started_at_s` is the Unix time at which this
     /// process started.
     pub(super) fn take(&mut self, started_at_s: i64) -> Vec<HistoryEntry> {
-        self.entries
-            .drain(..)
-            .map(|entry| HistoryEntry { at_s: started_at_s + entry.at_s, ..entry })
-            .collect()
+        let mut entries = Vec::new();
+        for (device, history) in mem::take(&mut self.entries) {
+            entries.extend(history.into_entries(&device, started_at_s));
+        }
+        entries.sort_by_key(|entry| entry.at_s);
+        entries
     }
 
     /// Adds the buffered entries of one device to `history`.
     pub(super) fn copy_into(&self, device: &str, started_at_s: i64, history: &mut DeviceHistory) {
-        for entry in self.entries.iter().filter(|entry| entry.device == device) {
-            history.add(started_at_s + entry.at_s, entry.event.clone());
+        let Some(buffered) = self.entries.get(device) else { return };
+        for entry in buffered.clone().into_entries(device, started_at_s) {
+            history.add(entry.at_s, entry.event);
+        }
+    }
+}
+
+fn rename_keys<T>(map: &mut BTreeMap<String, T>, names: &BTreeMap<String, String>) {
+    for (name, value) in mem::take(map) {
+        if let Some(new_name) = names.get(&name) {
+            map.insert(new_name.clone(), value);
+        } else if !names.values().any(|new_name| *new_name == name) {
+            map.insert(name, value);
         }
     }
 }
@@ -201,7 +175,8 @@ impl Sample {
 
 #[cfg(test)]
 mod tests {
-    use solder_device_logic::ListedDevice;
+    use solder_device_logic::controller::STARTUP_CAUSE;
+    use solder_device_logic::{ListedDevice, UNKNOWN};
 
     use super::*;
 
@@ -238,11 +213,11 @@ mod tests {
         let mut buffer = HistoryBuffer::default();
 
         for (second, value) in [(0, "21.5"), (100, "20.9"), (200, "22"), (300, "21.6")] {
-            buffer.record(secs(second), &reports([("t", sensor_report(value))]));
+            buffer.record(secs(second), &reports([("t", sensor_report(value))]), Phase::Running);
         }
         buffer.end_interval(secs(900));
         buffer.end_interval(secs(1800));
-        buffer.record(secs(1900), &reports([("t", sensor_report(UNKNOWN))]));
+        buffer.record(secs(1900), &reports([("t", sensor_report(UNKNOWN))]), Phase::Running);
         buffer.end_interval(secs(2700));
 
         let mut history = DeviceHistory::default();
@@ -267,11 +242,11 @@ mod tests {
             (6, "on", "phone"),
             (9, "off", "hall/motion"),
         ] {
-            buffer.record(secs(second), &reports([("lamp", report(state, by))]));
+            buffer.record(secs(second), &reports([("lamp", report(state, by))]), Phase::Running);
         }
         let pressed = Report { presses: 1, ..report("off", "") };
-        buffer.record(secs(10), &reports([("button", report("off", ""))]));
-        buffer.record(secs(11), &reports([("button", pressed)]));
+        buffer.record(secs(10), &reports([("button", report("off", ""))]), Phase::Running);
+        buffer.record(secs(11), &reports([("button", pressed)]), Phase::Running);
 
         let at_startup = format!("0 off {STARTUP_CAUSE}");
         assert_eq!(changes_of(&buffer, "lamp"), [&*at_startup, "5 on phone", "9 off hall/motion"]);
@@ -283,17 +258,31 @@ mod tests {
     fn a_blinking_lamp_does_not_evict_other_devices() {
         let mut buffer = HistoryBuffer::default();
         let fan = report("on", "phone");
-        buffer.record(secs(0), &reports([("fan", fan.clone())]));
+        buffer.record(secs(0), &reports([("fan", fan.clone())]), Phase::Running);
 
         for second in 0..1000 {
             let lamp = report(if second % 2 == 0 { "on" } else { "off" }, "program");
-            buffer.record(secs(second), &reports([("fan", fan.clone()), ("lamp", lamp)]));
+            buffer.record(
+                secs(second),
+                &reports([("fan", fan.clone()), ("lamp", lamp)]),
+                Phase::Running,
+            );
         }
 
         let entries = buffer.take(0);
-        assert_eq!(entries.len(), 1 + CHANGES_MAX);
+        assert_eq!(entries.len(), 1 + BUFFERED_MAX.changes);
         assert_eq!(entries[0].device, "fan");
-        assert_eq!(entries[1].at_s, 980);
-        assert_eq!(entries[20].at_s, 999);
+        assert_eq!(entries[BUFFERED_MAX.changes].at_s, 999);
+    }
+
+    #[test]
+    fn a_rename_is_not_a_change() {
+        let mut buffer = HistoryBuffer::default();
+        buffer.record(secs(0), &reports([("door", report("on", ""))]), Phase::Running);
+
+        buffer.rename(&[("door".to_owned(), "gate".to_owned())].into());
+        buffer.record(secs(9), &reports([("gate", report("on", ""))]), Phase::Running);
+
+        assert_eq!(changes_of(&buffer, "gate"), [format!("0 on {STARTUP_CAUSE}")]);
     }
 }

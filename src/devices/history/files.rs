@@ -4,7 +4,12 @@
 //! ```text
 //!   [1766600100,"temperature",21.6,20.9,22]  15 minutes of a sensor: last, lowest, highest value
 //!   [1766600160,"lamp","on","phone"]         a state change and its cause
+//!   [1766600200,"pump","off","a limit",{"detail":"needs yard/rain off","omitted":12}]
+//!   [1766600300,"pump",["off"],"a limit",{"wanted_by":"rule morning"}]                a hold
 //! ```
+//!
+//! Version 0.3 ignores the object. It must not take a hold for a change, so the state of a hold is
+//! in a list, which makes that version skip the line.
 //!
 //! The lowest and highest value are omitted if both equal the last value. Readers skip invalid
 //! lines, because a power cut may truncate the last line or fill it with zeros.
@@ -38,8 +43,8 @@ use super::{DeviceHistory, Sample, StateChange};
 /// One week, plus today.
 const DAYS_MAX: usize = 8;
 
-/// Enough for eight days of twenty devices. With more devices, fewer days are kept.
-const BYTES_MAX: u64 = 8 * 96 * 1024;
+/// Enough for eight days of twenty sensors and a flapping output. With more, fewer days are kept.
+const BYTES_MAX: u64 = 8 * 192 * 1024;
 
 /// A file is named after its date.
 const FILE_NAME_LEN: usize = "2026-12-24".len();
@@ -216,10 +221,16 @@ fn last_entry_at_s(path: &Path) -> Option<i64> {
 /// Reads the history of one device. Skips unreadable files, because a partial history is better
 /// than none.
 pub(super) fn read(dir: &Path, device: &str) -> DeviceHistory {
+    let quoted_name = json!(device).to_string();
     let mut history = DeviceHistory::default();
     for day in list_files(dir).unwrap_or_default().into_keys() {
         let bytes = fs::read(dir.join(day)).unwrap_or_default();
-        for entry in decode_entries(&bytes).filter(|entry| entry.device == device) {
+        let text = String::from_utf8_lossy(&bytes);
+
+        // Searching is much faster than parsing the lines of all devices.
+        let lines = text.lines().filter(|line| line.contains(&quoted_name));
+        let entries = lines.filter_map(|line| decode_entry(line.as_bytes()));
+        for entry in entries.filter(|entry| entry.device == device) {
             history.add(entry.at_s, entry.event);
         }
     }
@@ -264,7 +275,7 @@ fn rename_in_line(line: &str, names: &BTreeMap<String, String>) -> Option<String
 fn encode_entry(entry: &HistoryEntry) -> String {
     let HistoryEntry { at_s, device, event } = entry;
     let line = match event {
-        HistoryEvent::Change(change) => json!([at_s, device, change.state, change.by]),
+        HistoryEvent::Change(change) => encode_change(*at_s, device, change),
         HistoryEvent::Sample(Sample { last, low, high }) if last == low && last == high => {
             json!([at_s, device, last])
         }
@@ -283,12 +294,44 @@ fn decode_entry(line: &[u8]) -> Option<HistoryEntry> {
         let high = rest.get(1).and_then(Value::as_f64).unwrap_or(last);
         HistoryEvent::Sample(Sample { last, low, high })
     } else {
-        let state = value.as_str()?.to_owned();
-        let by = rest.first()?.as_str()?.to_owned();
-        HistoryEvent::Change(StateChange { state, by })
+        HistoryEvent::Change(decode_change(value, rest)?)
     };
 
     Some(HistoryEntry { at_s: at_s.as_i64()?, device: device.as_str()?.to_owned(), event })
+}
+
+fn encode_change(at_s: i64, device: &str, change: &StateChange) -> Value {
+    let StateChange { state, by, detail, wanted_by, omitted } = change;
+    let state = if change.is_hold() { json!([state]) } else { json!(state) };
+
+    let mut extras = Value::Null;
+    if !detail.is_empty() {
+        extras["detail"] = json!(detail);
+    }
+    if let Some(rule) = wanted_by {
+        extras["wanted_by"] = json!(rule);
+    }
+    if *omitted > 0 {
+        extras["omitted"] = json!(omitted);
+    }
+
+    if extras.is_null() {
+        json!([at_s, device, state, by])
+    } else {
+        json!([at_s, device, state, by, extras])
+    }
+}
+
+fn decode_change(state: &Value, rest: &[Value]) -> Option<StateChange> {
+    let state = state.get(0).unwrap_or(state);
+    let extras = rest.get(1).unwrap_or(&Value::Null);
+
+    Some(StateChange {
+        detail: extras["detail"].as_str().unwrap_or_default().to_owned(),
+        wanted_by: extras["wanted_by"].as_str().map(str::to_owned),
+        omitted: u32::deserialize(&extras["omitted"]).unwrap_or(0),
+        ..StateChange::new(state.as_str()?, rest.first()?.as_str()?)
+    })
 }
 
 /// Returns the valid entries of a file.
@@ -311,7 +354,7 @@ mod tests {
     }
 
     fn changed(at_s: i64, device: &str, by: &str) -> HistoryEntry {
-        let event = HistoryEvent::Change(StateChange { state: "on".into(), by: by.into() });
+        let event = HistoryEvent::Change(StateChange::new("on", by));
         HistoryEntry { at_s, device: device.into(), event }
     }
 
@@ -357,6 +400,24 @@ mod tests {
     }
 
     #[test]
+    fn changes_and_holds_keep_their_encoding() {
+        let plain = StateChange::new("off", "a limit");
+        let detailed = StateChange { detail: "x".into(), omitted: 2, ..plain.clone() };
+        let hold = StateChange { wanted_by: Some("rule a".into()), ..plain.clone() };
+
+        for (change, line) in [
+            (plain, r#"[1,"pump","off","a limit"]"#),
+            (detailed, r#"[1,"pump","off","a limit",{"detail":"x","omitted":2}]"#),
+            (hold, r#"[1,"pump",["off"],"a limit",{"wanted_by":"rule a"}]"#),
+        ] {
+            let event = HistoryEvent::Change(change);
+            let entry = HistoryEntry { at_s: 1, device: "pump".into(), event };
+            assert_eq!(encode_entry(&entry).trim_end(), line);
+            assert_eq!(decode_entry(line.as_bytes()), Some(entry));
+        }
+    }
+
+    #[test]
     fn deletes_the_oldest_days() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
 
@@ -371,7 +432,7 @@ mod tests {
         // With many entries, fewer days are kept. The newest day is always kept.
         for day in 20_020..20_024 {
             let entries: Vec<_> =
-                (0..9000).map(|second| changed(day * DAY_S + second, "fan", "x")).collect();
+                (0..18_000).map(|second| changed(day * DAY_S + second, "fan", "x")).collect();
             append(dir.path(), &entries).expect("free space");
         }
 

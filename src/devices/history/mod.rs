@@ -1,5 +1,5 @@
-//! Records the history of this board's devices: a week of sensor values, and the latest changes of
-//! all other devices.
+//! Records the history of this board's devices: a week of sensor values, and of the changes of all
+//! other devices with their causes.
 //!
 //! ```text
 //!   the agent's reports --> buffer in memory --once an hour--> files, one per day
@@ -14,7 +14,10 @@
 //! moved along with it. Entries from earlier boots keep their times.
 
 mod buffer;
+mod changes;
 mod files;
+mod observer;
+mod reasons;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,9 +35,12 @@ use solder_base::blocking::unblock;
 use solder_base::signal::within;
 use solder_cluster::clock;
 
+pub use self::buffer::Sample;
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
-pub use self::buffer::{Sample, StateChange};
+use self::changes::EntryLimits;
+pub use self::changes::StateChange;
 use self::files::ClockHeader;
+use self::observer::Phase;
 use super::clock::unix_time_of_zero;
 use super::handle::AgentHandle;
 
@@ -47,14 +53,14 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// The number of 15-minute intervals between writes.
 const SAMPLES_PER_FLUSH: u32 = 4;
 
-/// Changes that arrive within this time are processed as one batch.
+/// The changes that follow another change within this time are processed as one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 
 /// How often to look for a correction of the clock, until the clock is confirmed.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The number of changes kept per device. Users rarely read more.
-const CHANGES_MAX: usize = 20;
+/// The entries that a query returns: more than a day of a thermostat with a cycle of ten minutes.
+const RETURNED_MAX: EntryLimits = EntryLimits { changes: 600, holds: 200 };
 
 /// The history of one device, oldest entry first. Times are in Unix seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -71,13 +77,22 @@ impl DeviceHistory {
         }
     }
 
-    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX`
-    /// changes.
-    fn compact(&mut self) {
-        self.changes.dedup_by(|(_, later), (_, earlier)| later.repeats(earlier));
+    /// Converts the history to the entries of a file, and adds `offset_s` to their times.
+    fn into_entries(self, device: &str, offset_s: i64) -> Vec<HistoryEntry> {
+        let entry = |at_s: i64, event| HistoryEntry {
+            at_s: at_s + offset_s,
+            device: device.to_owned(),
+            event,
+        };
 
-        let excess = self.changes.len().saturating_sub(CHANGES_MAX);
-        self.changes.drain(..excess);
+        let mut entries = Vec::new();
+        for (at_s, sample) in self.samples {
+            entries.push(entry(at_s, HistoryEvent::Sample(sample)));
+        }
+        for (at_s, change) in self.changes {
+            entries.push(entry(at_s, HistoryEvent::Change(change)));
+        }
+        entries
     }
 }
 
@@ -196,12 +211,13 @@ impl HistoryRecorder {
         let changes = agent.subscribe().await;
         let mut intervals = 0;
         let mut interval_end = SAMPLE_INTERVAL;
+        self.catch_up(&agent).await;
 
         loop {
-            let reports = agent.reports().await;
-            self.0.buffer.borrow_mut().record(self.now(), &reports);
+            let event = self.next_event(&changes, interval_end).await;
+            self.catch_up(&agent).await;
 
-            match self.next_event(&changes, interval_end).await {
+            match event {
                 RecorderEvent::AgentStopped => return,
                 RecorderEvent::DeviceChanged => {
                     Timer::after(BATCH_DELAY).await;
@@ -219,6 +235,18 @@ impl HistoryRecorder {
                 }
             }
         }
+    }
+
+    /// Records the current state of the devices, without waiting for the next batch.
+    pub async fn catch_up(&self, agent: &AgentHandle) {
+        // This runs on the agent, so that concurrent callers cannot record reports out of order.
+        let recorder = self.clone();
+        let recording = agent.call(move |agent, now| {
+            let phase = if agent.is_stopping() { Phase::Stopping } else { Phase::Running };
+            let reports = agent.controller.reports(now);
+            recorder.0.buffer.borrow_mut().record(recorder.now(), &reports, phase);
+        });
+        recording.await;
     }
 
     async fn next_event(&self, changes: &Receiver<()>, interval_end: Duration) -> RecorderEvent {
@@ -273,7 +301,8 @@ impl HistoryRecorder {
             history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
         }
 
-        history.compact();
+        changes::remove_duplicates(&mut history.changes);
+        RETURNED_MAX.apply(&mut history.changes);
         history
     }
 }
@@ -291,15 +320,5 @@ impl Drop for RecorderState {
 /// Imports history for a device. The board that owns `data_dir` must not be running. This function
 /// blocks.
 pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
-    let entry = |at_s, event| HistoryEntry { at_s, device: device.to_owned(), event };
-
-    let mut entries = Vec::new();
-    for (at_s, sample) in history.samples {
-        entries.push(entry(at_s, HistoryEvent::Sample(sample)));
-    }
-    for (at_s, change) in history.changes {
-        entries.push(entry(at_s, HistoryEvent::Change(change)));
-    }
-
-    files::append(&data_dir.join(HISTORY_DIR), &entries)
+    files::append(&data_dir.join(HISTORY_DIR), &history.into_entries(device, 0))
 }

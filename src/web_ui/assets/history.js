@@ -4,7 +4,7 @@ import { bidi, el, errorText, isolate, mutedLine, setAttr, setContent, statusLin
 import { capitalize, formatDay, formatNumber, formatTime, formatTimestamp, withMinus } from "./format.js";
 import { linePlot, scalePoints, valueRange } from "./plot.js";
 import { apiGet } from "./server.js";
-import { describeCause, isOutdated, stateLabel } from "./state.js";
+import { describeCause, isOutdated, model, stateLabel } from "./state.js";
 
 /** Each sensor's last 24 hours, by device ID. They are fetched once, and the current value comes from the event stream. */
 const sparklinePoints = new Map();
@@ -19,8 +19,9 @@ export function onHistoryLoaded(listener) {
 const withDates = (points) => points.map(([at, ...values]) => [new Date(at * 1000), ...values]);
 
 async function fetchHistory(device, hours) {
-  const { measured, changes } = await apiGet("past", { device: device.id, hours });
-  return { measured: withDates(measured), changes: withDates(changes) };
+  const { measured, changes, events } = await apiGet("past", { device: device.id, hours });
+  // Boards before version 0.4.0 send no events.
+  return { measured: withDates(measured), events: events || changes.map(([at_s, state, by]) => ({ at_s, state, by })) };
 }
 
 /** Sparklines are fetched one at a time, to limit the load on a small board. */
@@ -83,26 +84,99 @@ function sensorHistory(device, measured) {
   return [el("p", { class: "choice", role: "group", "aria-label": "Time range" }, day, week), body];
 }
 
-function changeList(device, changes) {
-  if (!changes.length) return mutedLine("No changes recorded yet.");
-  const entries = [];
-  let day = "";
-  for (const [at, state, by] of [...changes].reverse()) {
-    if (formatDay(at) !== day) entries.push(el("li", { class: "day" }, (day = formatDay(at))));
-    const isFailed = state === "unknown";
-    const label = el("strong", { class: (state === "off" || state === "0%") && "off" }, isFailed ? "Failed" : stateLabel({ ...device, state }));
-    const cause = el("span", { class: isFailed ? "error" : "muted" }, isFailed ? isolate(capitalize(by)) : describeCause(by, device.board));
-    entries.push(el("li", {}, el("time", { datetime: at.toISOString() }, formatTime(at)), label, cause));
-  }
-  return [el("h3", {}, "History"), el("ol", { class: "changes" }, entries)];
+/** A list starts with this many entries, and "Show more" adds as many. */
+const PAGE_SIZE = 30;
+
+/** An open list is reloaded at most this often. */
+const REFRESH_MS = 1000;
+
+/** The board records an unknown condition only after five seconds, so a list is loaded again this long after a change. */
+const SETTLE_MS = 6000;
+
+function eventLabel(device, { state, wanted_by }) {
+  if (wanted_by) return "Held off";
+  if (state === "unknown") return device.virtual ? "Unknown" : "Failed";
+  return device.number ? bidi`${withMinus(state)} ${device.unit || ""}` : stateLabel({ ...device, state });
 }
+
+function eventCause(device, { state, by, detail, wanted_by }) {
+  if (state === "unknown") return el("span", { class: "error" }, isolate(capitalize(by)));
+  return el("span", { class: "muted" }, describeCause(by, device.board), detail && bidi` (${detail})`, wanted_by && bidi`, although ${wanted_by} wanted on`);
+}
+
+/** The items of a list, newest first, with a heading for each day. */
+function eventItems(device, events) {
+  const items = [];
+  let day = "";
+  for (const event of [...events].reverse()) {
+    const at = new Date(event.at_s * 1000);
+    if (formatDay(at) !== day) items.push(el("li", { class: "day" }, (day = formatDay(at))));
+    const label = el("strong", { class: (event.state === "off" || event.state === "0%") && "off" }, eventLabel(device, event));
+    items.push(el("li", {}, el("time", { datetime: at.toISOString() }, formatTime(at)), label, eventCause(device, event)));
+    if (event.omitted) items.push(el("li", { class: "day" }, `${event.omitted} more not shown`));
+  }
+  return items;
+}
+
+/** Calls `load` now, and after each change of the device until `element` has left the page. `load` returns false to be retried. */
+async function loadOnChange(element, id, load) {
+  let loaded;
+  let dueAt = 0;
+  do {
+    const { state, since, by, health, progress, control } = model.devices.get(id) || {};
+    const current = JSON.stringify([state, since, by, health, progress, control, model.disconnectedAt]);
+    const hasChanged = current !== loaded;
+    if (hasChanged || Date.now() >= dueAt) {
+      loaded = current;
+      const isLoaded = await load();
+      dueAt = hasChanged || !isLoaded ? Date.now() + SETTLE_MS : Infinity;
+    }
+    await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
+  } while (element.isConnected);
+}
+
+/** A device's changes, and the rules that were held off. The list stays current. */
+function eventHistory(device) {
+  let events = [];
+  let shown = PAGE_SIZE;
+  const render = () => {
+    setContent(list, eventItems(device, events.slice(-shown)));
+    more.hidden = events.length <= shown;
+  };
+  const showMore = () => {
+    shown += PAGE_SIZE;
+    render();
+  };
+  const message = el("div", {}, statusLine("Loading the history…"));
+  const list = el("ol", { class: "changes" });
+  const more = el("button", { hidden: true, onclick: showMore }, "Show more");
+  const section = el("section", {}, el("h3", {}, "History"), message, list, more);
+
+  loadOnChange(section, device.id, async () => {
+    try {
+      ({ events } = await fetchHistory(device, 168));
+    } catch (error) {
+      setContent(message, loadError(error));
+      return false;
+    }
+    setContent(message, !events.length && mutedLine("No changes recorded yet."));
+    render();
+    return true;
+  });
+  return section;
+}
+
+const loadError = (error) => mutedLine("Cannot load the history. ", errorText(error));
 
 /** Returns an element that shows the device's history once it has loaded. */
 export function historyView(device) {
+  const isSetPoint = device.number && !device.number.max_age_ms;
+  if (device.kind !== "sensor" || isSetPoint) return eventHistory(device);
+
   const section = el("section", {}, statusLine("Loading the history…"));
   fetchHistory(device, 168).then(
-    ({ measured, changes }) => setContent(section, device.kind === "sensor" ? sensorHistory(device, measured) : changeList(device, changes)),
-    (error) => setContent(section, mutedLine("Cannot load the history. ", errorText(error))),
+    ({ measured }) => setContent(section, sensorHistory(device, measured)),
+    (error) => setContent(section, loadError(error)),
   );
   return section;
 }

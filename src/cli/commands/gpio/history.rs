@@ -1,6 +1,8 @@
 //! `gpio history`: prints the measurements or changes that a device's board has recorded.
 
-use serde::{Deserialize, Serialize};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde::{Deserialize, Serialize, Serializer};
 use solder_base::input;
 use solder_base::logging::format_utc;
 use solder_client::client::ErrorKind;
@@ -9,50 +11,114 @@ use super::list::describe_cause;
 use super::{lookup, requests};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
-/// The response of `/page/past`. Each entry has the fields of a `Measurement` or a `Change`.
+/// The response of `/page/past`.
 #[derive(Deserialize)]
 struct HistoryResponse {
-    measured: Vec<(u64, f64, f64, f64)>,
-    changes: Vec<(u64, String, String)>,
+    /// The fields of each [`Measurement`].
+    measured: Vec<(UnixTime, f64, f64, f64)>,
+    /// The time, state and cause of each change.
+    changes: Vec<(UnixTime, String, String)>,
+    /// Replaces `changes`. Boards before version 0.4.0 do not send it.
+    events: Option<Vec<Event>>,
 }
 
 #[derive(Default, Serialize)]
 struct HistoryReport {
     device: String,
     measurements: Vec<Measurement>,
-    changes: Vec<Change>,
+    changes: Vec<Event>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    held_off: Vec<Event>,
+    /// `changes` and `held_off` in the order in which they happened.
+    #[serde(skip)]
+    events: Vec<Event>,
 }
 
 /// The last, lowest and highest value of a sensor in one interval.
 #[derive(Serialize)]
 struct Measurement {
-    time: String,
+    time: UnixTime,
     value: f64,
     min: f64,
     max: f64,
 }
 
-#[derive(Serialize)]
-struct Change {
-    time: String,
+/// A change of the state, or a rule that was held off.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Event {
+    #[serde(rename(deserialize = "at_s"))]
+    time: UnixTime,
     state: String,
     by: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    detail: String,
+    /// The rule that was held off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wanted_by: Option<String>,
+    /// How many entries the board has dropped before this one.
+    #[serde(skip_serializing_if = "is_zero")]
+    omitted: u32,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+impl Event {
+    fn row(&self, zone: &TimeZone) -> [String; 3] {
+        let mut state = self.state.as_str();
+        let mut cause = describe_cause(&self.by).to_owned();
+        if !self.detail.is_empty() {
+            cause = format!("{cause} ({})", self.detail);
+        }
+        if let Some(rule) = &self.wanted_by {
+            state = "held off";
+            cause = format!("{cause}, although {rule} wanted on");
+        }
+        [self.time.local(zone), state.to_owned(), cause]
+    }
+}
+
+/// Seconds since 1970. The JSON output has them as a date and time in UTC.
+#[derive(Clone, Copy, Default, Deserialize)]
+struct UnixTime(u64);
+
+impl UnixTime {
+    fn local(self, zone: &TimeZone) -> String {
+        match i64::try_from(self.0).map(Timestamp::from_second) {
+            Ok(Ok(time)) => time.to_zoned(zone.clone()).strftime("%F %T %Z").to_string(),
+            _ => format_utc(self.0),
+        }
+    }
+}
+
+impl Serialize for UnixTime {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&format_utc(self.0))
+    }
 }
 
 impl Report for HistoryReport {
     fn write_text(&self, output: &mut Output, format: Format) {
+        let zone = TimeZone::try_system().unwrap_or(TimeZone::UTC);
+
         if !self.measurements.is_empty() {
             let mut rows = vec![["TIME", "VALUE", "MIN", "MAX"].map(str::to_owned)];
             for Measurement { time, value, min, max } in &self.measurements {
-                rows.push([time.clone(), value.to_string(), min.to_string(), max.to_string()]);
+                rows.push([time.local(&zone), value.to_string(), min.to_string(), max.to_string()]);
             }
             output.list(&rows, format);
         }
 
-        if !self.changes.is_empty() {
+        if !self.events.is_empty() {
             let mut rows = vec![["TIME", "STATE", "BY"].map(str::to_owned)];
-            for Change { time, state, by } in &self.changes {
-                rows.push([time.clone(), state.clone(), describe_cause(by).to_owned()]);
+            for event in &self.events {
+                if event.omitted > 0 {
+                    let note = format!("{} more not shown", event.omitted);
+                    rows.push(["...".to_owned(), String::new(), note]);
+                }
+                rows.push(event.row(&zone));
             }
             output.list(&rows, format);
         }
@@ -61,16 +127,18 @@ impl Report for HistoryReport {
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
     let device = lookup(name, &requests::overview(session).await?)?.to_string();
-    let HistoryResponse { measured, changes } = fetch(&device, session).await?;
-    let is_empty = measured.is_empty() && changes.is_empty();
+    let HistoryResponse { measured, changes, events } = fetch(&device, session).await?;
+
+    let to_event = |(time, state, by)| Event { time, state, by, ..Event::default() };
+    let events = events.unwrap_or_else(|| changes.into_iter().map(to_event).collect());
+    let is_empty = measured.is_empty() && events.is_empty();
     session.hint_if(is_empty, &format!("{device} has no history yet"));
 
-    let mut report = HistoryReport { device, ..HistoryReport::default() };
-    for (time_s, value, min, max) in measured {
-        report.measurements.push(Measurement { time: format_utc(time_s), value, min, max });
-    }
-    for (time_s, state, by) in changes {
-        report.changes.push(Change { time: format_utc(time_s), state, by });
+    let (held_off, changes) = events.iter().cloned().partition(|event| event.wanted_by.is_some());
+    let mut report =
+        HistoryReport { device, changes, held_off, events, ..HistoryReport::default() };
+    for (time, value, min, max) in measured {
+        report.measurements.push(Measurement { time, value, min, max });
     }
     session.printer().print(&report)
 }

@@ -1,0 +1,110 @@
+//! Reads from a device's report why it has its state, and what keeps its rules from acting.
+
+use std::collections::BTreeSet;
+
+use solder_device_logic::{Control, KeyPart, Level, Priority, Report, UNKNOWN};
+
+use super::StateChange;
+
+/// Returns the entry for the state that the device has just entered.
+pub(super) fn change(report: &Report) -> StateChange {
+    if report.shown_state() == UNKNOWN {
+        let reason = if report.error.is_empty() { &report.note } else { &report.error };
+        return StateChange::new(UNKNOWN, reason);
+    }
+
+    // `control` describes the present, so it explains the change only while the cause lasts.
+    let control = report.control.as_ref().filter(|_| report.cause == report.by);
+    let detail = match control.map(|control| (control.decided_by, control)) {
+        Some((Priority::Limit, control)) => unmet_conditions(control).unwrap_or_default(),
+        Some((Priority::Rules, control)) => leading_rule(control).note.to_owned(),
+        _ => String::new(),
+    };
+    StateChange { detail, ..StateChange::new(&report.state, &report.by) }
+}
+
+/// Returns the rules that want the output on, named like causes.
+pub(super) fn wanting_rules(report: &Report) -> BTreeSet<String> {
+    let Some(control) = &report.control else { return BTreeSet::new() };
+    let leader = leading_rule(control).name;
+
+    let mut rules = BTreeSet::new();
+    for (id, _) in report.progress.iter().filter(|(_, status)| is_on(&status.wants)) {
+        // The cause of a wire or a threshold ends with its input.
+        let is_leader = leader == id || leader.ends_with(&format!(" {id}"));
+        // Other automations may be combined with `all` or `latest`, so only their leader counts.
+        let is_named = KeyPart::from_automation_id(id).rule_name().is_some();
+
+        if is_named || report.device.momentary {
+            rules.insert(id.clone());
+        } else if is_leader {
+            rules.insert(leader.to_owned());
+        }
+    }
+    rules
+}
+
+/// What keeps an output off, whether a rule wants it on or not.
+pub(super) struct Obstacle {
+    pub(super) by: String,
+    pub(super) detail: String,
+    /// An obstacle of this kind also appears for a moment during a startup, a reload or an edit.
+    pub(super) may_be_transient: bool,
+}
+
+pub(super) fn obstacle(report: &Report) -> Option<Obstacle> {
+    let control = report.control.as_ref()?;
+    if !is_off(report.shown_state()) || !is_off(&control.level) {
+        return None;
+    }
+
+    let reason = &control.row(control.decided_by)?.reason;
+    let (by, detail, may_be_transient) = match control.decided_by {
+        Priority::Limit => {
+            let is_false = control.limits.iter().any(|gate| gate.holds == Some(false));
+            ("a limit", unmet_conditions(control).unwrap_or_else(|| reason.clone()), !is_false)
+        }
+        Priority::Override => {
+            (reason.strip_prefix("set by ").unwrap_or(reason), "manual override".to_owned(), false)
+        }
+        Priority::Safety => ("a safety setting", reason.clone(), control.blocked.is_none()),
+        Priority::Rules => ("a delay", leading_rule(control).note.to_owned(), true),
+        Priority::Command => return None,
+    };
+    Some(Obstacle { by: by.to_owned(), detail, may_be_transient })
+}
+
+/// Names the conditions of the limit that are false, or else those that are unknown.
+fn unmet_conditions(control: &Control) -> Option<String> {
+    let list = |holds| {
+        let gates = control.limits.iter().filter(|gate| gate.holds == holds);
+        let conditions: Vec<&str> = gates.map(|gate| gate.condition.as_str()).collect();
+        (!conditions.is_empty()).then(|| conditions.join(" and "))
+    };
+
+    match list(Some(false)) {
+        Some(conditions) => Some(format!("needs {conditions}")),
+        None => list(None).map(|conditions| format!("needs {conditions}, which is unknown")),
+    }
+}
+
+/// The rule from which the combined level of an output's rules comes.
+struct LeadingRule<'a> {
+    name: &'a str,
+    /// Why it wants "off", or why it has to wait. It may be empty.
+    note: &'a str,
+}
+
+fn leading_rule(control: &Control) -> LeadingRule<'_> {
+    let reason = control.row(Priority::Rules).map_or("", |row| &row.reason);
+    let (name, note) = reason.split_once(": ").unwrap_or((reason, ""));
+    LeadingRule { name, note }
+}
+
+pub(super) fn is_on(state: &str) -> bool {
+    Level::parse(state).is_some_and(Level::is_on)
+}
+
+fn is_off(state: &str) -> bool {
+    Level::parse(state) == Some(Level::OFF)
+}

@@ -1,0 +1,95 @@
+//! Tests that `gpio history` explains why an output was on or off.
+
+use solder_devices::{DeviceHistory, StateChange, import_history};
+use test_support::assert_contains;
+
+use super::fixture::server::{DeviceServer, NOON};
+use super::fixture::wait_until_equal;
+
+const CONFIG: &str = r#"
+[devices.valve]
+line = "GPIO17"
+direction = "output"
+[devices.door]
+line = "GPIO5"
+direction = "input"
+[devices.dry]
+virtual = true
+[devices.rain]
+virtual = true
+[devices.target]
+virtual = true
+min = 5
+max = 30
+initial = 20
+"#;
+
+/// Waits until the history has exactly these lines, without their times and their alignment.
+#[track_caller]
+fn wait_for_history(board: &DeviceServer, device: &str, expected: &[&str]) {
+    wait_until_equal("the history", &expected.join("\n"), || {
+        let text = board.cli.retry(["gpio", "history", device]);
+        let entry = |line: &str| line.split_whitespace().skip(3).collect::<Vec<_>>().join(" ");
+        text.lines().skip(1).map(entry).collect::<Vec<_>>().join("\n")
+    });
+}
+
+#[test]
+fn names_what_switched_an_output_or_held_its_rule_off() {
+    let mut board = DeviceServer::start("yard", CONFIG, NOON);
+    board.cli.ok("gpio set yard/rain on");
+    board.cli.ok("gpio limit yard/valve --while 'yard/rain off'");
+    board.cli.ok("put devices/yard/valve/rule/water 'on while yard/dry on'");
+
+    let by_limit = "held off a limit (needs yard/rain off), although rule water wanted on";
+    let by_command =
+        "held off solder gpio on yard (manual override), although rule water wanted on";
+    let mut expected = vec!["off startup"];
+    for (command, entry) in [
+        ("dry on", Some(by_limit)),
+        ("rain off", Some("on rule water")),
+        ("rain on", Some("off a limit (needs yard/rain off)")),
+        ("rain off", Some("on rule water")),
+        ("dry off", Some("off rule water (yard/dry is off)")),
+        ("valve off --for 1h", None),
+        ("dry on", Some(by_command)),
+    ] {
+        board.cli.ok(format!("gpio set yard/{command}"));
+        expected.extend(entry);
+        wait_for_history(&board, "yard/valve", &expected);
+    }
+
+    let json = board.cli.json("gpio history yard/valve");
+    assert_eq!(json["changes"].as_array().unwrap().len(), 5, "a hold is not a change");
+    assert_eq!(json["changes"][2]["by"], "a limit");
+    assert_eq!(json["held_off"][0]["wanted_by"], "rule water");
+
+    // A restart adds nothing, unless it switches the output.
+    board.restart();
+    board.cli.retry("gpio set yard/valve auto");
+    expected.push("on rule water");
+    wait_for_history(&board, "yard/valve", &expected);
+    wait_for_history(&board, "yard/door", &["off startup"]);
+
+    board.restart();
+    expected.extend(["off shutdown", "on rule water"]);
+    wait_for_history(&board, "yard/valve", &expected);
+}
+
+#[test]
+fn a_set_point_lists_who_changed_it_in_local_time() {
+    let mut board = DeviceServer::start("yard", CONFIG, NOON);
+    board.cli.ok("gpio set yard/target 21.5");
+
+    board.server.terminate();
+    let changes = vec![(1_766_600_160, StateChange::new("19", "access anna"))];
+    let history = DeviceHistory { changes, samples: Vec::new() };
+    import_history(&board.server.data_dir(), "target", history).unwrap();
+    board.server.start();
+    wait_for_history(&board, "yard/target", &["19 anna", "20 startup", "21.5 solder gpio on yard"]);
+
+    let tokyo = board.server.cli().env("TZ", "JST-9");
+    assert_contains(&tokyo.ok("gpio history yard/target"), "2025-12-25 03:16:00 JST");
+    let json = tokyo.json("gpio history yard/target");
+    assert_eq!(json["changes"][0]["time"], "2025-12-24T18:16:00Z");
+}
