@@ -4,6 +4,7 @@
 use serde_json::Value;
 use solder_base::key_limits::KeyProblem;
 use solder_base::types::{Command, Error, TxnRequest};
+use solder_client::rpc::Condition;
 use solder_cluster::member::Applied;
 use solder_device_logic::ChangeSet;
 
@@ -90,5 +91,16 @@ impl DeviceFeed {
 
     pub(super) fn drain(&self, _: &Api, _: ChangeSet) -> Vec<(&'static str, String)> {
         Vec::new()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct AlertSwitchWatch {}
+
+impl AlertSwitchWatch {
+    pub(super) fn set_active(&mut self, _: &Api, _: bool) {}
+
+    pub(super) async fn changed(&mut self) -> Vec<Condition> {
+        std::future::pending().await
     }
 }

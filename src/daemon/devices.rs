@@ -228,6 +228,7 @@ impl DeviceTasks {
 
         if agent.has_started() {
             agent.stop().await;
+            self.view.history().catch_up(agent).await;
             self.view.history().flush().await;
         } else {
             // The agent is still waiting for the store, which may have failed.

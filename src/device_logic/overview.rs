@@ -129,17 +129,16 @@ impl Overview {
         level: Level,
     ) -> Result<(), WiringError> {
         let Some(state) = self.devices.get(&output.to_string()) else { return Ok(()) };
-        let output = output.clone();
+        WiringCheck { inventory: self, output }.level(state, level)?;
 
+        let output = output.clone();
         if let Some(name) = part.rule_name()
             && let Some(stored) = self.stored_rule_name(&output, name)
             && stored != name
         {
             return Err(WiringError::SimilarRuleName { output, stored });
         }
-        if level != Level::ON && !state.may_dim() {
-            return Err(WiringError::NotDimmable { output, level });
-        }
+
         if state.automation_keys().filter(|(other, _)| other != part).count() >= RULES_MAX {
             return Err(WiringError::TooManyRules(output));
         }

@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 use super::gate::GATES_MAX;
 use super::rule::RULES_MAX;
 use super::{
-    Automation, Combine, DeviceKind, DeviceName, Feature, Form, Gate, KeyPart, Level, Limit, Test,
-    Window,
+    Automation, Combine, DeviceKind, DeviceName, DeviceState, Feature, Form, Gate, KeyPart, Level,
+    Limit, Test, Window,
 };
 
 /// Why a rule, a limit or a command does not fit.
@@ -156,6 +156,14 @@ impl WiringCheck<'_> {
         self.output_kind()?;
         self.require(self.output, Feature::Limits)?;
         self.gates(&limit.gates)
+    }
+
+    /// Checks that the output, whose state this is, can have the level of a named rule.
+    pub(super) fn level(&self, state: &DeviceState, level: Level) -> Result<(), WiringError> {
+        if level != Level::ON && !state.may_dim() {
+            return Err(WiringError::NotDimmable { output: self.output.clone(), level });
+        }
+        Ok(())
     }
 
     pub(super) fn combine(&self) -> Result<(), WiringError> {

@@ -176,3 +176,27 @@ fn an_alert_program_is_reported_until_it_can_run() {
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     wait_until_cleared(&board, "alert-failed");
 }
+
+#[test]
+fn the_fix_names_a_broken_rule_or_a_number_without_a_value() {
+    let number = "virtual = true\nmin = 5\nmax = 30";
+    let config =
+        format!("{CONFIG}[devices.target]\n{number}\n[devices.soil]\n{number}\nmax-age = '1m'");
+    let board = DeviceServer::start("hall", &config, NOON);
+    let assert_reported = |severity, code, subject| {
+        let condition = wait_for_condition(&board, severity, code, subject);
+        let [details, fix] = ["details", "fix"].map(|field| condition[field].as_str().unwrap());
+        golden::assert_message(subject, &format!("{details}\n{fix}"));
+    };
+
+    for (output, rule) in [
+        ("hall/heater", "on while hall/room below hall/missing"),
+        ("hall/pump", "40% while 06:00 to 07:00"),
+        ("hall/removed", "on while 06:00 to 07:00"),
+    ] {
+        board.cli.ok(["put", &format!("devices/{output}/rule/day"), rule]);
+        assert_reported("warning", "automation-broken", output);
+    }
+    assert_reported("error", "device-failed", "hall/target");
+    assert_reported("error", "device-failed", "hall/soil");
+}

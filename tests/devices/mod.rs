@@ -1,6 +1,7 @@
 //! Tests devices (GPIO lines, sensors and programs) on real servers, through commands, HTTP, MQTT
 //! and the pigpio protocol.
 
+mod alert_switches;
 mod alerts;
 mod automations;
 pub(crate) mod commands;
@@ -13,6 +14,7 @@ pub(crate) mod fixture;
 mod full_store;
 mod gateway;
 mod guards;
+mod history;
 mod invalid_keys;
 mod json_output;
 mod mqtt;

@@ -16,6 +16,7 @@
 //! selects the devices that a client may see. A client commands an output through its key `set`,
 //! and a simulated button through its key `press`. A wire makes an input switch an output.
 
+mod alert_switches;
 #[cfg(feature = "page")]
 mod condition_fields;
 mod history;
@@ -48,6 +49,7 @@ use solder_devices::{
 };
 use solder_http::Exchange;
 
+pub(super) use self::alert_switches::AlertSwitchWatch;
 pub(super) use self::history::{handle_history, own_history};
 pub(super) use self::metrics::write_metrics;
 pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};

@@ -3,20 +3,20 @@
 
 use solder_client::rpc::{Condition, conditions};
 use solder_device_logic::{
-    Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, Level, Limit,
-    Priority,
+    Blocked, BrokenAutomation, Control, ControlProblem, DeviceName, DeviceRegistry, DeviceState,
+    Level, Limit, Priority, WiringError,
 };
 
+use super::alert_switches::alert_condition;
 use crate::codec::text::shell_word;
 use crate::status::DeviceStatus;
 
 pub(super) fn device_status(name: &DeviceName, registry: &DeviceRegistry) -> DeviceStatus {
     let state = registry.state(name);
-    let limit = state.as_ref().and_then(|state| state.limit.as_deref());
 
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(state.as_ref().and_then(|state| alert_condition(name, state)));
     for problem in registry.control_problems_of(name) {
-        found.push(problem_condition(name, &problem, limit));
+        found.push(problem_condition(name, &problem, state.as_ref()));
     }
     if let Some(control) = state.as_ref().and_then(|state| state.control.as_ref()) {
         found.extend(override_condition(name, control));
@@ -38,7 +38,7 @@ pub(super) fn device_status(name: &DeviceName, registry: &DeviceRegistry) -> Dev
 fn problem_condition(
     name: &DeviceName,
     problem: &ControlProblem,
-    limit: Option<&str>,
+    state: Option<&DeviceState>,
 ) -> Condition {
     let output = shell_word(&name.to_string());
     let details = problem.to_string();
@@ -50,6 +50,7 @@ fn problem_condition(
             conditions::LIMIT_IGNORED.with(details, fix)
         }
         ControlProblem::LimitBroken(_) | ControlProblem::Blocked(Blocked::UnreadableLimit) => {
+            let limit = state.and_then(|state| state.limit.as_deref());
             let repair = limit_repair(&output, problem, limit);
             let fix = format!("{repair}. Until then, the output stays off");
             conditions::LIMIT_BROKEN.with(details, fix)
@@ -62,15 +63,21 @@ fn problem_condition(
             conditions::LIMIT_UNKNOWN.with(details, fix)
         }
         ControlProblem::Broken(broken) => {
-            conditions::AUTOMATION_BROKEN.with(details, broken_fix(&output, broken))
+            let has_named_rules = state.is_some_and(|state| !state.rules.is_empty());
+            conditions::AUTOMATION_BROKEN
+                .with(details, broken_fix(&output, broken, has_named_rules))
+        }
+        ControlProblem::RuleBroken(rule, broken) => {
+            conditions::AUTOMATION_BROKEN.with(details, rule_fix(&output, rule, broken))
         }
         ControlProblem::Blocked(blocked) => {
             conditions::OUTPUT_BLOCKED.with(details, blocked_fix(&output, *blocked))
         }
         ControlProblem::Uncombined => {
             let fix = format!(
-                "choose with `solder gpio combine {output} any` (or `all`, or `latest`). If a rule \
-                 is a safety cutoff, replace it with `solder gpio limit`"
+                "remove them (see `solder gpio automations`), and add rules with `solder gpio rule \
+                 {output} NAME --while CONDITION`. For a safety cutoff, first add `solder gpio \
+                 limit {output} --while CONDITION`"
             );
             conditions::RULES_NOT_COMBINED.with(details, fix)
         }
@@ -106,8 +113,27 @@ fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
     Some(shell_word(&gate.to_string()))
 }
 
-fn broken_fix(output: &str, broken: &BrokenAutomation) -> String {
+fn rule_fix(output: &str, rule: &str, broken: &BrokenAutomation) -> String {
+    use BrokenAutomation::{MissingBoard, MissingInput, MissingOutput, Miswired};
+
+    let command = format!("solder gpio rule {output} {}", shell_word(rule));
     let repair = match broken {
+        MissingOutput | MissingInput(_) => "add the device again".to_owned(),
+        MissingBoard(_) => "let the board join again".to_owned(),
+        Miswired(WiringError::Unsupported { board, .. }) => format!("upgrade Solder on {board}"),
+        Miswired(WiringError::NoLocation { board }) => format!("set `location` on {board}"),
+        Miswired(WiringError::NotAnOutput(_)) => "make the device an output".to_owned(),
+        _ => format!("write the rule again with `{command} --while CONDITION`"),
+    };
+    format!("{repair}, or remove the rule with `{command} --remove`")
+}
+
+fn broken_fix(output: &str, broken: &BrokenAutomation, has_named_rules: bool) -> String {
+    let repair = match broken {
+        // Named rules allow no other mode.
+        BrokenAutomation::InvalidCombine(_) if has_named_rules => {
+            return format!("run `solder gpio combine {output} any`");
+        }
         BrokenAutomation::InvalidCombine(_) => {
             return format!("run `solder gpio combine {output} any` (or `all`, or `latest`)");
         }

@@ -7,9 +7,10 @@ use solder_client::rpc::conditions::{
     Code, DEVICE_FAILED, DEVICE_THROTTLED, LIMIT_BROKEN, LIMIT_IGNORED, LIMIT_UNKNOWN,
     OUTPUT_BLOCKED,
 };
-use solder_device_logic::{DeviceState, Health};
+use solder_device_logic::{DeviceState, Health, NumberRange};
 
 use super::board::{BoardStatus, is_board_offline};
+use crate::codec::text::shell_word;
 
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -19,7 +20,7 @@ pub struct DeviceStatus {
     /// `None` if the device was removed. It stays listed while it has rules or a limit.
     #[serde(rename = "device", deserialize_with = "state_of_any_version")]
     pub state: Option<DeviceState>,
-    /// Why an output does not follow its rules or its limit.
+    /// Why an output does not follow its rules or its limit, and the alert of an alert switch.
     pub conditions: Vec<Condition>,
     /// The details of the condition `automation-broken`, for clients of version 0.2.
     pub broken: Option<String>,
@@ -49,6 +50,10 @@ impl DeviceStatus {
     /// The subject of the device's conditions.
     pub(super) fn subject(&self) -> String {
         format!("{}/{}", self.board, self.name)
+    }
+
+    pub(crate) fn is_alert_switch(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.alert)
     }
 
     /// Returns why the device's current state is unknown, if it is.
@@ -92,7 +97,7 @@ impl DeviceStatus {
             // an unreachable board may be running the output.
             found.retain(|condition| condition.is(LIMIT_IGNORED));
         } else if let Some(state) = &self.state
-            && let Some(condition) = hardware_condition(state, has_alarm)
+            && let Some(condition) = hardware_condition(&self.subject(), state, has_alarm)
         {
             found.insert(0, condition.about(self.subject()));
         }
@@ -101,7 +106,7 @@ impl DeviceStatus {
 }
 
 /// Reports a device that has failed, or else a device that is throttled.
-fn hardware_condition(state: &DeviceState, has_alarm: bool) -> Option<Condition> {
+fn hardware_condition(name: &str, state: &DeviceState, has_alarm: bool) -> Option<Condition> {
     let reason = &state.reason;
     let has_failed = state.health == Health::Failed;
 
@@ -113,7 +118,7 @@ fn hardware_condition(state: &DeviceState, has_alarm: bool) -> Option<Condition>
     if has_failed && has_alarm {
         Some(DEVICE_FAILED.with(reason, "clear the cluster's alarm first"))
     } else if has_failed && state.is_virtual {
-        Some(DEVICE_FAILED.with(reason, "run `solder gpio why` to see which input it lacks"))
+        Some(DEVICE_FAILED.with(reason, virtual_device_fix(name, state)))
     } else if has_failed || is_stuck {
         let fix = "check its wiring or its program, and its entry in the board's config file";
         Some(DEVICE_FAILED.with(reason, fix))
@@ -122,6 +127,22 @@ fn hardware_condition(state: &DeviceState, has_alarm: bool) -> Option<Condition>
         Some(DEVICE_THROTTLED.with(details, ""))
     } else {
         None
+    }
+}
+
+/// Returns the fix for a virtual switch or number whose state is unknown.
+fn virtual_device_fix(name: &str, state: &DeviceState) -> String {
+    let name = shell_word(name);
+    match state.number {
+        None => format!("run `solder gpio why {name}` to see which input it lacks"),
+        Some(range) if range.is_set_point() => {
+            let NumberRange { min, max, .. } = range;
+            format!("run `solder gpio set {name} VALUE` with a value from {min} to {max}")
+        }
+        Some(_) => format!(
+            "check the program that sends its value, or send a value with `solder gpio set {name} \
+             VALUE`"
+        ),
     }
 }
 

@@ -124,6 +124,7 @@ codes! {
         AUTOMATION_BROKEN = "automation-broken",
         LIMIT_UNKNOWN = "limit-unknown",
         OUTPUT_BLOCKED = "output-blocked",
+        SWITCH_ALERT = "switch-alert",
         ALERT_FAILED = "alert-failed",
         CONFIG_INVALID = "config-invalid",
         RELOAD_FAILED = "reload-failed",

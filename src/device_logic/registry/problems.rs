@@ -6,7 +6,7 @@ use super::device::DeviceEntry;
 use crate::wiring::{Inventory, WiringCheck, format_path};
 use crate::{
     Automation, AutomationError, Blocked, Combine, Control, DeviceKind, DeviceName, DeviceState,
-    Feature, Level, Limit, Orphan, Priority, WiringError,
+    Feature, Form, KeyPart, Level, Limit, Orphan, Priority, WiringError,
 };
 
 /// A problem with the control of an output. In the messages, "it" is the output.
@@ -20,10 +20,22 @@ pub enum ControlProblem {
     #[display("its limit keeps it off, because the condition '{_0}' is unknown")]
     LimitUnknown(String),
     Broken(BrokenAutomation),
+    /// Like `Broken`, for the rule with this name.
+    #[display("the rule {} {}", _0.escape_debug(), _1.predicate())]
+    RuleBroken(String, BrokenAutomation),
     #[display("it stays {}, because {_0}", _0.level())]
     Blocked(Blocked),
     #[display("it has a threshold and another rule, and the latest change wins")]
     Uncombined,
+}
+
+impl ControlProblem {
+    fn broken(rule_name: Option<&str>, broken: BrokenAutomation) -> ControlProblem {
+        match rule_name {
+            Some(name) => ControlProblem::RuleBroken(name.to_owned(), broken),
+            None => ControlProblem::Broken(broken),
+        }
+    }
 }
 
 /// Why a stored rule or limit cannot work.
@@ -78,16 +90,15 @@ impl DeviceRegistry {
     pub fn control_problems_of(&self, output: &DeviceName) -> Vec<ControlProblem> {
         let Some(entry) = self.entry(output) else { return Vec::new() };
         if self.is_orphaned(output, entry) {
-            return vec![ControlProblem::Broken(BrokenAutomation::MissingOutput)];
+            let rule_name = entry.rules.keys().next().map(String::as_str);
+            return vec![ControlProblem::broken(rule_name, BrokenAutomation::MissingOutput)];
         }
         let Some(state) = self.state(output) else { return Vec::new() };
 
         let mut problems = Vec::from_iter(self.limit_problem(output, entry, &state));
         let has_limit_problem = !problems.is_empty();
 
-        if let Err(broken) = self.check_stored_rules(output, &state) {
-            problems.push(ControlProblem::Broken(broken));
-        }
+        problems.extend(self.automation_problem(output, &state));
 
         match state.control.as_ref().and_then(|control| control.blocked) {
             Some(Blocked::UnreadableLimit) if has_limit_problem => {}
@@ -148,20 +159,47 @@ impl DeviceRegistry {
         check.limit(&limit).or_else(|error| self.diagnose(error))
     }
 
-    fn check_stored_rules(
+    fn automation_problem(
+        &self,
+        output: &DeviceName,
+        state: &DeviceState,
+    ) -> Option<ControlProblem> {
+        for (part, value) in state.automation_keys() {
+            if let Err(broken) = self.check_stored_automation(output, state, &part, value) {
+                return Some(ControlProblem::broken(part.rule_name(), broken));
+            }
+        }
+        self.check_stored_mode(output, state).err().map(ControlProblem::Broken)
+    }
+
+    fn check_stored_automation(
+        &self,
+        output: &DeviceName,
+        state: &DeviceState,
+        part: &KeyPart,
+        value: &str,
+    ) -> Result<(), BrokenAutomation> {
+        let automation = Automation::parse(part, value).map_err(BrokenAutomation::Invalid)?;
+        if automation.is_paused {
+            return Ok(());
+        }
+
+        let check = WiringCheck { inventory: self, output };
+        check.automation(part, &automation).or_else(|error| self.diagnose(error))?;
+        match automation.form {
+            Form::Named(options) => {
+                check.level(state, options.level).map_err(BrokenAutomation::Miswired)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_stored_mode(
         &self,
         output: &DeviceName,
         state: &DeviceState,
     ) -> Result<(), BrokenAutomation> {
         let check = WiringCheck { inventory: self, output };
-
-        for (part, value) in state.automation_keys() {
-            let automation = Automation::parse(&part, value).map_err(BrokenAutomation::Invalid)?;
-            if !automation.is_paused {
-                check.automation(&part, &automation).or_else(|error| self.diagnose(error))?;
-            }
-        }
-
         match state.combine.as_deref().map(Combine::parse) {
             // Older boards ignore the key, which has the effect of `latest`.
             None | Some(Ok(Combine::Latest)) => Ok(()),

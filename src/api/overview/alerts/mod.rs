@@ -1,8 +1,8 @@
 //! Runs the `on-alert` program when a [`Condition`] has lasted for a minute, and again when the
-//! condition is resolved.
+//! condition is resolved. An *alert switch* (`alert = true`) sends its alert as soon as it is on.
 //!
 //! The board that holds the key [`SENDER_KEY`] sends the alerts. It records each alert in
-//! [`SENT_KEY`] as soon as the program has succeeded, so that its successor can continue. If the
+//! [`SENT_KEYS`] as soon as the program has succeeded, so that its successor can continue. If the
 //! board fails between those two steps, the alert is sent again: recording it first could lose it.
 //! The other boards with `on-alert` track the same conditions, so a takeover does not restart the
 //! one-minute delay.
@@ -12,18 +12,21 @@
 //!
 //! - `tracker` decides when an alert is due.
 //! - `subject` keeps an alert open while the state of its subject is unknown.
+//! - `switch` tells whether an alert switch is off only because of a restart.
 //! - `program` runs the program and reports its failures.
 
 mod program;
 mod subject;
+mod switch;
 mod tracker;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_lite::future::BoxedLocal;
+use futures_lite::future::{BoxedLocal, or};
 use smol::channel::Receiver;
-use solder_base::signal::within;
+use solder_base::signal::{returning, within};
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp,
     TxnRequest, scaled_timeout,
@@ -35,13 +38,17 @@ use solder_device_logic::txn;
 use solder_programs::{Program, ProgramRunner, alert};
 
 use self::program::AlertProgram;
-use self::tracker::{AlertTracker, DueAlert, SENT_MAX, Transition, identity, is_reported_by_all};
+use self::tracker::{
+    AlertTracker, DueAlert, SENT_KEYS, SENT_MAX, Transition, contains_alert, identity,
+    is_reported_by_all, sent_key,
+};
 use super::collect::complete_status;
 use crate::Api;
 use crate::auth::Caller;
+use crate::devices::AlertSwitchWatch;
+use crate::status::DeviceStatus;
 
 const SENDER_KEY: &str = "solder/alerts/sender";
-const SENT_KEY: &str = "solder/alerts/sent";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -52,7 +59,7 @@ const LEASE_TTL: Duration = Duration::from_secs(40);
 /// After its program has failed, a board leaves the alerts to the others for this long.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(600));
 
-/// Together with [`SENT_MAX`], this keeps the value of [`SENT_KEY`] below the request size limit.
+/// Together with [`SENT_MAX`], this keeps the values of [`SENT_KEYS`] below the request size limit.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Which alerts this board may send during one check. It tracks the conditions in every role.
@@ -77,8 +84,12 @@ struct AlertSender {
     /// The open alerts: those that were sent, and not reported as resolved yet. They include the
     /// alerts recorded in the cluster, and those that this board has sent independently.
     sent: Vec<Condition>,
-    /// The key [`SENT_KEY`] is out of date.
-    is_dirty: bool,
+    /// Those of the [`SENT_KEYS`] that are out of date.
+    dirty_keys: BTreeSet<&'static str>,
+    /// Active while this board is the sender, and the cluster has alert switches.
+    switches: AlertSwitchWatch,
+    /// The alert switches that were on between two checks. They may be off again.
+    raised: Vec<Condition>,
     started: Instant,
     /// After its program has failed, this board sends nothing until this long after `started`.
     paused_until: Duration,
@@ -100,7 +111,9 @@ pub fn send_alerts(
         tracker: AlertTracker::default(),
         lease: None,
         sent: Vec::new(),
-        is_dirty: false,
+        dirty_keys: BTreeSet::new(),
+        switches: AlertSwitchWatch::default(),
+        raised: Vec::new(),
         started: Instant::now(),
         paused_until: Duration::ZERO,
         backoff: RETRY,
@@ -117,7 +130,9 @@ impl AlertSender {
             // One alert at a time, so that the lease is renewed in between.
             let has_sent = self.check().await;
             let pause = if has_sent { Duration::ZERO } else { scaled_timeout(CHECK_INTERVAL) };
-            let Some(mut update) = within(pause, updates.recv()).await else { continue };
+            let wakeup =
+                or(returning(self.switch_raised(), None), async { Some(updates.recv().await) });
+            let Some(mut update) = within(pause, wakeup).await.flatten() else { continue };
 
             while let Ok(None) = update {
                 self.disable().await;
@@ -125,6 +140,21 @@ impl AlertSender {
             }
             let Ok(Some(program)) = update else { return };
             self.set_program(program);
+        }
+    }
+
+    /// Waits until an alert switch comes on that has no open alert. Cancel-safe.
+    async fn switch_raised(&mut self) {
+        loop {
+            let mut conditions = self.switches.changed().await;
+            conditions.retain(|condition| !contains_alert(&self.raised, condition));
+            conditions.truncate(SENT_MAX - self.raised.len());
+
+            let is_new = conditions.iter().any(|condition| !contains_alert(&self.sent, condition));
+            self.raised.extend(conditions);
+            if is_new {
+                return;
+            }
         }
     }
 
@@ -140,9 +170,15 @@ impl AlertSender {
         self.cluster.clear(ALERT_FAILED);
         // Without checks, this board no longer knows how long a condition has lasted.
         self.tracker = AlertTracker::default();
+        self.stop_watching_switches();
 
         self.record().await;
         self.resign().await;
+    }
+
+    fn stop_watching_switches(&mut self) {
+        self.switches.set_active(&self.api, false);
+        self.raised.clear();
     }
 
     /// Sends at most one alert that is due, and returns whether it sent one.
@@ -151,6 +187,9 @@ impl AlertSender {
         blocking.retain(Condition::blocks_writes);
         let role = self.determine_role(&blocking).await;
         let is_sender = role == Role::Sender;
+        if !is_sender {
+            self.stop_watching_switches();
+        }
 
         let Some(present) = self.present_conditions(blocking, is_sender).await else {
             return false;
@@ -186,12 +225,11 @@ impl AlertSender {
     }
 
     /// Returns the conditions that deserve an alert, or `None` if they cannot be read now.
-    /// `blocking` holds the conditions that block writes. With `polls_peers`, the other boards are
-    /// asked for their own status first.
+    /// `blocking` holds the conditions that block writes.
     async fn present_conditions(
-        &self,
+        &mut self,
         blocking: Vec<Condition>,
-        polls_peers: bool,
+        is_sender: bool,
     ) -> Option<Vec<Condition>> {
         if !blocking.is_empty() {
             // While writes are blocked, this board cannot know whether other conditions are
@@ -200,12 +238,22 @@ impl AlertSender {
             return Some(blocking.into_iter().chain(others.cloned()).collect());
         }
 
+        // The sender asks the other boards for their own status first, unless an alert is waiting.
+        let polls_peers = is_sender && self.raised.iter().all(|it| contains_alert(&self.sent, it));
         let status = complete_status(&self.api, &Caller::Trusted, polls_peers).await.ok()?;
+        let has_switches = status.devices.iter().flatten().any(DeviceStatus::is_alert_switch);
+        self.switches.set_active(&self.api, is_sender && has_switches);
+
         let mut present = status.conditions.clone();
         present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
+        present.extend_from_slice(&self.raised);
+        self.raised.retain(|condition| !contains_alert(&self.sent, condition));
 
-        let unknown = self.sent.iter().filter(|alert| subject::is_unknown(alert, &status));
-        present.extend(unknown.cloned());
+        for alert in &self.sent {
+            if !contains_alert(&present, alert) && subject::is_unknown(alert, &status) {
+                present.push(alert.clone());
+            }
+        }
         Some(present)
     }
 
@@ -221,14 +269,14 @@ impl AlertSender {
         }
         self.backoff.reset();
 
-        let is_shared = !is_reported_by_all(&condition);
+        let key = sent_key(&condition);
         self.sent.retain(|other| identity(other) != identity(&condition));
         if transition == Transition::Appeared {
             self.sent.push(condition);
         }
 
-        if is_shared {
-            self.is_dirty = true;
+        if let Some(key) = key {
+            self.dirty_keys.insert(key);
             self.record().await;
         }
         true
@@ -270,34 +318,35 @@ impl AlertSender {
         }
 
         self.lease = None;
-        let recorded = match find_row(SENT_KEY) {
-            Some(row) => serde_json::from_slice(&row.value).unwrap_or_default(),
-            None => Vec::new(),
-        };
-        self.adopt(recorded);
-
-        if sender_lease.is_none() {
-            self.claim_sender_key(ttl).await?;
+        self.sent.retain(is_reported_by_all);
+        for row in SENT_KEYS.into_iter().filter_map(find_row) {
+            self.adopt(serde_json::from_slice(&row.value).unwrap_or_default());
         }
-        Ok(())
+
+        match find_row(SENDER_KEY) {
+            None => self.claim_sender_key(Revision(0), ttl).await,
+            // This board was the sender before it restarted, and need not wait for that lease.
+            Some(row) if row.value[..] == *self.cluster.name().as_bytes() => {
+                self.claim_sender_key(row.rev.main, ttl).await
+            }
+            Some(_) => Ok(()),
+        }
     }
 
-    /// Replaces the list of sent alerts, except for the alerts that every board sends itself.
+    /// Adds recorded alerts to the sent alerts, except for those that every board sends itself.
     fn adopt(&mut self, mut recorded: Vec<Condition>) {
         recorded.retain(|condition| !is_reported_by_all(condition));
         recorded.truncate(SENT_MAX);
-
-        self.sent.retain(is_reported_by_all);
         self.sent.extend(recorded);
     }
 
-    /// Becomes the sender, unless another board is faster.
-    async fn claim_sender_key(&mut self, ttl: Duration) -> Result<(), Error> {
+    /// Becomes the sender, unless another board is faster. `revision` is that of [`SENDER_KEY`], or 0
+    /// if the key does not exist.
+    async fn claim_sender_key(&mut self, revision: Revision, ttl: Duration) -> Result<(), Error> {
         let lease = self.cluster.ensure_lease(None, ttl).await?;
 
-        // Revision 0 makes the put succeed only if the key still does not exist.
         let put = txn::put(SENDER_KEY.into(), self.cluster.name().into_bytes(), lease);
-        let claim = txn::if_unchanged(SENDER_KEY.into(), Revision(0), vec![put]);
+        let claim = txn::if_unchanged(SENDER_KEY.into(), revision, vec![put]);
         let outcome = self.cluster.txn(claim).await?;
         if outcome.succeeded {
             self.lease = Some(lease);
@@ -308,17 +357,15 @@ impl AlertSender {
     /// Writes the list of sent alerts. A full disk must not stop alerts, so a failed write is just
     /// retried later.
     async fn record(&mut self) {
-        if !self.is_dirty {
-            return;
+        for key in self.dirty_keys.clone() {
+            let alerts: Vec<&Condition> =
+                self.sent.iter().filter(|alert| sent_key(alert) == Some(key)).collect();
+            let value = serde_json::to_vec(&alerts).expect("conditions can be serialized");
+
+            if self.write_as_sender(txn::put(key.into(), value, LeaseId::NONE)).await {
+                self.dirty_keys.remove(key);
+            }
         }
-
-        let shared: Vec<&Condition> =
-            self.sent.iter().filter(|condition| !is_reported_by_all(condition)).collect();
-        let value = serde_json::to_vec(&shared).expect("conditions can be serialized");
-        let put = txn::put(SENT_KEY.into(), value, LeaseId::NONE);
-
-        let is_written = self.write_as_sender(put).await;
-        self.is_dirty = !is_written;
     }
 
     /// Runs `operation` if this board is still the sender, and returns whether it succeeded.

@@ -7,11 +7,13 @@
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{
     Code, DEVICES_NOT_RUNNING, SERVICE_DOWN, SERVICES_NOT_RUNNING, SINGLETON_DOWN, STARTING,
-    TASK_FAILED,
+    SWITCH_ALERT, TASK_FAILED,
 };
+use solder_device_logic::DeviceName;
 
+use super::switch::SwitchLevels;
 use super::tracker::is_reported_by_all;
-use crate::status::{BoardState, BoardStatus, ClusterStatus, board_named};
+use crate::status::{BoardState, BoardStatus, ClusterStatus, DeviceStatus, board_named};
 
 /// Returns whether `status` cannot show if `alert` is resolved.
 pub(super) fn is_unknown(alert: &Condition, status: &ClusterStatus) -> bool {
@@ -38,6 +40,8 @@ pub(super) fn is_unknown(alert: &Condition, status: &ClusterStatus) -> bool {
     } else if alert.is(TASK_FAILED) {
         let host = subject.strip_prefix("on ").unwrap_or(subject);
         board_named(boards, host).is_some_and(is_silent)
+    } else if alert.is(SWITCH_ALERT) {
+        subject.split_once('/').is_some_and(|(board, name)| may_switch_be_on(status, board, name))
     } else {
         subject.split_once('/').is_some_and(|(board, name)| is_device_unknown(status, board, name))
     }
@@ -54,6 +58,32 @@ fn is_device_unknown(status: &ClusterStatus, board: &str, name: &str) -> bool {
     let is_out_of_date =
         device.is_some_and(|device| device.contact_problem(&status.boards).is_some());
     is_out_of_date || cannot_report(status, board, DEVICES_NOT_RUNNING)
+}
+
+/// Returns false only if an alert switch is known to be off, or is no alert switch any more.
+fn may_switch_be_on(status: &ClusterStatus, board: &str, name: &str) -> bool {
+    if is_device_unknown(status, board, name) {
+        return true;
+    }
+
+    let devices = status.devices.as_deref().unwrap_or_default();
+    let is_same = |device: &DeviceStatus| device.board == board && device.name == name;
+    let exists = devices.iter().any(|device| is_same(device) && device.state.is_some());
+    let has_board = board_named(&status.boards, board).is_some();
+
+    // A rename looks like a removal, so the alert waits for each switch that could be the same.
+    let may_be_same = |device: &&DeviceStatus| match (exists, has_board) {
+        (true, _) => is_same(device),
+        (false, true) => device.board == board,
+        (false, false) => device.name == name,
+    };
+
+    let levels = SwitchLevels::of(devices);
+    devices.iter().filter(|device| device.is_alert_switch()).filter(may_be_same).any(|device| {
+        let DeviceStatus { board, name, .. } = device;
+        is_device_unknown(status, board, name)
+            || !levels.is_certainly_off(&DeviceName::new(board, name))
+    })
 }
 
 /// Returns whether a board is silent, or has the condition `not_running` for one of its subsystems.
@@ -127,5 +157,23 @@ mod tests {
         status.devices = serde_json::from_str(pump).unwrap();
         status.services = Some(Vec::new());
         assert_eq!(unknown_subjects(&status), [false, true, false, false]);
+    }
+
+    #[test]
+    fn an_alert_switch_must_be_off_and_online_also_after_a_rename() {
+        for subject in ["shed/leak", "shed/old-name", "old-name/leak"] {
+            let stays_open = |level, board_state| {
+                let device = serde_json::json!({"kind": "output", "alert": true, "state": level});
+                let leak = serde_json::json!([{"board": "shed", "name": "leak", "device": device}]);
+                let mut status = status(&[shed("a1", board_state)]);
+                status.devices = serde_json::from_value(leak).unwrap();
+                is_unknown(&SWITCH_ALERT.with("", "").about(subject.to_owned()), &status)
+            };
+
+            assert!(stays_open("on", Good), "{subject}");
+            assert!(stays_open("unknown", Good), "{subject}");
+            assert!(stays_open("off", Offline), "{subject}");
+            assert!(!stays_open("off", Good), "{subject}");
+        }
     }
 }

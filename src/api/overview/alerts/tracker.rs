@@ -7,15 +7,35 @@ use std::time::Duration;
 
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
+use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE, SWITCH_ALERT};
 
 const FIRE_AFTER: Duration = Duration::from_secs(60);
 
-/// Conditions disappear for a moment during an election or a restart.
+/// Conditions disappear for a moment during an election or a restart. This delay also keeps a
+/// flapping alert switch from sending a message for each change.
 const RESOLVE_AFTER: Duration = Duration::from_secs(20);
 
-/// The maximum number of open alerts. Their list must fit into one request.
+/// The maximum number of open alerts in each of the [`SENT_KEYS`], whose value must fit into one
+/// request.
 pub(super) const SENT_MAX: usize = 200;
+
+const PROBLEMS_KEY: &str = "solder/alerts/sent";
+/// Version 0.3 does not know alert switches, so it would resolve their alerts if it could see them.
+const SWITCHES_KEY: &str = "solder/alerts/switches";
+
+/// The keys that record the open alerts.
+pub(super) const SENT_KEYS: [&str; 2] = [PROBLEMS_KEY, SWITCHES_KEY];
+
+/// Returns the key that records the alert for this condition, if any does.
+pub(super) fn sent_key(condition: &Condition) -> Option<&'static str> {
+    if is_reported_by_all(condition) {
+        None
+    } else if condition.is(SWITCH_ALERT) {
+        Some(SWITCHES_KEY)
+    } else {
+        Some(PROBLEMS_KEY)
+    }
+}
 
 /// Conditions with the same identity are the same alert.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -55,8 +75,10 @@ pub(super) enum Transition {
 
 impl Transition {
     /// How long the transition must last before its alert is due.
-    fn delay(self) -> Duration {
+    fn delay(self, condition: &Condition) -> Duration {
         match self {
+            // The owner chooses the delay, with `for` in the switch's rule.
+            Transition::Appeared if condition.is(SWITCH_ALERT) => Duration::ZERO,
             Transition::Appeared => scaled_timeout(FIRE_AFTER),
             Transition::Resolved => scaled_timeout(RESOLVE_AFTER),
         }
@@ -76,8 +98,8 @@ pub(super) struct AlertTracker {
 }
 
 impl AlertTracker {
-    /// Returns the alerts that are due. An alert is due once its condition has been new for
-    /// `FIRE_AFTER`, or absent for `RESOLVE_AFTER`, without interruption.
+    /// Returns the alerts that are due, with those that allow no delay first. An alert is due once
+    /// its transition has lasted for its delay without interruption.
     pub(super) fn due(
         &mut self,
         now: Duration,
@@ -93,23 +115,27 @@ impl AlertTracker {
             let since = previous.get(&key).copied().unwrap_or(now);
             self.pending_since.insert(key, since);
 
-            if now >= since + transition.delay() {
+            if now >= since + transition.delay(condition) {
                 due.push(DueAlert { condition: condition.clone(), transition });
             }
         }
+
+        due.sort_by_key(|alert| !alert.transition.delay(&alert.condition).is_zero());
         due
     }
 }
 
-/// Compares the present conditions with the sent alerts. While `SENT_MAX` alerts are outstanding,
-/// only conditions that every board reports can appear.
+/// Compares the present conditions with the sent alerts. A condition cannot appear while its key
+/// holds `SENT_MAX` alerts.
 fn transitions<'a>(
     present: &'a [Condition],
     sent: &'a [Condition],
 ) -> Vec<(&'a Condition, Transition)> {
     let mut transitions = Vec::new();
     for condition in present {
-        let is_within_limit = sent.len() < SENT_MAX || is_reported_by_all(condition);
+        let is_within_limit = sent_key(condition).is_none_or(|key| {
+            sent.iter().filter(|alert| sent_key(alert) == Some(key)).count() < SENT_MAX
+        });
         if is_within_limit && !contains_alert(sent, condition) {
             transitions.push((condition, Transition::Appeared));
         }
@@ -123,7 +149,7 @@ fn transitions<'a>(
     transitions
 }
 
-fn contains_alert(conditions: &[Condition], condition: &Condition) -> bool {
+pub(super) fn contains_alert(conditions: &[Condition], condition: &Condition) -> bool {
     conditions.iter().any(|other| identity(other) == identity(condition))
 }
 
@@ -158,5 +184,18 @@ mod tests {
         // All conditions that block writes share one delay.
         assert_eq!(due(200, &[NO_LEADER.with("", "")], &[]), []);
         assert_eq!(due(260, &[NO_QUORUM.with("", "")], &[]), [Transition::Appeared]);
+    }
+
+    #[test]
+    fn each_alert_switch_is_due_at_once_however_many_problems_are_open() {
+        let offline = |index: usize| BOARD_OFFLINE.with("", "").about(index.to_string());
+        let sent: Vec<Condition> = (0..SENT_MAX).map(offline).collect();
+        let switches =
+            ["hall/door", "hall/leak"].map(|it| SWITCH_ALERT.with("", "").about(it.into()));
+
+        let due = AlertTracker::default().due(Duration::ZERO, &switches, &sent);
+
+        let due: Vec<Condition> = due.into_iter().map(|alert| alert.condition).collect();
+        assert_eq!(due, switches);
     }
 }

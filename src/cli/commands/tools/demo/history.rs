@@ -63,7 +63,7 @@ fn temperature_history(board: usize, now_s: i64) -> DeviceHistory {
 fn lamp_history(board: usize, now_s: i64) -> DeviceHistory {
     let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, cause)| {
         let at_s = now_s - minutes_ago * 60;
-        (at_s, StateChange { state: state.to_owned(), by: cause.to_owned() })
+        (at_s, StateChange::new(state, cause))
     });
     DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() }
 }
