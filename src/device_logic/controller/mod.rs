@@ -50,73 +50,135 @@
 //!
 //! The [crate's documentation](crate#terms) defines the terms.
 
+#[path = "output/attempt.rs"]
 mod attempt;
+#[path = "publishing/budget.rs"]
 mod budget;
+#[path = "device/saving/candidate.rs"]
 mod candidate;
+#[path = "storage/guard_file/carried_limits.rs"]
 mod carried_limits;
+#[path = "common/cause.rs"]
 mod cause;
+#[path = "cluster/consumers.rs"]
 mod consumers;
+#[path = "output/decision.rs"]
 mod decision;
+#[path = "device/mod.rs"]
 mod device;
+#[path = "driver/mod.rs"]
 mod driver;
+#[path = "output/explain.rs"]
 mod explain;
 mod free_line;
+#[path = "cluster/freshness.rs"]
 mod freshness;
+#[path = "conditions/gate_timer.rs"]
 mod gate_timer;
+#[path = "conditions/gates.rs"]
 mod gates;
+#[path = "storage/guard_file/mod.rs"]
 mod guard_file;
+#[path = "storage/guard_file/reconcile.rs"]
 mod guards;
+#[path = "device/saving/inherited.rs"]
 mod inherited;
+#[path = "device/gesture.rs"]
 mod input;
+#[path = "output/interlock.rs"]
 mod interlock;
+#[path = "cluster/keys.rs"]
 mod keys;
+#[path = "rules/legacy/latest.rs"]
 mod latest;
+#[path = "driver/left_on.rs"]
 mod left_on;
+#[path = "output/limit.rs"]
 mod limit;
+#[path = "cluster/link.rs"]
 mod link;
+#[path = "output/loading.rs"]
 mod loading;
+#[path = "remote_commands.rs"]
 mod mailbox;
+#[path = "output/manual.rs"]
 mod manual;
+#[path = "storage/guard_file/newer_rules.rs"]
 mod newer_rules;
+#[path = "device/number.rs"]
 mod number;
+#[path = "common/observation.rs"]
 mod observation;
+#[path = "inputs.rs"]
 mod observe;
+#[path = "device/outbox.rs"]
 mod outbox;
+#[path = "output/mod.rs"]
 mod output;
 mod own_registry;
+#[path = "storage/state_files.rs"]
 mod persistence;
+#[path = "publishing/mod.rs"]
 mod publish;
+#[path = "conditions/readers.rs"]
 mod readers;
+#[path = "conditions/readings.rs"]
 mod readings;
+#[path = "reload/mod.rs"]
 mod reconfigure;
+#[path = "cluster/remote_input.rs"]
 mod remote_input;
+#[path = "reload/renaming.rs"]
 mod renaming;
+#[path = "storage/replies.rs"]
 mod replies;
+#[path = "cluster/report_check.rs"]
 mod report_check;
+#[path = "device/report_txn.rs"]
 mod report_txn;
+#[path = "output/restart_loop.rs"]
 mod restart_loop;
+#[path = "output/resume.rs"]
 mod resume;
+#[path = "output/retired.rs"]
 mod retired_output;
+#[path = "reload/retirement.rs"]
 mod retirement;
+#[path = "rules/automation.rs"]
 mod rule;
+#[path = "output/rule_changes.rs"]
 mod rule_changes;
+#[path = "rules/mod.rs"]
 mod rule_set;
+#[path = "rules/rule_runner.rs"]
 mod runner;
+#[path = "output/safety.rs"]
 mod safety;
+#[path = "saved/mod.rs"]
 mod saved;
+#[path = "device/sensor.rs"]
 mod sensor;
 mod simulated_press;
+#[path = "publishing/stale_keys.rs"]
 mod stale_keys;
+#[path = "output/start_level.rs"]
 mod start_level;
 mod startup;
+#[path = "device/status.rs"]
 mod status;
 mod switching;
 mod sync;
+#[path = "rules/legacy/takeover.rs"]
 mod takeover;
+#[path = "publishing/throttle.rs"]
 mod throttle;
+#[path = "common/timer.rs"]
 mod timer;
+#[path = "device/virtual_switch.rs"]
 mod virtual_switch;
+#[path = "rules/legacy/wire_runner.rs"]
 mod wire;
+#[path = "output/wire_requests.rs"]
 mod wire_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
