@@ -55,6 +55,23 @@ const LAYERS: &[LayeredDir] = &[
             &["startup", "recipes"],
         ],
     },
+    LayeredDir {
+        path: "device_logic/controller",
+        bottom_up: &[
+            &["common", "saved"],
+            &["conditions", "driver"],
+            &["cluster"],
+            &["rules"],
+            &["output"],
+            &["device"],
+            &["interface"],
+            &["storage"],
+            &["publishing"],
+            // A reload changes every part, so it is the only folder that extends the controller.
+            &["Controller"],
+            &["reload"],
+        ],
+    },
     LayeredDir { path: "peer", bottom_up: &[&["protocol"], &["tls"], &["link"], &["exchange"]] },
     LayeredDir {
         path: "api",

@@ -8,19 +8,16 @@ use std::time::Duration;
 
 use solder_base::types::LeaseId;
 
-use super::device::{Device, Dimming, Urgency};
-use super::input::GestureDetector;
-use super::observation::{CounterEpoch, Observation, Timing};
-
-use super::status::Fault;
-use super::timer::Deadlines;
-use super::{Controller, Effect};
-use crate::{DeviceName, EffectError, KeyPart, Level, Report, Trust};
+use super::Controller;
+use super::cluster::{CheckResult, GracePeriods, RemoteUpdate, ReportCheck};
+use super::common::{Deadlines, Observation, Timing};
+use super::interface::Effect;
+use crate::{DeviceName, EffectError, KeyPart, KeyRow, Report};
 
 impl Controller {
     pub(super) fn open_due_inputs(&mut self, timer: &mut Deadlines) {
-        for (name, device) in &mut self.devices {
-            if timer.take_due(&mut device.input.open_at) {
+        for (name, device) in self.devices.iter_mut() {
+            if device.take_due_open(timer) {
                 self.effects.push(Effect::OpenInput(name.clone()));
             }
         }
@@ -36,10 +33,7 @@ impl Controller {
             }
         };
         let Some(device) = self.devices.get_mut(name) else { return };
-        device.backoff.reset();
-
-        device.set_level(now, is_on.into(), "");
-        device.mark_changed(Urgency::Control);
+        device.opened(now, is_on);
         self.observe_local(now, name, Timing::Late);
     }
 
@@ -47,26 +41,14 @@ impl Controller {
     pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
         let Some(device) = self.devices.get_mut(name) else { return };
 
-        // Edges alternate, so every second edge is a press. With an odd number, the last edge
-        // decides.
-        let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
-        if let Some(counter) = &mut device.counter {
-            counter.pulses += presses;
-            self.persistence.is_dirty |= presses > 0;
+        if device.is_counter() {
+            if device.count_pulses(is_on, edges) {
+                self.state_files.mark_counted();
+            }
             return;
         }
 
-        if self.keys.consumers.needs_gestures(&device.name) {
-            device.input.gestures.record_edges(now, is_on, edges);
-        }
-        device.status.level = Some(is_on.into());
-        device.status.since = now;
-        device.status.presses += presses;
-        device.status.changes += u64::from(edges);
-
-        device.input.record_edge(now);
-        device.outbox.quiet_until = now;
-        device.mark_changed(self.keys.consumers.urgency_of(&device.name));
+        device.record_edges(now, is_on, edges, self.keys.consumers());
         self.observe_local(now, name, Timing::Live);
     }
 
@@ -74,27 +56,59 @@ impl Controller {
     /// The controller tries to reopen it.
     pub fn line_lost(&mut self, now: Duration, name: &str, error: EffectError) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        device.fail(Fault::Driver(error));
-        device.input.gestures = GestureDetector::default();
-
-        match &mut device.output {
-            Some(output) => output.driver.line_lost(now),
-            None => device.input.open_at = Some(now + device.backoff.next_pause()),
-        }
+        device.line_lost(now, error);
         self.observe_local(now, name, Timing::Late);
     }
 
-    /// Lets an output's wire act on the current state of a local input. If the input does not exist,
-    /// its state is unknown. Before the keys have been read from the cluster, it may still be restored.
+    /// Counts new gestures, and passes them to the wires of their inputs.
+    pub(super) fn poll_gestures(&mut self, timer: &mut Deadlines) {
+        let mut recognized = Vec::new();
+        for (name, device) in self.devices.iter_mut() {
+            if device.poll_gestures(timer) {
+                recognized.push(name.clone());
+            }
+        }
+
+        for name in recognized {
+            self.observe_local(timer.now(), &name, Timing::Live);
+        }
+    }
+
+    /// Publishes and saves counts, at most once per interval.
+    pub(super) fn poll_counters(&mut self, timer: &mut Deadlines) {
+        for device in self.devices.values_mut() {
+            if device.poll_counter(self.is_stopping, self.keys.consumers(), timer) {
+                self.state_files.mark_dirty(timer.now());
+            }
+        }
+    }
+
+    pub(super) fn poll_sensors(&mut self, timer: &mut Deadlines) {
+        if !self.is_stopping {
+            let sensors = self.devices.start_reads(self.retired.names(), timer);
+            self.effects.extend(sensors.into_iter().map(Effect::Measure));
+        }
+    }
+
+    /// The result of [`Effect::Measure`].
+    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, EffectError>) {
+        if let Some(device) = self.devices.get_mut(name) {
+            device.measured(now, result, self.keys.consumers());
+        }
+    }
+
+    /// Lets an output's wire act on the current state of a local input. If the input does not
+    /// exist, its state is unknown. Before the keys have been read from the cluster, it may still
+    /// be restored.
     pub(super) fn catch_up_with_local_input(
         &mut self,
         now: Duration,
         output: &str,
         input: &DeviceName,
     ) {
-        let observation = match self.devices.get(&input.name).filter(|device| has_level(device)) {
-            Some(device) if is_observable(device) => observation_of(device),
-            None if self.link.has_synced => None,
+        let observation = match self.devices.get(&input.name).filter(|device| device.has_level()) {
+            Some(device) if device.is_observable() => device.observation(),
+            None if self.link.has_synced() => None,
             _ => return,
         };
         self.notify_wire(now, output, &KeyPart::Wire(input.clone()), observation, Timing::Late);
@@ -102,13 +116,13 @@ impl Controller {
 
     /// Passes the state of a local input or output to the wires that read it.
     pub(super) fn observe_local(&mut self, now: Duration, name: &str, timing: Timing) {
-        if let Some(device) = self.devices.get(name).filter(|device| is_observable(device)) {
-            self.notify_wires(now, &device.name.clone(), observation_of(device), timing);
+        if let Some(device) = self.devices.get(name).filter(|device| device.is_observable()) {
+            self.notify_wires(now, &device.name().clone(), device.observation(), timing);
         }
     }
 
     /// Passes the report of a remote input to its wires. `None`: the input is unknown.
-    pub(super) fn notify_wires_of_report(
+    fn notify_wires_of_report(
         &mut self,
         now: Duration,
         input: &DeviceName,
@@ -116,42 +130,13 @@ impl Controller {
         lease: LeaseId,
         timing: Timing,
     ) {
-        let observation = report.and_then(|report| {
-            Some(Observation {
-                trust: report.trust,
-                is_timed: report.timed,
-                level: Level::parse(&report.state)?,
-                is_output: report.device.is_output(),
-                presses: report.presses,
-                gestures: report.gestures,
-                epoch: CounterEpoch { lease, late_reports: report.late },
-            })
-        });
+        let observation = report.and_then(|report| Observation::from_report(report, lease));
         self.notify_wires(now, input, observation, timing);
-    }
-
-    /// Tells wires what is known at startup: the levels of outputs that are not driven, and that
-    /// remote inputs are unknown to outputs that do not wait for the cluster.
-    pub(super) fn observe_at_startup(&mut self) {
-        for name in self.device_names() {
-            let Some(output) = self.devices.get_mut(&name).and_then(|it| it.output.as_mut()) else {
-                continue;
-            };
-
-            if output.runs_without_quorum() {
-                let remote = output.inputs().filter(|input| input.board != self.config.board);
-                let wires: Vec<KeyPart> = remote.cloned().map(KeyPart::Wire).collect();
-                for part in &wires {
-                    output.observe(Duration::ZERO, part, None, Timing::Late, &self.inputs);
-                }
-            }
-            self.observe_local(Duration::ZERO, &name, Timing::Late);
-        }
     }
 
     /// Tells the automations that read a remote input that its state is unknown.
     pub(super) fn observe_remote_unknown(&mut self, now: Duration, input: &DeviceName) {
-        self.inputs.record(input, None, Timing::Late);
+        self.readings.record(input, None, Timing::Late);
         self.notify_wires(now, input, None, Timing::Late);
     }
 
@@ -175,55 +160,97 @@ impl Controller {
         now: Duration,
         name: &str,
         part: &KeyPart,
-        mut observation: Option<Observation>,
+        observation: Option<Observation>,
         timing: Timing,
     ) {
-        let Some(output) = self.devices.get(name).and_then(|device| device.output.as_ref()) else {
+        let Some(output) = self.devices.output(name) else {
             return;
         };
-        if self.is_stopping || !output.automations.members.contains_key(part) {
+        if self.is_stopping || output.rules().get(part).is_none() {
             return;
         }
-        self.inputs.read_local(&self.config.board, &self.devices, output.inputs_of_wire(part));
-        let inputs = self.inputs.seen_by(
-            output,
+        self.readings.read_local(&self.config.board, output.inputs_of_wire(part), |name| {
+            self.devices.value(name)
+        });
+        let inputs = self.readings.seen_by(
             output.inputs_of_wire(part),
             &self.config.board,
-            self.link.has_synced,
+            output.starts_alone(&self.link),
         );
 
-        let Some(Device { output: Some(output), spec, .. }) = self.devices.get_mut(name) else {
-            return;
-        };
-        if let Some(seen) = &mut observation
-            && spec.dimming != Dimming::Supported
-        {
-            seen.level = seen.level.is_on().into();
-        }
-        output.observe(now, part, observation, timing, &inputs);
+        self.devices[name].observe(now, part, observation, timing, &inputs);
     }
-}
 
-/// Tells whether a wire can read this device.
-fn has_level(device: &Device) -> bool {
-    device.is_input() || device.output.is_some()
-}
+    /// Call this when the cluster's timeouts may have changed.
+    pub fn set_grace_periods(&mut self, grace: GracePeriods) {
+        self.freshness.set_grace_periods(grace);
+    }
 
-/// An output shows its level to wires only once its driver has responded, and its rules have run.
-fn is_observable(device: &Device) -> bool {
-    let has_started = device.reading().is_some() && device.status.trust != Trust::Unread;
-    device.is_input() || (device.output.is_some() && has_started)
-}
+    /// Tells the controller whether the cluster has a NOSPACE or CORRUPT alarm.
+    pub fn set_alarm(&mut self, now: Duration, has_alarm: bool) {
+        if !self.link.update_alarm(has_alarm) {
+            return;
+        }
 
-/// `None`: the level is unknown.
-fn observation_of(device: &Device) -> Option<Observation> {
-    Some(Observation {
-        level: device.status.level?,
-        trust: device.status.trust,
-        is_timed: false,
-        is_output: device.output.is_some(),
-        presses: device.status.presses,
-        gestures: device.status.gestures,
-        epoch: CounterEpoch::LOCAL,
-    })
+        for device in self.devices.values_mut() {
+            device.alarm_changed();
+        }
+
+        let inputs = self.remote_inputs();
+        if has_alarm {
+            for input in &inputs {
+                self.freshness.forget_report(now, input);
+                self.observe_remote_unknown(now, input);
+            }
+        } else if !inputs.is_empty() {
+            self.freshness.schedule_reread(now);
+        }
+    }
+
+    /// The result of [`Effect::CheckReports`].
+    pub fn reports_checked(&mut self, now: Duration, check: &ReportCheck, result: &CheckResult) {
+        self.freshness.reports_checked(now, check, result);
+    }
+
+    /// Passes the report in `row` to the automations that read a remote input.
+    pub(super) fn observe_remote(
+        &mut self,
+        now: Duration,
+        name: &DeviceName,
+        row: &KeyRow,
+        arrival: Timing,
+    ) {
+        let (report, timing) =
+            self.freshness.record(now, name, Some(row), arrival, &self.link, &mut self.readings);
+
+        if let Some(timing) = self.freshness.release_to_wires(now, name, report.is_some(), timing) {
+            self.notify_wires_of_report(now, name, report.as_ref(), row.lease, timing);
+        }
+    }
+
+    pub(super) fn poll_freshness(&mut self, timer: &mut Deadlines) {
+        if self.is_stopping {
+            return;
+        }
+
+        let needed = self.remote_inputs();
+        self.freshness.retain(&needed);
+        for name in &needed {
+            match self.freshness.poll_input(name, &mut self.readings, timer) {
+                Some(RemoteUpdate::Expired) => self.observe_remote_unknown(timer.now(), name),
+                Some(RemoteUpdate::Confirmed(row)) => {
+                    self.observe_remote(timer.now(), name, &row, Timing::Late);
+                }
+                None => {}
+            }
+        }
+
+        if self.link.is_connected() && self.freshness.take_due_reread(timer) {
+            self.link.request_sync();
+        }
+        if self.link.has_quorum() {
+            let checks = self.freshness.due_checks(timer);
+            self.effects.extend(checks.into_iter().map(Effect::CheckReports));
+        }
+    }
 }

@@ -1,9 +1,7 @@
-//! Commands that arrive in the key `set`. [`crate::remote`] describes the client's
-//! side.
+//! Commands that arrive in the keys `set` and `press`. [`crate::remote`] has the client's side.
 //!
 //! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not
-//! respond. The board handles a new command in one of two
-//! ways:
+//! respond. The board handles a new command in one of two ways:
 //!
 //! - A plain level without a lease starts immediately, if executing it twice would be harmless.
 //! - Any other command is [claimed](crate) first. The board rewrites `set` on condition that it is
@@ -18,21 +16,28 @@
 //!
 //! `Timing::Late` means that the keys were read after a restart or an outage, so a command in them
 //! has an unknown age.
+//!
+//! A client simulates a press by writing a level to an input's key `press`. The board passes it to
+//! the simulated line, and reports the outcome. Deleting the key releases the input.
 
 use std::time::Duration;
 
 use solder_base::types::{Bug, Revision};
 
-use super::attempt::Waiter;
-use super::cause::Cause;
-use super::device::{Claimed, Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
-use super::observation::Timing;
-use super::{Controller, MAX_EVENT_AGE};
-use crate::{Action, Failure, InvalidCommand, KeyPart, Level, LineMode, Outcome, StoredCommand};
+use super::Controller;
+use super::common::{Cause, MAX_EVENT_AGE, Timing};
+use super::device::{Claimed, Device, DeviceSpec, Dimming, PendingClaim, Role};
+use super::interface::Effect;
+use super::output::Waiter;
+use crate::{
+    Action, DeviceName, EffectError, Failure, InvalidCommand, KeyPart, Level, Outcome,
+    StoredCommand, parse_level,
+};
 
 /// Clients can invent any number of device names. At most this many unknown names get an error
 /// report.
 const MISSING_MAX: usize = 32;
+
 const MISSING_NAME_BYTES_MAX: usize = 128;
 
 /// The maximum number of identical commands that share one claim.
@@ -45,15 +50,14 @@ impl Controller {
         let duplicates = self.resolve_claim(now, name, timing).unwrap_or_default();
 
         let is_received =
-            self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
+            self.devices.get(name).is_some_and(|device| device.has_received(revision));
         if is_received || !self.keys.device(name).has_new_command() {
             return;
         }
 
         let outcome = self.accept_command(now, name, timing, &duplicates);
         let Some(device) = self.device_or_missing(now, name) else { return };
-        device.mailbox.received = revision;
-        device.outbox.quiet_until = Duration::ZERO;
+        device.mark_received(revision);
 
         let Some(outcome) = outcome else { return };
         if let Outcome::Failed(error) = &outcome {
@@ -79,14 +83,13 @@ impl Controller {
         timing: Timing,
     ) -> Option<Vec<Revision>> {
         let keys = self.keys.device(name);
-        let mailbox = &mut self.devices.get_mut(name)?.mailbox;
-        let claim = mailbox.claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
+        let claim = self.devices.get_mut(name)?.take_ended_claim(keys)?;
 
         let PendingClaim { revision, command, cause, received_at, duplicates } = claim;
         let mut revisions = duplicates;
         revisions.push(revision);
 
-        let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
+        let is_claimed = keys.saved().is_some_and(|saved| saved.claimed == Some(revision.0));
         let is_repeated = keys.has_new_command()
             && matches!(command, Claimed::Action(action @ Action::Level(_)) if keys.action() == Some(action));
         if !is_claimed && is_repeated && revisions.len() <= DUPLICATES_MAX {
@@ -145,12 +148,12 @@ impl Controller {
     fn accept_number(&mut self, now: Duration, name: &str, timing: Timing) -> Option<Outcome> {
         let keys = self.keys.device(name);
         let device = self.devices.get_mut(name)?;
-        let value = match device.number.as_ref()?.interpret(keys) {
+        let value = match device.number()?.interpret(keys) {
             Ok(value) => value,
             Err(error) => return Some(Outcome::Failed(error.into())),
         };
 
-        let has_unknown_age = timing == Timing::Late || device.mailbox.distrusts_snapshot;
+        let has_unknown_age = timing == Timing::Late || device.distrusts_snapshot();
         if has_unknown_age && (keys.is_leased() || !device.is_set_point()) {
             return Some(Outcome::Late);
         }
@@ -160,14 +163,13 @@ impl Controller {
         if !keys.is_leased() {
             return Some(self.apply_number(now, name, value, &client, Some(revision)).into());
         }
-        device.mailbox.claim = Some(PendingClaim {
+        device.claim(PendingClaim {
             revision,
             command: Claimed::Number(value),
             cause: Cause::Command(client, Some(revision)),
             received_at: now,
             duplicates: Vec::new(),
         });
-        device.mark_changed(Urgency::Immediate);
         None
     }
 
@@ -179,11 +181,11 @@ impl Controller {
         timing: Timing,
         duplicates: &[Revision],
     ) -> Option<Outcome> {
-        if self.devices.get(name).is_some_and(|device| device.number.is_some()) {
+        if self.devices.get(name).is_some_and(|device| device.number().is_some()) {
             return self.accept_number(now, name, timing);
         }
 
-        let parsed = match self.keys.device(name).command.clone()? {
+        let parsed = match self.keys.device(name).command().cloned()? {
             Ok(StoredCommand::Action(action)) => Ok(action),
             Ok(StoredCommand::Toggle) if timing == Timing::Late => return Some(Outcome::Late),
             Ok(StoredCommand::Toggle) => Ok(self.toggle_action(name)),
@@ -219,7 +221,7 @@ impl Controller {
                 && !action.level().is_on()
                 && !self.ends_lasting_off(name, action)
         });
-        !is_harmless && self.devices.get(name).is_some_and(|it| it.mailbox.distrusts_snapshot)
+        !is_harmless && self.devices.get(name).is_some_and(|it| it.distrusts_snapshot())
     }
 
     /// Tells whether the command in `set` may run although its age is unknown.
@@ -237,7 +239,11 @@ impl Controller {
         }
 
         // A command that was pending when a backup was made must not run after the restore.
-        match self.safe_level_if_inherited(name) {
+        match self
+            .devices
+            .get(name)
+            .and_then(|device| device.safe_level_if_inherited(&self.keys, &self.stamp))
+        {
             Some(safe_level) => keys.action() == Some(Action::Level(safe_level)),
             None => true,
         }
@@ -246,7 +252,7 @@ impl Controller {
     /// Tells whether this command could end the output's `off for` or `off keep` early.
     fn ends_lasting_off(&self, name: &str, action: Action) -> bool {
         action != Action::Keep(Level::OFF)
-            && self.output(name).is_some_and(|output| output.manual.lasting_off().is_some())
+            && self.devices.output(name).is_some_and(|output| output.has_lasting_off())
     }
 
     /// Starts the valid command in `set` if it needs no claim. Otherwise the next report claims it.
@@ -266,10 +272,10 @@ impl Controller {
 
         // Only a level that would be restored anyway can safely be executed twice.
         let is_repeatable = match action {
-            Action::Level(level) => !level.is_on() || self.resumes_level(name),
+            Action::Level(level) => !level.is_on() || self.devices.resumes_level(name),
             Action::Timed(..) | Action::Pulse | Action::Keep(_) | Action::Auto => false,
         };
-        let is_toggle = keys.command == Some(Ok(StoredCommand::Toggle));
+        let is_toggle = keys.is_toggle();
         let needs_claim = is_toggle || !is_repeatable || keys.is_leased();
 
         if !needs_claim || self.config.bugs.has(Bug::ActsWithoutClaim) {
@@ -279,39 +285,77 @@ impl Controller {
             }
         } else if let Some(device) = self.devices.get_mut(name) {
             let duplicates = duplicates.to_vec();
-            device.mailbox.claim = Some(PendingClaim {
+            device.claim(PendingClaim {
                 revision,
                 command: if is_toggle { Claimed::Toggle(action) } else { Claimed::Action(action) },
                 cause,
                 received_at: now,
                 duplicates,
             });
-            device.mark_changed(Urgency::Immediate);
         }
         Ok(())
     }
 
-    /// Returns what a command means for a device. A free line becomes an output first.
-    pub(super) fn interpret(
-        &mut self,
-        now: Duration,
-        name: &str,
-        action: Action,
-    ) -> Result<Action, InvalidCommand> {
-        if self.output(name).is_none() {
-            self.use_free_line(now, name, LineMode::Output)?;
-        }
-        self.devices[name].interpret(action)
-    }
-
     /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the
     /// error, within limits.
-    pub(super) fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
+    fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
         let is_within_limits = missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX;
-        if !self.devices.contains_key(name) && is_within_limits {
+        if !self.devices.contains(name) && is_within_limits {
             self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)
+    }
+
+    /// Presses or releases a simulated input as its key `press` says, and records the outcome for
+    /// the client.
+    pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
+        let keys = self.keys.device(name);
+        let revision = keys.revision(KeyPart::Press);
+        let text = keys.text(KeyPart::Press).unwrap_or_default();
+        let level = self
+            .check_press(name)
+            .and_then(|()| parse_level(&text).map_err(InvalidCommand::MalformedPress));
+
+        let Some(device) = self.device_or_missing(now, name) else { return };
+        match level {
+            Ok(level) => {
+                device.simulate_press(now, revision, level);
+                self.effects.push(Effect::SimulatePress(name.to_owned(), level));
+            }
+            Err(error) => device.record_outcome(revision, Outcome::Failed(error.into())),
+        }
+    }
+
+    /// Checks that this device is an input, so that a press can be simulated.
+    pub fn check_press(&self, name: &str) -> Result<(), InvalidCommand> {
+        match self.devices.get(name).map(|device| &device.spec().role) {
+            Some(Role::Input(_) | Role::Counter(_)) => Ok(()),
+            Some(Role::Sensor(_) | Role::Number(_)) => Err(InvalidCommand::PressOnSensor),
+            Some(Role::Output(_) | Role::Program(_)) => Err(InvalidCommand::PressOnOutput),
+            Some(Role::Missing) | None => {
+                if self.config.list.lines.iter().any(|line| line.name == name) {
+                    Err(InvalidCommand::PressOnFreeLine(DeviceName::new(&self.config.board, name)))
+                } else {
+                    Err(InvalidCommand::NoSuchDevice)
+                }
+            }
+        }
+    }
+
+    /// The result of [`Effect::SimulatePress`].
+    pub fn press_simulated(&mut self, name: &str, result: Result<(), EffectError>) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if let Err(error) = result {
+            device.fail_simulated_press(error);
+        }
+    }
+
+    /// Ends a simulated press whose key was deleted.
+    pub(super) fn release_press(&mut self, name: &str) {
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if device.end_simulated_press() {
+            self.effects.push(Effect::SimulatePress(name.to_owned(), Level::OFF));
+        }
     }
 }

@@ -5,19 +5,15 @@
 //! of date, so `finish_startup` corrects the result after the first read from the cluster. Both
 //! also restore pulse counters, and the free lines that commands have turned into devices.
 //!
-//! `candidate` chooses among the copies of an output's state. The key `set` holds the latest
-//! command, and `reason` names what switched the output last. `inherited` handles state from a
-//! backup or an earlier installation.
+//! `device::saving` chooses among the copies of an output's state, and handles state from a backup
+//! or an earlier installation.
 
 use std::time::Duration;
 
-use solder_base::types::Revision;
-
 use super::Controller;
-use super::keys::DeviceKeys;
+use super::common::Timing;
 use super::saved::{SavedOutputs, SavedState};
-use super::start_level::start_level;
-use crate::{KeyPart, KeyRow, Level, LineMode, StoredCommand};
+use crate::{KeyPart, KeyRow};
 
 impl Controller {
     /// Gives each output the level that it had before the restart. `rows` are the keys in this
@@ -25,20 +21,24 @@ impl Controller {
     pub(super) fn restore_at_startup(&mut self, rows: &[KeyRow], mut files: SavedOutputs) {
         self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
-        self.delete_removed_devices();
+        self.publisher.delete_removed_devices(&self.devices, &self.keys);
         self.restore_left_on();
         self.restore_counters(&files);
         for (name, file) in &files {
-            if file.count > 0 && !self.devices.contains_key(name) {
-                self.persistence.absent_counters.insert(name.clone(), file.clone());
+            if !self.devices.contains(name) {
+                self.state_files.keep_count(name, file);
             }
         }
 
         // The file in /run outlives the data directory.
-        files.retain(|_, file| self.is_own_stamp(&file.incarnation));
-        for name in self.device_names() {
+        files.retain(|_, file| self.stamp.is_own(&file.incarnation));
+        for name in self.devices.names() {
             let file = files.remove(&name);
-            self.restore_number(Duration::ZERO, &name, file.clone());
+            self.devices[&name].restore_number(
+                Duration::ZERO,
+                file.clone(),
+                self.keys.device(&name),
+            );
             self.restore_output(&name, file);
         }
         self.observe_at_startup();
@@ -46,34 +46,54 @@ impl Controller {
 
     /// Restores one output from its keys and its entry in the state files.
     fn restore_output(&mut self, name: &str, file: Option<SavedState>) {
-        let mut stored = self.stored_state(name);
-        if let Some(safe) = self.safe_level_if_inherited(name) {
-            if let Some(file) = file.filter(|file| file.version > stored.state.version) {
-                stored.state.off = file.off;
-                stored.state.version = file.version;
+        let device = &self.devices[name];
+        let stored = device.stored_state(&self.keys);
+        if let Some(safe) = device.safe_level_if_inherited(&self.keys, &self.stamp) {
+            let mut state = stored.into_state();
+            if let Some(file) = file.filter(|file| file.version > state.version) {
+                state.off = file.off;
+                state.version = file.version;
             }
-            self.restore_guard(name, &stored.state);
-            self.restore_safe_level(name, safe, &stored.state);
+            self.restore_guard(name, &state);
+            let keys = self.keys.device(name);
+            self.devices[name].restore_safe_level(
+                safe,
+                &state,
+                keys,
+                &self.stamp,
+                self.link.has_synced(),
+            );
             return;
         }
 
-        let newest = self.newest_state(name, stored, file);
-        self.restore_guard(name, &newest.state);
-        let saved = self.with_pending_command(name, newest);
-        self.restore(name, saved);
-        self.skip_startup_run(Duration::ZERO, name);
+        let newest = stored.or_newer(file, self.keys.device(name), &self.stamp);
+        self.restore_guard(name, newest.state());
+
+        let device = &mut self.devices[name];
+        let keys = self.keys.device(name);
+        let saved = device.with_pending_command(newest, keys);
+        device.restore(saved, keys, &self.stamp);
+        device.skip_startup_run(Duration::ZERO);
+    }
+
+    /// Restores an output's guard at startup. `saved` is its newest state apart from the guard.
+    pub(super) fn restore_guard(&mut self, name: &str, saved: &SavedState) {
+        if self.guards.restore(&mut self.devices[name], saved) {
+            self.load_limit(name);
+            self.update_readers(name);
+        }
     }
 
     /// Runs once the keys have been read from the cluster.
     pub(super) fn finish_startup(&mut self, now: Duration) {
-        let existing = self.device_names();
+        let existing = self.devices.names();
         self.restore_free_lines(now);
         self.restore_counters(&SavedOutputs::new());
-        self.link.has_synced = true;
+        self.link.end_startup();
 
-        for name in self.device_names() {
+        for name in self.devices.names() {
             let is_new = !existing.contains(&name);
-            self.restore_number(now, &name, None);
+            self.devices[&name].restore_number(now, None, self.keys.device(&name));
             self.finish_output_startup(now, &name, is_new);
         }
     }
@@ -83,138 +103,95 @@ impl Controller {
     /// about (`is_new`) always takes it.
     fn finish_output_startup(&mut self, now: Duration, name: &str, is_new: bool) {
         let device = &self.devices[name];
-        let Some(output) = &device.output else { return };
+        let Some(output) = device.output() else { return };
         let is_untouched = output.is_untouched();
-        let has_new_rules = output.automations.has_rules() && output.automations.result.is_none();
+        let has_new_rules = output.rules().has_rules() && output.rules().result().is_none();
         let local_inputs: Vec<_> =
             output.inputs().filter(|input| input.board == self.config.board).cloned().collect();
 
-        let stored = self.stored_state(name);
-        let is_newer = stored.is_newer_than(&device.saved, self.keys.device(name));
+        let stored = device.stored_state(&self.keys);
+        let is_newer = stored.is_newer_than(device.saved(), self.keys.device(name));
+        let stored = stored.into_state();
         let highest_version =
-            device.saved.version.max(stored.state.version).max(self.guards.version(name));
-        let own_state = device.saved.clone();
+            device.saved().version.max(stored.version).max(self.guards.version(name));
+        let own_state = device.saved().clone();
         if is_new {
-            self.restore_off(name, &stored.state);
+            self.guards.restore_off(&mut self.devices[name], &stored);
         }
-        self.sync_guard(name, &stored.state);
+        self.load_limit(name);
+        self.update_readers(name);
 
-        if is_untouched && let Some(safe) = self.safe_level_if_inherited(name) {
-            self.restore_safe_level(name, safe, &stored.state);
+        let device = &mut self.devices[name];
+        let keys = self.keys.device(name);
+        self.guards.sync_off(device, &stored);
+
+        if is_untouched && let Some(safe) = device.safe_level_if_inherited(&self.keys, &self.stamp)
+        {
+            device.restore_safe_level(safe, &stored, keys, &self.stamp, self.link.has_synced());
         } else if is_new || (is_newer && is_untouched) {
-            self.restore(name, stored.state);
+            device.restore(stored, keys, &self.stamp);
         } else if is_untouched && has_new_rules {
-            self.restore(name, own_state);
+            device.restore(own_state, keys, &self.stamp);
         }
 
         for input in &local_inputs {
             self.catch_up_with_local_input(now, name, input);
         }
 
-        // The result outranks both the files and the cluster's state.
-        let Some(device) = self.devices.get_mut(name) else { return };
-        device.saved.version = highest_version.saturating_add(1);
-        if let Some(output) = &mut device.output {
-            output.end_startup();
-        }
+        self.devices[name].end_startup(highest_version);
     }
 
     /// Offers each counter the count in the files and the count in `saved`. A counter keeps the
     /// highest.
     fn restore_counters(&mut self, files: &SavedOutputs) {
-        for (name, device) in &mut self.devices {
-            let Some(counter) = &mut device.counter else { continue };
-            counter.restore(files.get(name));
-            counter.restore(self.keys.device(name).saved.as_ref());
+        for (name, device) in self.devices.iter_mut() {
+            device.restore_count(files.get(name), self.keys.device(name));
         }
-    }
-
-    pub(super) fn restore_number(
-        &mut self,
-        now: Duration,
-        name: &str,
-        earlier: Option<SavedState>,
-    ) {
-        if let Some(device) = self.devices.get_mut(name) {
-            device.restore_number(now, earlier, self.keys.device(name));
-        }
-    }
-
-    /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
-    pub(super) fn restore(&mut self, name: &str, saved: SavedState) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = &mut device.output else { return };
-
-        let by = switched_by(self.keys.device(name), saved.level());
-        output.restore(&saved, by);
-
-        device.mailbox.received = Revision(saved.seen);
-        device.mailbox.completed = Revision(saved.seen);
-        device.saved = SavedState { incarnation: self.config.list.incarnation.clone(), ..saved };
-    }
-
-    /// Applies `run-at-startup = false`: hardware that is assumed to have its level is not driven.
-    pub(super) fn skip_startup_run(&mut self, now: Duration, name: &str) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = &mut device.output else { return };
-        let level = output.wanted();
-
-        let mut memory = output.memory(&device.saved);
-        memory.has_limit |= device.saved.limited;
-        if start_level(&output.rules, &memory).assumed != Some(level) {
-            return;
-        }
-
-        output.is_idle = true;
-        output.driver.confirmed = Some(level);
-        output.driver.on_since = if level.is_on() { Some(now) } else { None };
-
-        let by = output.cause().name();
-        device.set_level(now, level, &by);
     }
 
     /// Recreates the devices that commands have created from free lines.
     fn restore_free_lines(&mut self, now: Duration) {
         let names: Vec<String> = self
             .keys
-            .devices
-            .keys()
-            .filter(|name| !self.devices.contains_key(*name))
+            .iter()
+            .map(|(name, _)| name)
+            .filter(|name| !self.devices.contains(name))
             .cloned()
             .collect();
 
         for name in names {
             let keys = self.keys.device(&name);
-            // A toggle or a command on a lease may never have run, so then only `saved` proves that
-            // the line was an output.
-            let is_toggle = keys.command == Some(Ok(StoredCommand::Toggle));
-            let was_output = if is_toggle || keys.is_leased() {
-                keys.saved.is_some()
-            } else {
-                keys.action().is_some()
-            };
-            let was_guarded =
-                keys.saved.as_ref().is_some_and(|saved| saved.limited || saved.off.is_some());
-            let mode = match keys.command {
-                _ if was_guarded && keys.has_new_command() => LineMode::Output,
-                Some(Ok(StoredCommand::Input(bias))) => LineMode::Input(bias),
-                _ if was_output => LineMode::Output,
-                _ => continue,
-            };
+            let Some(mode) = keys.line_mode() else { continue };
 
             // The config may no longer allow it.
             _ = self.use_free_line(now, &name, mode);
         }
     }
-}
 
-/// Names what switched the output to `level`. The keys show that only if `set` holds this level.
-fn switched_by(keys: &DeviceKeys, level: Level) -> Option<String> {
-    if keys.text(KeyPart::Set) != Some(level.to_string()) {
-        None
-    } else if keys.has_new_command() {
-        Some(keys.client())
-    } else {
-        keys.text(KeyPart::Reason)
+    fn restore_left_on(&mut self) {
+        for name in &self.config.left_on {
+            if let Some(output) = self.devices.output_mut(name) {
+                output.restore_left_on();
+            }
+        }
+    }
+
+    /// Tells wires what is known at startup: the levels of outputs that are not driven, and that
+    /// remote inputs are unknown to outputs that do not wait for the cluster.
+    fn observe_at_startup(&mut self) {
+        for name in self.devices.names() {
+            let Some(output) = self.devices.output_mut(&name) else {
+                continue;
+            };
+
+            if output.runs_without_quorum() {
+                let remote = output.inputs().filter(|input| input.board != self.config.board);
+                let wires: Vec<KeyPart> = remote.cloned().map(KeyPart::Wire).collect();
+                for part in &wires {
+                    output.observe(Duration::ZERO, part, None, Timing::Late, &self.readings);
+                }
+            }
+            self.observe_local(Duration::ZERO, &name, Timing::Late);
+        }
     }
 }

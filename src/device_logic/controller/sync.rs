@@ -8,59 +8,59 @@
 //! - `info`: its board's report. For a device of another board, that is an input of automations.
 //! - `rule/<name>`, the other automations, `combine` and `limit`: what switches an output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
 use solder_base::types::Revision;
 
 use super::Controller;
-use super::keys::{KeyCache, reads_devices};
-use super::link::SyncState;
-use super::observation::Timing;
-
+use super::cluster::{CacheScope, KeyCache, reads_devices};
+use super::common::{Deadlines, MAX_EVENT_AGE, Timing};
+use super::device::DeviceSpec;
+use super::interface::{BoardView, Effect};
+use super::output::Output;
 use crate::{DeviceName, KeyPart, KeyRow, Level, parse_level};
 
 impl Controller {
     /// Replaces the cached keys, and loads the automations in them.
     pub(super) fn load_keys(&mut self, now: Duration, rows: &[KeyRow]) {
         self.keys = KeyCache::default();
-        self.guards.known_outputs = super::outputs_in(rows);
+        self.guards.learn_outputs(rows);
         for row in rows {
             self.cache_row(row);
         }
 
-        for name in self.device_names() {
+        for name in self.devices.names() {
             self.load_automations(now, &name);
         }
     }
 
-    /// The result of [`Effect::Sync`](super::Effect::Sync): a snapshot of all relevant keys, which
+    /// The result of [`Effect::Sync`]: a snapshot of all relevant keys, which
     /// replaces the cache.
     ///
     /// The snapshot is *late* after a restart or a gap in the watch. Its changes then have an
     /// unknown age, so presses in it are not acted on.
     pub fn synced(&mut self, now: Duration, rows: &[KeyRow]) {
         self.detect_stall(now);
-        if self.link.sync != SyncState::Running || self.is_stopping {
+        if self.is_stopping {
             return;
         }
 
-        let timing = if self.link.is_late { Timing::Late } else { Timing::Live };
-        self.link.is_late = false;
+        let Some(timing) = self.link.accept_snapshot() else { return };
 
         let previous_keys = mem::take(&mut self.keys);
         self.load_keys(now, rows);
-        if !self.link.has_synced {
+        if !self.link.has_synced() {
             self.finish_startup(now);
         }
 
         self.replay_snapshot(now, rows, &previous_keys, timing);
-        self.link.sync = SyncState::Done;
+        self.link.finish_sync();
 
-        self.retry_writes();
+        self.publisher.retry_writes(&mut self.devices, &self.keys);
 
-        for name in self.device_names() {
+        for name in self.devices.names() {
             self.reconcile_device(now, &name, timing);
         }
     }
@@ -81,7 +81,8 @@ impl Controller {
         let rows_by_key: BTreeMap<_, _> = rows.iter().map(|row| (&row.key, row)).collect();
         for input in &unreported_inputs {
             let key = input.key(&KeyPart::Info);
-            self.record_remote(now, input, rows_by_key.get(&key).copied(), timing);
+            let row = rows_by_key.get(&key).copied();
+            self.freshness.record(now, input, row, timing, &self.link, &mut self.readings);
         }
 
         for row in changes {
@@ -113,7 +114,7 @@ impl Controller {
     fn reconcile_device(&mut self, now: Duration, name: &str, timing: Timing) {
         self.handle_set_key(now, name, timing);
         if let Some(device) = self.devices.get_mut(name) {
-            device.mailbox.distrusts_snapshot = false;
+            device.trust_commands();
         }
 
         let press = self.keys.device(name).text(KeyPart::Press);
@@ -130,7 +131,7 @@ impl Controller {
 
         for (index, row) in rows.iter().enumerate() {
             // If a new snapshot is needed, it includes the remaining changes.
-            if self.link.sync != SyncState::Done {
+            if !self.link.is_watching() {
                 return;
             }
             self.key_changed(now, row, &rows[index + 1..]);
@@ -170,14 +171,145 @@ impl Controller {
                 if is_last_change {
                     self.load_automations(now, name);
                 }
-                if let Some(output) = self.output_mut(name) {
-                    output.restarts.excuse();
+                if let Some(output) = self.devices.output_mut(name) {
+                    output.excuse_restart();
                 }
             }
-            KeyPart::Info => self.report_arrived(name),
+            KeyPart::Info => {
+                if let Some(device) = self.devices.get_mut(name) {
+                    device.report_arrived(self.keys.device(name), self.config.start_number);
+                }
+            }
             _ => {}
         }
         self.check_report(now, name);
+    }
+
+    /// Tells the controller whether this board receives the cluster's changes. `since` may be in
+    /// the past, because a contact with the leader does not count if it has brought no changes.
+    pub fn set_quorum(&mut self, since: Duration, has_quorum: bool) {
+        if self.link.update_quorum(since, has_quorum) {
+            self.freshness.check_all_now();
+            self.publisher.retry_writes(&mut self.devices, &self.keys);
+        }
+    }
+
+    /// Tells whether `keys_changed` has an effect. It has none while a snapshot is due.
+    pub fn is_watching(&self) -> bool {
+        self.link.is_watching()
+    }
+
+    /// The watch has ended, so an unknown number of changes is missing.
+    pub fn watch_lost(&mut self) {
+        self.link.watch_lost();
+    }
+
+    /// If the process was suspended, the watch delivers old changes as if they were new.
+    pub(super) fn detect_stall(&mut self, now: Duration) {
+        let Some(wakeup) = self.wakeup.take() else { return };
+        if now > wakeup + MAX_EVENT_AGE {
+            self.watch_lost();
+        }
+    }
+
+    /// Requests the keys when they are needed and there is a quorum.
+    pub(super) fn poll_link(&mut self, timer: &mut Deadlines) {
+        if self.link.is_outage_long(timer) {
+            self.watch_lost();
+
+            // Rules stop waiting for a first value.
+            for input in self.remote_inputs() {
+                if self.readings.reading(&input).is_none() {
+                    self.observe_remote_unknown(timer.now(), &input);
+                }
+            }
+        }
+
+        if self.link.start_sync(self.freshness.awaits_checks(timer.now()), timer) {
+            self.effects.push(Effect::Sync);
+        }
+    }
+
+    /// See [`KeyCache::apply`].
+    pub(super) fn cache_row(&mut self, row: &KeyRow) -> Option<(DeviceName, KeyPart)> {
+        let is_known = |name: &str| {
+            self.devices.contains(name)
+                || self.config.devices.contains_key(name)
+                || self.config.list.lines.iter().any(|line| line.name == name)
+        };
+        let scope = CacheScope {
+            board: &self.config.board,
+            has_virtual_device: self.config.devices.values().any(DeviceSpec::is_virtual),
+            device_count: self.devices.len(),
+            is_known: &is_known,
+        };
+        self.keys.apply(row, &scope)
+    }
+
+    /// Loads a device's limit, its automations and how they combine from its keys. An invalid
+    /// automation becomes a note in the device's report.
+    pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
+        if self.is_stopping {
+            return;
+        }
+
+        self.keys.mark_consumers_changed();
+
+        self.load_limit(name);
+        let mut unread = BTreeSet::new();
+        if let Some(device) = self.devices.get_mut(name) {
+            unread.extend(device.load_rules(self.keys.device(name), &self.link));
+        }
+        let new_inputs = self.update_readers(name);
+        unread.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
+
+        for input in &unread {
+            self.read_new_input(now, name, input);
+        }
+    }
+
+    /// Records what a device reads now. Returns the inputs that nothing has read before.
+    pub(super) fn update_readers(&mut self, name: &str) -> Vec<DeviceName> {
+        let inputs =
+            self.devices.output(name).into_iter().flat_map(Output::inputs).cloned().collect();
+        self.readers.update(name, inputs)
+    }
+
+    /// Arranges for the current state of a device to be passed to this output.
+    fn read_new_input(&mut self, now: Duration, output: &str, input: &DeviceName) {
+        if input.board != self.config.board {
+            // The report of the input has to be read first.
+            if self.link.is_watching() {
+                self.link.request_sync();
+            }
+            return;
+        }
+
+        // An input that is about to be opened passes on its state then.
+        let is_opening = self.devices.get(&input.name).is_some_and(|device| device.opens_at(now));
+        if !is_opening {
+            self.catch_up_with_local_input(now, output, input);
+        }
+    }
+
+    /// Gives an output its limit from its key or its guard.
+    pub(super) fn load_limit(&mut self, name: &str) {
+        let Controller { config, keys, link, .. } = self;
+        let board = BoardView { config, keys, link, is_stopping: self.is_stopping };
+        self.guards.load_limit(name, &mut self.devices, board);
+    }
+
+    /// Schedules a report if the keys of a device are not as they should be. Also removes the
+    /// placeholder for an unknown device name once its command is deleted and its error has been
+    /// reported.
+    fn check_report(&mut self, now: Duration, name: &str) {
+        let keys = self.keys.device(name);
+        let Some(device) = self.devices.get_mut(name) else { return };
+        if device.is_spent_placeholder(keys) {
+            self.remove(name);
+        } else {
+            device.schedule_repair(now, keys);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::device::Urgency;
+use crate::controller::common::Urgency;
 use crate::{Automation, Comparison, DeviceName, Form, Gate, KeyPart, KeyRow, Limit};
 
 /// An output, and the key of one of its automations or of its limit.
@@ -18,7 +18,7 @@ struct Needs {
 }
 
 #[derive(Default)]
-pub(super) struct Consumers {
+pub(crate) struct Consumers {
     by_input: BTreeMap<DeviceName, BTreeMap<Consumer, Needs>>,
     inputs: BTreeMap<Consumer, BTreeSet<DeviceName>>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Consumers {
 impl Consumers {
     /// Records the automation or limit in `row` as a consumer of those devices that `is_tracked`
     /// selects.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         consumer: Consumer,
         row: &KeyRow,
@@ -64,19 +64,20 @@ impl Consumers {
         self.by_input.get(input).into_iter().flatten()
     }
 
-    /// How urgent a change of a device is. It is urgent if an output of another board depends on it.
-    pub(super) fn urgency_of(&self, input: &DeviceName) -> Urgency {
+    /// How urgent a change of a device is. It is urgent if an output of another board depends on
+    /// it.
+    pub(crate) fn urgency_of(&self, input: &DeviceName) -> Urgency {
         let is_awaited = self.of(input).any(|((output, _), _)| output.board != input.board);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
     }
 
-    pub(super) fn needs_gestures(&self, input: &DeviceName) -> bool {
+    pub(crate) fn needs_gestures(&self, input: &DeviceName) -> bool {
         self.of(input).any(|(_, needs)| needs.gestures)
     }
 
     /// Tells whether the difference between two values of a sensor may matter to a limit or a named
     /// rule.
-    pub(super) fn crosses_bound(&self, sensor: &DeviceName, old: f64, new: f64) -> bool {
+    pub(crate) fn crosses_bound(&self, sensor: &DeviceName, old: f64, new: f64) -> bool {
         self.of(sensor).flat_map(|(_, needs)| &needs.bounds).any(|bound| {
             let bound = bound.unwrap_or(old);
             old.partial_cmp(&bound) != new.partial_cmp(&bound)
@@ -84,7 +85,7 @@ impl Consumers {
     }
 
     /// The outputs that read this device, directly or through other outputs.
-    pub(super) fn dependents_of(&self, device: &DeviceName) -> BTreeSet<DeviceName> {
+    pub(crate) fn dependents_of(&self, device: &DeviceName) -> BTreeSet<DeviceName> {
         let mut found = BTreeSet::new();
         let mut unvisited = vec![device];
         while let Some(input) = unvisited.pop() {

@@ -10,16 +10,16 @@
 //! - `limit`: the conditions without which the output stays off.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use solder_base::types::{Bytes, Revision};
 
-use super::Controller;
-use super::cause::{ANONYMOUS_CLIENT, StoredCause};
 use super::consumers::Consumers;
-use super::device::DeviceSpec;
-use super::saved::SavedState;
+use crate::controller::common::{ANONYMOUS_CLIENT, StoredCause};
+use crate::controller::saved::SavedState;
 use crate::{
-    Action, ActionError, BoardList, DeviceName, KeyPart, KeyRow, Number, StoredCommand, inputs_of,
+    Action, ActionError, BoardList, DeviceName, KeyPart, KeyRow, LineMode, Number, StoredCommand,
+    inputs_of,
 };
 
 /// The maximum number of unknown device names whose keys are tracked.
@@ -27,36 +27,36 @@ const UNKNOWN_NAMES_MAX: usize = 256;
 
 /// This board's keys, as the cluster has them.
 #[derive(Default)]
-pub(super) struct KeyCache {
-    pub(super) devices: BTreeMap<String, DeviceKeys>,
+pub(crate) struct KeyCache {
+    devices: BTreeMap<String, DeviceKeys>,
     /// The value of `devices/<board>`.
-    pub(super) list: Option<Bytes>,
-    pub(super) consumers: Consumers,
-    /// No automation or limit has changed since `find_switch_cycles`.
-    pub(super) has_known_cycles: bool,
+    list: Option<Bytes>,
+    consumers: Consumers,
+    /// No automation or limit has changed since `take_consumers_changed`.
+    has_known_cycles: bool,
 }
 
 /// The keys of one device.
 #[derive(Default)]
-pub(super) struct DeviceKeys {
-    pub(super) rows: BTreeMap<KeyPart, KeyRow>,
+pub(crate) struct DeviceKeys {
+    rows: BTreeMap<KeyPart, KeyRow>,
     /// The parsed value of `saved`.
-    pub(super) saved: Option<SavedState>,
+    saved: Option<SavedState>,
     /// The parsed value of `set`.
-    pub(super) command: Option<Result<StoredCommand, ActionError>>,
+    command: Option<Result<StoredCommand, ActionError>>,
     /// The parsed value of `reason`.
-    pub(super) cause: Option<StoredCause>,
+    cause: Option<StoredCause>,
 }
 
 impl KeyCache {
-    pub(super) fn device(&self, name: &str) -> &DeviceKeys {
+    pub(crate) fn device(&self, name: &str) -> &DeviceKeys {
         static EMPTY: DeviceKeys =
             DeviceKeys { rows: BTreeMap::new(), saved: None, command: None, cause: None };
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
     /// Drops a device's key `set` from the cache, and returns its revision.
-    pub(super) fn forget_command(&mut self, name: &str) -> Revision {
+    pub(crate) fn forget_command(&mut self, name: &str) -> Revision {
         let revision = self.device(name).revision(KeyPart::Set);
         if let Some(keys) = self.devices.get_mut(name) {
             keys.rows.remove(&KeyPart::Set);
@@ -66,7 +66,7 @@ impl KeyCache {
     }
 
     /// The list of lines and devices that this board published last.
-    pub(super) fn board_list(&self) -> Option<BoardList> {
+    pub(crate) fn board_list(&self) -> Option<BoardList> {
         BoardList::parse(self.list.as_deref()?)
     }
 
@@ -77,6 +77,77 @@ impl KeyCache {
         if keys.rows.is_empty() {
             self.devices.remove(name);
         }
+    }
+
+    /// Caches a row. Returns the device and part, unless the row needs no further attention. Of
+    /// other boards, only reports are returned, and only the keys that read this board's inputs
+    /// are remembered.
+    pub(crate) fn apply(
+        &mut self,
+        row: &KeyRow,
+        scope: &CacheScope,
+    ) -> Option<(DeviceName, KeyPart)> {
+        let board = scope.board;
+        let Some((device, part)) = DeviceName::from_key(&row.key) else {
+            if is_relevant(board, &row.key) {
+                self.list = if row.tombstone { None } else { Some(row.value.clone()) };
+            }
+            return None;
+        };
+
+        if reads_devices(&part) {
+            // A virtual switch must find its cycles, even those through other boards.
+            let is_tracked = |input: &DeviceName| scope.has_virtual_device || input.board == board;
+            self.consumers.apply((device.clone(), part.clone()), row, is_tracked);
+            self.has_known_cycles = false;
+        }
+
+        if device.board != board {
+            return if part == KeyPart::Info { Some((device, part)) } else { None };
+        }
+        if part == KeyPart::Label || !self.may_cache(&device.name, scope) {
+            return None;
+        }
+
+        self.apply_device_key(&device.name, &part, row);
+        Some((device, part))
+    }
+
+    /// Clients can write keys for any device name, so the number of unknown names is limited.
+    fn may_cache(&self, name: &str, scope: &CacheScope) -> bool {
+        self.devices.contains_key(name)
+            || (scope.is_known)(name)
+            || self.devices.len() < scope.device_count + UNKNOWN_NAMES_MAX
+    }
+
+    pub(crate) fn consumers(&self) -> &Consumers {
+        &self.consumers
+    }
+
+    pub(crate) fn list(&self) -> Option<&Bytes> {
+        self.list.as_ref()
+    }
+
+    /// The names that have keys, whether a device exists for them or not.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &DeviceKeys)> {
+        self.devices.iter()
+    }
+
+    pub(crate) fn mark_consumers_changed(&mut self) {
+        self.has_known_cycles = false;
+    }
+
+    /// Tells whether an automation or a limit has changed since the last call.
+    pub(crate) fn take_consumers_changed(&mut self) -> bool {
+        !mem::replace(&mut self.has_known_cycles, true)
+    }
+
+    /// Removes the keys of all devices from the cache, and returns them.
+    pub(crate) fn take_rows(&mut self) -> Vec<KeyRow> {
+        mem::take(&mut self.devices)
+            .into_values()
+            .flat_map(|keys| keys.rows.into_values())
+            .collect()
     }
 }
 
@@ -100,19 +171,19 @@ impl DeviceKeys {
     }
 
     /// The mod revision of a key, or 0 if it does not exist.
-    pub(super) fn revision(&self, part: KeyPart) -> Revision {
+    pub(crate) fn revision(&self, part: KeyPart) -> Revision {
         self.rows.get(&part).map_or(Revision(0), |row| row.rev.main)
     }
 
-    pub(super) fn text(&self, part: KeyPart) -> Option<String> {
+    pub(crate) fn text(&self, part: KeyPart) -> Option<String> {
         self.rows.get(&part).map(|row| String::from_utf8_lossy(&row.value).into_owned())
     }
 
-    pub(super) fn has_value(&self, part: KeyPart, value: &[u8]) -> bool {
+    pub(crate) fn has_value(&self, part: KeyPart, value: &[u8]) -> bool {
         self.rows.get(&part).is_some_and(|row| row.value[..] == *value)
     }
 
-    pub(super) fn action(&self) -> Option<Action> {
+    pub(crate) fn action(&self) -> Option<Action> {
         match self.command {
             Some(Ok(StoredCommand::Action(action))) => Some(action),
             _ => None,
@@ -120,37 +191,84 @@ impl DeviceKeys {
     }
 
     /// The value of `set`, as a virtual number reads it.
-    pub(super) fn number(&self) -> Option<Number> {
+    pub(crate) fn number(&self) -> Option<Number> {
         Number::parse(&self.text(KeyPart::Set)?).ok()
     }
 
-    pub(super) fn saved_version(&self) -> u64 {
+    pub(crate) fn saved_version(&self) -> u64 {
         self.saved.as_ref().map_or(0, |saved| saved.version)
     }
 
     /// Tells whether `set` holds a command that the board has not acknowledged. The board writes
     /// `reason` with or after `set`.
-    pub(super) fn has_new_command(&self) -> bool {
+    pub(crate) fn has_new_command(&self) -> bool {
         self.revision(KeyPart::Set) > self.revision(KeyPart::Reason)
     }
 
     /// Tells whether `set` is on a lease.
-    pub(super) fn is_leased(&self) -> bool {
+    pub(crate) fn is_leased(&self) -> bool {
         self.rows.get(&KeyPart::Set).is_some_and(|row| !row.lease.is_none())
     }
 
     /// The name of the client that wrote `set`.
-    pub(super) fn client(&self) -> String {
+    pub(crate) fn client(&self) -> String {
         let is_current = self.revision(KeyPart::Asked) == self.revision(KeyPart::Set);
         match self.text(KeyPart::Asked) {
             Some(client) if is_current => client,
             _ => ANONYMOUS_CLIENT.to_owned(),
         }
     }
+
+    pub(crate) fn rows(&self) -> &BTreeMap<KeyPart, KeyRow> {
+        &self.rows
+    }
+
+    pub(crate) fn saved(&self) -> Option<&SavedState> {
+        self.saved.as_ref()
+    }
+
+    pub(crate) fn command(&self) -> Option<&Result<StoredCommand, ActionError>> {
+        self.command.as_ref()
+    }
+
+    pub(crate) fn row(&self, part: KeyPart) -> Option<&KeyRow> {
+        self.rows.get(&part)
+    }
+
+    pub(crate) fn has(&self, part: KeyPart) -> bool {
+        self.rows.contains_key(&part)
+    }
+
+    pub(crate) fn is_toggle(&self) -> bool {
+        self.command == Some(Ok(StoredCommand::Toggle))
+    }
+
+    pub(crate) fn cause(&self) -> Option<&StoredCause> {
+        self.cause.as_ref()
+    }
+
+    /// What commands have made of a free line. `None`: it has not become a device.
+    pub(crate) fn line_mode(&self) -> Option<LineMode> {
+        // A toggle or a command on a lease may never have run, so then only `saved` proves that
+        // the line was an output.
+        let was_output = if self.is_toggle() || self.is_leased() {
+            self.saved.is_some()
+        } else {
+            self.action().is_some()
+        };
+        let was_guarded =
+            self.saved.as_ref().is_some_and(|saved| saved.limited || saved.off.is_some());
+        match self.command {
+            _ if was_guarded && self.has_new_command() => Some(LineMode::Output),
+            Some(Ok(StoredCommand::Input(bias))) => Some(LineMode::Input(bias)),
+            _ if was_output => Some(LineMode::Output),
+            _ => None,
+        }
+    }
 }
 
 /// Tells whether this key holds an automation or a limit.
-pub(super) fn reads_devices(part: &KeyPart) -> bool {
+pub(crate) fn reads_devices(part: &KeyPart) -> bool {
     part.is_automation() || *part == KeyPart::Limit
 }
 
@@ -180,55 +298,11 @@ pub fn remote_inputs_of(board: &str, rows: &[KeyRow]) -> BTreeSet<DeviceName> {
     inputs
 }
 
-impl Controller {
-    /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of
-    /// other boards, only reports are returned, and only the keys that read this board's inputs
-    /// are remembered.
-    pub(super) fn cache_row(&mut self, row: &KeyRow) -> Option<(DeviceName, KeyPart)> {
-        let board = &self.config.board;
-        let Some((device, part)) = DeviceName::from_key(&row.key) else {
-            if is_relevant(board, &row.key) {
-                self.keys.list = if row.tombstone { None } else { Some(row.value.clone()) };
-            }
-            return None;
-        };
-
-        if reads_devices(&part) {
-            // A virtual switch must find its cycles, even those through other boards.
-            let has_switch = self.config.devices.values().any(DeviceSpec::is_virtual);
-            let is_tracked = |input: &DeviceName| has_switch || input.board == *board;
-            self.keys.consumers.apply((device.clone(), part.clone()), row, is_tracked);
-            self.keys.has_known_cycles = false;
-        }
-
-        if device.board != *board {
-            return if part == KeyPart::Info { Some((device, part)) } else { None };
-        }
-        if part == KeyPart::Label || !self.may_cache(&device.name) {
-            return None;
-        }
-
-        self.keys.apply_device_key(&device.name, &part, row);
-        Some((device, part))
-    }
-
-    /// Caches the rows of one device that are missing or out of date.
-    pub(super) fn cache_newer_rows(&mut self, name: &str, rows: &[KeyRow]) {
-        for row in rows {
-            let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
-            let is_own = device.board == self.config.board && device.name == name;
-            if is_own && row.rev.main > self.keys.device(name).revision(part) {
-                self.cache_row(row);
-            }
-        }
-    }
-
-    /// Clients can write keys for any device name, so the number of unknown names is limited.
-    fn may_cache(&self, name: &str) -> bool {
-        let is_known = self.keys.devices.contains_key(name)
-            || self.devices.contains_key(name)
-            || self.config.devices.contains_key(name)
-            || self.config.list.lines.iter().any(|line| line.name == name);
-        is_known || self.keys.devices.len() < self.devices.len() + UNKNOWN_NAMES_MAX
-    }
+/// What the cache must know about this board in order to select its keys.
+pub(crate) struct CacheScope<'a> {
+    pub(crate) board: &'a str,
+    pub(crate) has_virtual_device: bool,
+    pub(crate) device_count: usize,
+    /// Tells whether a device or a line has this name.
+    pub(crate) is_known: &'a dyn Fn(&str) -> bool,
 }

@@ -3,12 +3,12 @@
 //! There are two proofs: its board confirms the report (see `report_check`), or a new report says
 //! when its value was true. Neither needs the time of day.
 
+use std::mem;
 use std::time::Duration;
 
-use super::MAX_EVENT_AGE;
-use super::observation::Timing;
-use super::readings::Reading;
 use super::report_check::{CheckResult, ConfirmedReports, ReportCheck};
+use crate::controller::common::{Deadlines, MAX_EVENT_AGE, Timing};
+use crate::controller::conditions::Reading;
 use crate::{KeyRow, Report, ReportClock, Trust};
 
 /// Two clocks drift apart by at most one part in this many. NTP slews each by up to 500 ppm.
@@ -54,14 +54,14 @@ pub(super) struct RemoteInput {
     confirmed: Option<(i64, Duration)>,
     /// The last check with the result [`CheckResult::Alive`].
     alive_at: Option<Duration>,
-    pub(super) is_lease_expired: bool,
-    pub(super) needed_since: Duration,
+    is_lease_expired: bool,
+    needed_since: Duration,
     /// When the last check was sent. `None`: a check is due now.
-    pub(super) checked_at: Option<Duration>,
+    checked_at: Option<Duration>,
     /// When the last check ended, with any result.
-    pub(super) answered_at: Option<Duration>,
+    answered_at: Option<Duration>,
     /// The wires have not seen the report, or have been told that the value is unknown.
-    pub(super) is_withheld: bool,
+    is_withheld: bool,
 }
 
 impl RemoteInput {
@@ -74,7 +74,7 @@ impl RemoteInput {
     }
 
     /// When the value was last known to be true.
-    pub(super) fn current_at(&self) -> Option<Duration> {
+    fn current_at(&self) -> Option<Duration> {
         match self.report.as_ref()?.clock {
             Some(_) => self.proven_at,
             None => self.alive_at,
@@ -132,7 +132,7 @@ impl RemoteInput {
     }
 
     /// Tells whether even the level in the report is too old to start a wire's hold time.
-    pub(super) fn is_level_old(&self, now: Duration) -> bool {
+    fn is_level_old(&self, now: Duration) -> bool {
         !is_recent(now, self.current_at())
     }
 
@@ -151,7 +151,15 @@ impl RemoteInput {
     }
 
     /// Takes the result of a check that included this device, whose name is `name`.
-    pub(super) fn checked(&mut self, name: &str, check: &ReportCheck, result: &CheckResult) {
+    pub(super) fn checked(
+        &mut self,
+        now: Duration,
+        name: &str,
+        check: &ReportCheck,
+        result: &CheckResult,
+    ) {
+        self.answered_at = Some(now);
+
         let covers_lease = self.row().is_some_and(|row| check.leases.contains(&row.lease));
         match result {
             CheckResult::Confirmed(response) => {
@@ -187,8 +195,94 @@ impl RemoteInput {
             self.proven_at = self.proven_at.max(Some(at));
         }
     }
+
+    /// Adds this device, whose name is `name`, to a check that is about to be sent.
+    pub(super) fn join_check(&mut self, name: &str, check: &mut ReportCheck) {
+        check.devices.push(name.to_owned());
+        check.leases.extend(self.row().map(|row| row.lease).filter(|lease| !lease.is_none()));
+        self.checked_at = Some(check.sent_at);
+    }
+
+    /// The trust that follows from the age of the value.
+    pub(super) fn trust(
+        &self,
+        grace: GracePeriods,
+        lease_ttl: Duration,
+        timer: &mut Deadlines,
+    ) -> Trust {
+        let current_at = self.current_at();
+
+        let lifetime = lease_ttl.max(grace.stale_after);
+        let expires_at = current_at.unwrap_or_default().max(self.needed_since) + lifetime;
+        if self.is_lease_expired || timer.is_due(expires_at) {
+            Trust::Unknown
+        } else if current_at.is_none_or(|at| timer.is_due(at + grace.stale_after)) {
+            Trust::Stale
+        } else if current_at.is_some_and(|at| timer.is_due(at + grace.overdue_after)) {
+            Trust::Overdue
+        } else {
+            Trust::Current
+        }
+    }
+
+    /// Returns the timing with which wires see the report. `None`: they must not see it yet.
+    ///
+    /// A delayed report may show a button as pressed that has long been released. So wires see it
+    /// only once it is confirmed, or replaced by the next report.
+    pub(super) fn release_to_wires(
+        &mut self,
+        now: Duration,
+        is_known: bool,
+        timing: Timing,
+    ) -> Option<Timing> {
+        let is_delayed = is_known && timing == Timing::Late && self.is_level_old(now);
+        let was_withheld = mem::replace(&mut self.is_withheld, is_delayed || !is_known);
+        (!is_delayed).then_some(if was_withheld { Timing::Late } else { timing })
+    }
+
+    pub(super) fn request_check(&mut self) {
+        self.checked_at = None;
+    }
+
+    pub(super) fn is_check_due(&self, grace: GracePeriods, timer: &mut Deadlines) -> bool {
+        self.checked_at.is_none_or(|at| timer.is_due(at + grace.check_interval))
+    }
+
+    pub(super) fn has_recent_response(&self, now: Duration, grace: GracePeriods) -> bool {
+        self.answered_at.is_some_and(|at| now < at + grace.overdue_after)
+    }
+
+    /// Returns what the wires must learn, now that the value has this trust.
+    pub(super) fn update_for_wires(&mut self, trust: Trust) -> Option<RemoteUpdate> {
+        if !trust.is_known() {
+            self.is_withheld = true;
+            return Some(RemoteUpdate::Expired);
+        }
+        self.row()
+            .filter(|_| trust == Trust::Current && self.is_withheld)
+            .cloned()
+            .map(RemoteUpdate::Confirmed)
+    }
 }
 
 fn is_recent(now: Duration, time: Option<Duration>) -> bool {
     time.is_some_and(|time| now <= time + MAX_EVENT_AGE)
+}
+
+/// The times that depend on the cluster's election timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GracePeriods {
+    /// How often other boards are asked to confirm their reports.
+    pub check_interval: Duration,
+    /// From this age on, a value switches nothing on.
+    pub overdue_after: Duration,
+    /// At this age, the limits that read a value trip.
+    pub stale_after: Duration,
+}
+
+/// A change of a remote input that no new report has caused.
+pub(crate) enum RemoteUpdate {
+    Expired,
+    /// This report was withheld from the wires, and is now known to be true.
+    Confirmed(KeyRow),
 }

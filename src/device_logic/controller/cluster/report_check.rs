@@ -17,12 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{Bug, LeaseId};
-
-use super::Controller;
-use super::device::Device;
-use super::readings::Reading;
-use crate::{KeyPart, Report};
+use solder_base::types::LeaseId;
 
 /// A request to confirm the reports of some devices of one board.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,53 +49,4 @@ pub struct ConfirmedReports {
     pub now_ms: u64,
     /// The revision of each report that is true now, by the name of its device.
     pub revisions: BTreeMap<String, i64>,
-}
-
-impl Controller {
-    /// Responds to another board's check of these devices.
-    pub fn confirm_reports(&self, now: Duration, names: &[String]) -> ConfirmedReports {
-        let is_cut_off =
-            !self.link.has_quorum && now >= self.link.since + self.freshness.grace.overdue_after;
-
-        let mut revisions = BTreeMap::new();
-        for name in names {
-            if !is_cut_off && let Some(revision) = self.revision_if_true(name) {
-                revisions.insert(name.clone(), revision);
-            }
-        }
-
-        ConfirmedReports {
-            start: self.config.start_number,
-            now_ms: now.as_millis() as u64,
-            revisions,
-        }
-    }
-
-    /// Returns the revision of a device's report in the store, unless the device has changed since.
-    fn revision_if_true(&self, name: &str) -> Option<i64> {
-        let device = self.devices.get(name)?;
-        let row = self.keys.device(name).rows.get(&KeyPart::Info)?;
-        let report = Report::parse(&row.value)?;
-
-        let is_same = report.state == device.state()
-            && report.uncertain == device.is_uncertain()
-            && report.trust == device.published_trust();
-        let is_true = is_same
-            || self.is_close_enough(device, &report)
-            || self.config.bugs.has(Bug::ConfirmsOutdatedReport);
-        is_true.then_some(row.rev.main.0)
-    }
-
-    /// A throttled sensor always has a newer value than its report. As with the setting `change`,
-    /// that is acceptable unless the difference matters to a limit.
-    fn is_close_enough(&self, device: &Device, report: &Report) -> bool {
-        let Some(Reading::Number(value)) = device.reading() else { return false };
-        let Reading::Number(published) = Reading::from_report(report) else { return false };
-
-        let awaits_only_budget = device.status.throttled_at.is_some()
-            && self.link.is_connected()
-            && device.outbox.in_flight.is_none()
-            && !device.outbox.has_failed;
-        awaits_only_budget && !self.keys.consumers.crosses_bound(&device.name, published, value)
-    }
 }

@@ -2,7 +2,7 @@
 
 use solder_base::types::Revision;
 
-use crate::{DeviceName, KeyPart};
+use crate::{DeviceName, KeyPart, Level};
 
 /// The cause of an output's level before its first command.
 pub const STARTUP_CAUSE: &str = "the start of its board";
@@ -14,7 +14,7 @@ const WIRE_PREFIX: &str = "wire from ";
 
 /// The reason why an output should have its level.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// The name of whatever switched the output before the restart, if that is known.
     Start(Option<String>),
     /// The client's name, and the revision of `set` unless the command was given on this board.
@@ -39,7 +39,7 @@ pub(super) enum Cause {
 
 impl Cause {
     /// The field `by` of reports, and the value of the key `reason`.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Cause::Start(None) => STARTUP_CAUSE.to_owned(),
             Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
@@ -61,7 +61,7 @@ impl Cause {
     }
 
     /// The field `cause` of reports.
-    pub(super) fn description(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         match self {
             Cause::Start(_) => String::new(),
             Cause::Command(_, Some(revision)) => format!("command of revision {revision}"),
@@ -78,7 +78,7 @@ impl Cause {
 
 /// A cause that was read back from the key `reason`, as far as decisions depend on it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum StoredCause {
+pub(crate) enum StoredCause {
     Startup,
     /// The wire with this `KeyPart::automation_id`.
     Wire(String),
@@ -87,7 +87,7 @@ pub(super) enum StoredCause {
 
 impl StoredCause {
     /// Classifies a result of [`Cause::name`].
-    pub(super) fn parse(name: &str) -> StoredCause {
+    pub(crate) fn parse(name: &str) -> StoredCause {
         match name.strip_prefix(WIRE_PREFIX) {
             Some(input) => StoredCause::Wire(input.to_owned()),
             None if name == STARTUP_CAUSE => StoredCause::Startup,
@@ -98,7 +98,7 @@ impl StoredCause {
 
 /// What keeps a working output from having its requested level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
-pub(super) enum Delay {
+pub(crate) enum Delay {
     #[display("failsafe: the board has not reached the cluster since it started")]
     StartupFailsafe,
     #[display("failsafe: the board lost its quorum, and has not had it back for `failsafe-after`")]
@@ -128,5 +128,18 @@ mod tests {
             assert_eq!(cause.name(), name);
             assert_eq!(StoredCause::parse(name), stored);
         }
+    }
+}
+
+/// A level that something asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Demand {
+    pub(crate) level: Level,
+    pub(crate) cause: Cause,
+}
+
+impl Demand {
+    pub(crate) fn off(cause: Cause) -> Demand {
+        Demand { level: Level::OFF, cause }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::readings::PressCounts;
-use super::timer::Deadlines;
+use crate::controller::common::Deadlines;
 use crate::{GateTimer, Trust};
 
 /// One result of a test whose devices are known.
@@ -60,8 +60,8 @@ impl TestHistory {
             (GateTimer::For(time), Some(since)) => {
                 // Nobody knows what the test is while its value is stale, so that time is lost.
                 let is_stale = self.previous.is_some_and(|sample| sample.trust >= Trust::Stale);
-                if is_stale && timer.now < since + time {
-                    self.record(timer.now, None);
+                if is_stale && timer.now() < since + time {
+                    self.record(timer.now(), None);
                     return false;
                 }
                 timer.is_due(since + time)

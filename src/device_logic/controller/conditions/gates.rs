@@ -3,19 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use super::MAX_EVENT_AGE;
 use super::gate_timer::{Sample, TestHistory};
-use super::readings::{AutomationInputs, Reading};
-use super::sensor::rounded;
-use super::status::Note;
-use super::timer::Deadlines;
-use crate::{
-    Bound, Comparison, DeviceName, Gate, GateStatus, GateTimer, Level, Test, Trust, Window,
-};
+use super::readings::{Reading, Readings};
+use super::window_plan::WindowPlan;
+use crate::controller::common::{Deadlines, Note, rounded};
+use crate::{Bound, Comparison, DeviceName, Gate, GateStatus, GateTimer, Level, Test, Trust};
 
 /// The result of a gate. Several gates together have the lowest of their results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Truth {
+pub(crate) enum Truth {
     /// The device or the clock has not been read yet.
     Unread,
     False,
@@ -39,29 +35,17 @@ struct GateState {
     plan: WindowPlan,
 }
 
-/// When the windows of a gate change next.
-#[derive(Clone, Copy, Debug, Default)]
-struct WindowPlan {
-    is_open: bool,
-    /// In Unix time.
-    next_change_s: Option<i64>,
-    /// The version of the clock from which the plan was computed.
-    clock_version: Option<u64>,
-    /// The last change was not seen when it happened.
-    is_late: bool,
-}
-
 /// The gates of one rule or limit.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gates {
+pub(crate) struct Gates {
     states: Vec<GateState>,
     /// The last change of a gate has an unknown age.
-    pub(super) is_late: bool,
+    is_late: bool,
 }
 
 /// Whose gates are evaluated. A limit needs more certainty than a rule.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(crate) enum Owner {
     Rule,
     Limit { is_output_on: bool },
 }
@@ -69,7 +53,7 @@ pub(super) enum Owner {
 impl Gates {
     /// Replaces the gates. An unchanged test keeps its state, and a new test on the same subject
     /// as an earlier test keeps its hysteresis.
-    pub(super) fn replace(&mut self, gates: &[Gate]) {
+    pub(crate) fn replace(&mut self, gates: &[Gate]) {
         let previous = std::mem::take(&mut self.states);
         for gate in gates {
             let unchanged = previous.iter().find(|state| state.gate == *gate);
@@ -93,40 +77,40 @@ impl Gates {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.states.is_empty()
     }
 
-    pub(super) fn devices(&self) -> impl Iterator<Item = &DeviceName> {
+    pub(crate) fn devices(&self) -> impl Iterator<Item = &DeviceName> {
         self.states.iter().flat_map(|state| state.gate.devices())
     }
 
-    pub(super) fn has_window(&self) -> bool {
+    pub(crate) fn has_window(&self) -> bool {
         self.states.iter().any(|state| state.gate.windows().is_some())
     }
 
     /// Marks the gates on these devices, which depend on the gates' own output.
-    pub(super) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
+    pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
         for state in &mut self.states {
             state.closes_cycle = state.gate.subject().is_some_and(|it| dependents.contains(it));
         }
     }
 
-    pub(super) fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
         owner: Owner,
         timer: &mut Deadlines,
     ) -> Truth {
         let mut has_changed = false;
-        let mut is_late = inputs.is_late;
+        let mut is_late = inputs.is_late();
         for state in &mut self.states {
             let previous = state.truth;
             let was_current = state.trust == Trust::Current;
             state.evaluate(inputs, owner, timer);
             if state.truth != previous {
                 has_changed = true;
-                is_late |= state.plan.is_late || (previous == Truth::False && !was_current);
+                is_late |= state.plan.is_late() || (previous == Truth::False && !was_current);
             }
         }
 
@@ -137,44 +121,44 @@ impl Gates {
     }
 
     /// The result of the last evaluation.
-    pub(super) fn truth(&self) -> Truth {
+    pub(crate) fn truth(&self) -> Truth {
         self.states.iter().map(|state| state.truth).min().unwrap_or(Truth::True)
     }
 
     /// The trust in the result of the last evaluation.
-    pub(super) fn trust(&self) -> Trust {
+    pub(crate) fn trust(&self) -> Trust {
         Trust::of_terms(self.states.iter().map(|state| (state.trust, state.truth == Truth::False)))
     }
 
     /// The result of those gates that have been read.
-    pub(super) fn truth_so_far(&self) -> Truth {
+    pub(crate) fn truth_so_far(&self) -> Truth {
         let read = self.states.iter().map(|state| state.truth).filter(|&it| it != Truth::Unread);
         read.min().unwrap_or(Truth::True)
     }
 
     /// Tells whether some gates have not been read yet, and all others are true.
-    pub(super) fn is_only_unread(&self) -> bool {
+    pub(crate) fn is_only_unread(&self) -> bool {
         self.truth() == Truth::Unread && self.truth_so_far() == Truth::True
     }
 
     /// Tells whether the result is false only because a `for` has begun again.
-    pub(super) fn is_provisional(&self) -> bool {
+    pub(crate) fn is_provisional(&self) -> bool {
         let mut closed = self.states.iter().filter(|state| state.truth == Truth::False);
         self.truth() == Truth::False
             && closed.all(|state| state.was_true && state.history.may_have_missed_start())
     }
 
     /// The gate that keeps the result from being true, and why.
-    pub(super) fn obstacle(&self) -> Option<(&Gate, &Note)> {
+    pub(crate) fn obstacle(&self) -> Option<(&Gate, &Note)> {
         let state = self.states.iter().min_by_key(|state| (state.truth, state.note.is_none()))?;
         Some((&state.gate, state.note.as_ref()?))
     }
 
-    pub(super) fn note(&self) -> Option<Note> {
+    pub(crate) fn note(&self) -> Option<Note> {
         self.obstacle().map(|(_, note)| note.clone())
     }
 
-    pub(super) fn statuses(&self) -> Vec<GateStatus> {
+    pub(crate) fn statuses(&self) -> Vec<GateStatus> {
         let status = |state: &GateState| GateStatus {
             condition: state.gate.to_string(),
             holds: match state.truth {
@@ -187,7 +171,7 @@ impl Gates {
     }
 
     /// Adds the gates on values that are true to `saved`, for the rule with this ID.
-    pub(super) fn save(&self, rule_id: &str, saved: &mut BTreeSet<String>) {
+    pub(crate) fn save(&self, rule_id: &str, saved: &mut BTreeSet<String>) {
         for state in &self.states {
             if state.was_true && state.gate.comparison().is_some() {
                 saved.insert(saved_name(rule_id, &state.gate));
@@ -195,36 +179,37 @@ impl Gates {
         }
     }
 
-    pub(super) fn restore(&mut self, rule_id: &str, saved: &BTreeSet<String>) {
+    pub(crate) fn restore(&mut self, rule_id: &str, saved: &BTreeSet<String>) {
         for state in &mut self.states {
             if state.gate.comparison().is_some() {
                 state.was_true = saved.contains(&saved_name(rule_id, &state.gate));
             }
         }
     }
-}
 
-/// The first gate of a rule is what a threshold or a schedule tests before its `while`.
-impl Gates {
-    pub(super) fn first_truth(&self) -> Truth {
+    pub(crate) fn first_truth(&self) -> Truth {
         self.states[0].truth
     }
 
-    pub(super) fn are_others_true(&self) -> bool {
+    pub(crate) fn are_others_true(&self) -> bool {
         self.states[1..].iter().all(|state| state.truth == Truth::True)
     }
 
-    pub(super) fn was_first_true(&self) -> bool {
+    pub(crate) fn was_first_true(&self) -> bool {
         self.states[0].was_true
     }
 
-    pub(super) fn set_first_hysteresis(&mut self, was_true: bool) {
+    pub(crate) fn set_first_hysteresis(&mut self, was_true: bool) {
         self.states[0].was_true = was_true;
     }
 
     /// The Unix time at which the first gate's windows change next.
-    pub(super) fn first_change_s(&self) -> Option<i64> {
-        self.states[0].plan.next_change_s
+    pub(crate) fn first_change_s(&self) -> Option<i64> {
+        self.states[0].plan.next_change_s()
+    }
+
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_late
     }
 }
 
@@ -233,9 +218,9 @@ fn saved_name(rule_id: &str, gate: &Gate) -> String {
 }
 
 impl GateState {
-    fn evaluate(&mut self, inputs: &AutomationInputs, owner: Owner, timer: &mut Deadlines) {
+    fn evaluate(&mut self, inputs: &Readings, owner: Owner, timer: &mut Deadlines) {
         let trusts = self.gate.devices().map(|device| self.trust_in(device, inputs));
-        self.trust = trusts.max().unwrap_or_else(|| inputs.clock.trust());
+        self.trust = trusts.max().unwrap_or_else(|| inputs.clock().trust());
 
         let mut result = self.test(inputs, owner, timer);
         match result {
@@ -244,7 +229,7 @@ impl GateState {
         }
 
         let sample = result.as_ref().ok().map(|&is_true| self.sample(is_true, inputs, owner));
-        self.history.record(timer.now, sample);
+        self.history.record(timer.now(), sample);
         if let Some(gate_timer) = self.gate.timer
             && result.is_ok()
         {
@@ -259,11 +244,11 @@ impl GateState {
         };
     }
 
-    fn trust_in(&self, device: &DeviceName, inputs: &AutomationInputs) -> Trust {
+    fn trust_in(&self, device: &DeviceName, inputs: &Readings) -> Trust {
         if self.closes_cycle { inputs.trust_in_reading(device) } else { inputs.trust(device) }
     }
 
-    fn sample(&self, is_true: bool, inputs: &AutomationInputs, owner: Owner) -> Sample {
+    fn sample(&self, is_true: bool, inputs: &Readings, owner: Owner) -> Sample {
         let presses = self.gate.subject().map(|device| inputs.presses(device)).unwrap_or_default();
         // What cannot satisfy a limit must not count towards its times either.
         let is_unproven = owner != Owner::Rule && self.trust == Trust::Assumed;
@@ -271,7 +256,7 @@ impl GateState {
     }
 
     /// The result of a gate that the last values of its devices make true.
-    fn weigh_trust(&self, inputs: &AutomationInputs, owner: Owner) -> (Truth, Option<Note>) {
+    fn weigh_trust(&self, inputs: &Readings, owner: Owner) -> (Truth, Option<Note>) {
         let oldest =
             || self.gate.devices().find(|device| self.trust_in(device, inputs) == self.trust);
         let stale = || oldest().cloned().map(Note::StaleInput);
@@ -287,7 +272,7 @@ impl GateState {
     /// Returns whether the test is true, or why that is unknown.
     fn test(
         &mut self,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
         owner: Owner,
         timer: &mut Deadlines,
     ) -> Result<bool, Note> {
@@ -324,17 +309,13 @@ impl GateState {
             }
             Test::Value(Comparison { device, is_below: true, .. }) => Note::TooHigh(device.clone()),
             Test::Value(Comparison { device, .. }) => Note::TooLow(device.clone()),
-            Test::Windows(_) if self.plan.next_change_s.is_none() => Note::NeverOpens,
+            Test::Windows(_) if self.plan.next_change_s().is_none() => Note::NeverOpens,
             Test::Windows(windows) => Note::OutsideWindow(windows[0]),
         }
     }
 }
 
-fn compare(
-    comparison: &Comparison,
-    was_true: bool,
-    inputs: &AutomationInputs,
-) -> Result<bool, Note> {
+fn compare(comparison: &Comparison, was_true: bool, inputs: &Readings) -> Result<bool, Note> {
     let number = |device: &DeviceName| match inputs.reading(device) {
         Some(Reading::Number(value)) if inputs.trust(device).is_known() => Ok(value),
         _ => Err(Note::UnknownInput(device.clone())),
@@ -352,31 +333,4 @@ fn compare(
     // Bounds from different devices can cross. `end` then decides, so that nothing oscillates.
     let has_passed = |bound| if comparison.is_below { value < bound } else { value > bound };
     Ok(has_passed(end) && (was_true || has_passed(start)))
-}
-
-impl WindowPlan {
-    /// Returns whether a window is open. Makes a new plan if a change is due, or the clock was set.
-    fn update(
-        &mut self,
-        windows: &[Window],
-        inputs: &AutomationInputs,
-        timer: &mut Deadlines,
-    ) -> Result<bool, Note> {
-        let calendar = inputs.clock.calendar().ok_or(Note::NoClock)?;
-        let now_s = inputs.clock.unix_s(timer.now).ok_or(Note::NoClock)?;
-        if calendar.location.is_none() && windows.iter().any(Window::needs_location) {
-            return Err(Note::NoLocation);
-        }
-
-        let due_s = self.next_change_s.filter(|&change_s| change_s <= now_s);
-        if due_s.is_some() || self.clock_version != Some(inputs.clock_version) {
-            (self.is_open, self.next_change_s) = calendar.state_at(windows, now_s);
-            self.clock_version = Some(inputs.clock_version);
-            self.is_late =
-                due_s.is_none_or(|due_s| now_s.abs_diff(due_s) > MAX_EVENT_AGE.as_secs());
-        }
-
-        inputs.clock.wake_at(self.next_change_s, timer);
-        Ok(self.is_open)
-    }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::DeviceName;
 
 #[derive(Default)]
-pub(super) struct Readers {
+pub(crate) struct Readers {
     outputs_by_input: BTreeMap<DeviceName, BTreeSet<String>>,
     inputs_by_output: BTreeMap<String, BTreeSet<DeviceName>>,
 }
@@ -14,7 +14,7 @@ pub(super) struct Readers {
 impl Readers {
     /// Replaces the devices that an output's automations and limit read. Returns those that no
     /// output has read before.
-    pub(super) fn update(&mut self, output: &str, inputs: BTreeSet<DeviceName>) -> Vec<DeviceName> {
+    pub(crate) fn update(&mut self, output: &str, inputs: BTreeSet<DeviceName>) -> Vec<DeviceName> {
         let previous = self.inputs_by_output.remove(output).unwrap_or_default();
         for input in previous.difference(&inputs) {
             let outputs = self.outputs_by_input.get_mut(input).expect("both maps have each pair");
@@ -38,19 +38,19 @@ impl Readers {
         new_inputs
     }
 
-    pub(super) fn remove(&mut self, output: &str) {
+    pub(crate) fn remove(&mut self, output: &str) {
         self.update(output, BTreeSet::new());
     }
 
-    pub(super) fn is_read(&self, input: &DeviceName) -> bool {
+    pub(crate) fn is_read(&self, input: &DeviceName) -> bool {
         self.outputs_by_input.contains_key(input)
     }
 
-    pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
         self.outputs_by_input.keys()
     }
 
-    pub(super) fn outputs_of(&self, input: &DeviceName) -> Vec<String> {
+    pub(crate) fn outputs_of(&self, input: &DeviceName) -> Vec<String> {
         self.outputs_by_input.get(input).into_iter().flatten().cloned().collect()
     }
 }

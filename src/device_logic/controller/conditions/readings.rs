@@ -2,73 +2,19 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use super::Controller;
-use super::device::Device;
-use super::observation::Timing;
-use super::output::Output;
-use super::timer::Deadlines;
-use crate::{Calendar, DeviceName, Level, Number, Report, Trust};
+use super::clock::WallClock;
+use super::readers::Readers;
+use crate::controller::common::Timing;
+use crate::{DeviceName, Level, Number, Report, Trust};
 
 /// Smaller differences between two readings of the clock are noise, which could undo a change that
 /// has just happened.
 const CLOCK_STEP_MS: u64 = 1000;
 
-/// The time of day.
-#[derive(Clone, Debug, Default)]
-pub enum WallClock {
-    /// It has not been checked yet, so schedules wait.
-    #[default]
-    Unchecked,
-    /// It may be wrong, so schedules want "off".
-    Untrusted,
-    /// The Unix time of the controller's time zero, in milliseconds.
-    Trusted(i64, Calendar),
-}
-
-impl WallClock {
-    pub(super) fn trust(&self) -> Trust {
-        match self {
-            WallClock::Unchecked => Trust::Unread,
-            WallClock::Untrusted => Trust::Unknown,
-            WallClock::Trusted(..) => Trust::Current,
-        }
-    }
-
-    pub(super) fn calendar(&self) -> Option<&Calendar> {
-        if let WallClock::Trusted(_, calendar) = self { Some(calendar) } else { None }
-    }
-
-    /// Converts a time of the controller to Unix time, rounding down.
-    pub(super) fn unix_s(&self, at: Duration) -> Option<i64> {
-        let WallClock::Trusted(zero_ms, _) = self else { return None };
-        let at_ms = i64::try_from(at.as_millis()).ok()?;
-        Some(zero_ms.checked_add(at_ms)? / 1000)
-    }
-
-    /// Converts a Unix time to a time of the controller. Times before its start become zero.
-    pub(super) fn controller_time(&self, unix_s: i64) -> Option<Duration> {
-        let WallClock::Trusted(zero_ms, _) = self else { return None };
-        let at_ms = unix_s.saturating_mul(1000).saturating_sub(*zero_ms);
-        Some(Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)))
-    }
-
-    /// Formats a time of the controller as RFC 3339.
-    pub(super) fn format(&self, at: Duration) -> Option<String> {
-        Some(self.calendar()?.format(self.unix_s(at)?))
-    }
-
-    pub(super) fn wake_at(&self, unix_s: Option<i64>, timer: &mut Deadlines) {
-        if let Some(at) = unix_s.and_then(|unix_s| self.controller_time(unix_s)) {
-            timer.wake_at(at);
-        }
-    }
-}
-
 /// The state of a device.
 #[derive(Clone, Copy, Debug, PartialEq, derive_more::Display)]
-pub(super) enum Reading {
+pub(crate) enum Reading {
     #[display("unknown")]
     Unknown,
     Level(Level),
@@ -79,7 +25,7 @@ pub(super) enum Reading {
 }
 
 impl Reading {
-    pub(super) fn from_report(report: &Report) -> Reading {
+    pub(crate) fn from_report(report: &Report) -> Reading {
         match Reading::parse(&report.state) {
             // For a virtual switch, `uncertain` only repeats its trust for older versions.
             Reading::Level(level) if report.uncertain && report.trust == Trust::Current => {
@@ -89,7 +35,7 @@ impl Reading {
         }
     }
 
-    pub(super) fn parse(state: &str) -> Reading {
+    pub(crate) fn parse(state: &str) -> Reading {
         if let Some(level) = Level::parse(state) {
             return Reading::Level(level);
         }
@@ -103,58 +49,48 @@ impl Reading {
 
 /// What this board knows about a device that its outputs read.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Value {
-    pub(super) reading: Reading,
+pub(crate) struct Value {
+    pub(crate) reading: Reading,
     /// The trust of a virtual switch in its own level.
-    switch_trust: Trust,
-    presses: PressCounts,
+    pub(crate) switch_trust: Trust,
+    pub(crate) presses: PressCounts,
     /// The hysteresis that a virtual number defines.
-    gap: Option<Number>,
+    pub(crate) gap: Option<Number>,
 }
 
 /// How often a device has come on. Only a rise between two readings has a meaning.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct PressCounts {
-    pub(super) all: u64,
+pub(crate) struct PressCounts {
+    pub(crate) all: u64,
     /// Leaves out the presses that were old when this board learned of them.
-    pub(super) live: u64,
+    pub(crate) live: u64,
 }
 
 impl Value {
-    const UNKNOWN: Value = Value {
+    pub(crate) const UNKNOWN: Value = Value {
         reading: Reading::Unknown,
         switch_trust: Trust::Current,
         presses: PressCounts { all: 0, live: 0 },
         gap: None,
     };
-
-    /// `None`: the device has not been read yet.
-    fn of(device: &Device) -> Option<Value> {
-        Some(Value {
-            reading: device.reading()?,
-            switch_trust: device.status.trust,
-            presses: PressCounts { all: device.status.presses, live: device.status.presses },
-            gap: device.number.as_ref().map(|number| number.range().gap),
-        })
-    }
 }
 
 #[derive(Clone, Default)]
-pub(super) struct AutomationInputs {
+pub(crate) struct Readings {
     /// Devices that have not been read yet are missing.
-    pub(super) readings: BTreeMap<DeviceName, Value>,
+    values: BTreeMap<DeviceName, Value>,
     /// The trust in those values of other boards that are not current.
     outdated: BTreeMap<DeviceName, Trust>,
     /// A reading has changed at an unknown time.
-    pub(super) is_late: bool,
-    pub(super) clock: WallClock,
+    is_late: bool,
+    clock: WallClock,
     /// Grows whenever the clock is set, which invalidates times that were computed from it.
-    pub(super) clock_version: u64,
+    clock_version: u64,
 }
 
-impl AutomationInputs {
+impl Readings {
     /// Stores the report of another board's device. `None`: the device is unknown.
-    pub(super) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
+    pub(crate) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
         let counted = self.presses(device);
         let value = report.map_or(Value { presses: counted, ..Value::UNKNOWN }, |report| {
             let is_pressed = timing == Timing::Live && report.presses > counted.all;
@@ -169,7 +105,7 @@ impl AutomationInputs {
             }
         });
 
-        let previous = self.readings.insert(device.clone(), value);
+        let previous = self.values.insert(device.clone(), value);
         let is_same = previous
             .is_some_and(|it| it.reading == value.reading && it.switch_trust == value.switch_trust);
         if timing == Timing::Late && !is_same {
@@ -178,15 +114,15 @@ impl AutomationInputs {
     }
 
     pub(super) fn presses(&self, device: &DeviceName) -> PressCounts {
-        self.readings.get(device).map(|value| value.presses).unwrap_or_default()
+        self.values.get(device).map(|value| value.presses).unwrap_or_default()
     }
 
     pub(super) fn gap(&self, device: &DeviceName) -> Option<f64> {
-        let Number(gap) = self.readings.get(device)?.gap?;
+        let Number(gap) = self.values.get(device)?.gap?;
         Some(gap.max(0.0))
     }
 
-    pub(super) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
+    pub(crate) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {
         if trust == Trust::Current {
             self.outdated.remove(device);
         } else {
@@ -194,12 +130,12 @@ impl AutomationInputs {
         }
     }
 
-    pub(super) fn reading(&self, device: &DeviceName) -> Option<Reading> {
-        self.readings.get(device).map(|value| value.reading)
+    pub(crate) fn reading(&self, device: &DeviceName) -> Option<Reading> {
+        self.values.get(device).map(|value| value.reading)
     }
 
-    pub(super) fn trust(&self, device: &DeviceName) -> Trust {
-        let switch_trust = self.readings.get(device).map(|value| value.switch_trust);
+    pub(crate) fn trust(&self, device: &DeviceName) -> Trust {
+        let switch_trust = self.values.get(device).map(|value| value.switch_trust);
         self.trust_in_reading(device).max(switch_trust.unwrap_or_default())
     }
 
@@ -213,66 +149,52 @@ impl AutomationInputs {
     }
 
     /// The inputs of an output of `board`, at least those in `devices`. An output with
-    /// `failsafe-after = "never"` does not wait for the cluster at startup, so it sees the devices of
-    /// other boards as unknown.
-    pub(super) fn seen_by<'a>(
+    /// `failsafe-after = "never"` does not wait for the cluster at startup, so it sees the devices
+    /// of other boards as unknown (`starts_alone`).
+    pub(crate) fn seen_by<'a>(
         &self,
-        output: &Output,
         devices: impl Iterator<Item = &'a DeviceName>,
         board: &str,
-        has_synced: bool,
+        starts_alone: bool,
     ) -> Cow<'_, Self> {
-        if has_synced || !output.runs_without_quorum() {
+        if !starts_alone {
             return Cow::Borrowed(self);
         }
 
-        let readings = devices.filter_map(|device| {
+        let values = devices.filter_map(|device| {
             let value =
-                if device.board == board { *self.readings.get(device)? } else { Value::UNKNOWN };
+                if device.board == board { *self.values.get(device)? } else { Value::UNKNOWN };
             Some((device.clone(), value))
         });
-        Cow::Owned(AutomationInputs {
-            readings: readings.collect(),
+        Cow::Owned(Readings {
+            values: values.collect(),
             outdated: BTreeMap::new(),
             clock: self.clock.clone(),
             ..*self
         })
     }
 
-    /// Brings the readings up to date for those of `names` that belong to `board`, which has `devices`.
-    pub(super) fn read_local<'a>(
+    /// Brings the readings up to date for those of `names` that belong to `board`.
+    pub(crate) fn read_local<'a>(
         &mut self,
         board: &str,
-        devices: &BTreeMap<String, Device>,
         names: impl Iterator<Item = &'a DeviceName>,
+        value_of: impl Fn(&str) -> Option<Value>,
     ) {
         for name in names.filter(|name| name.board == board) {
-            let Some(value) = devices.get(&name.name).map_or(Some(Value::UNKNOWN), Value::of)
-            else {
-                self.readings.remove(name);
+            let Some(value) = value_of(&name.name) else {
+                self.values.remove(name);
                 continue;
             };
-            if self.readings.get(name) != Some(&value) {
-                self.readings.insert(name.clone(), value);
+            if self.values.get(name) != Some(&value) {
+                self.values.insert(name.clone(), value);
             }
         }
     }
-}
 
-impl Controller {
-    /// Tells whether the time of day is of use: for a window, or to show when something ends.
-    pub fn has_schedules(&self) -> bool {
-        self.outputs().any(Output::uses_clock)
-    }
-
-    /// Tells whether a schedule or a condition needs a trusted clock in order to work.
-    pub fn has_windows(&self) -> bool {
-        self.outputs().any(Output::has_window)
-    }
-
-    /// Call this before each `poll`, so that a jump of the clock is noticed.
-    pub fn set_wall_clock(&mut self, clock: WallClock) {
-        if let WallClock::Trusted(old_zero_ms, old_calendar) = &self.inputs.clock
+    /// Takes a new reading of the clock, unless it differs only by noise.
+    pub(crate) fn set_clock(&mut self, clock: WallClock) {
+        if let WallClock::Trusted(old_zero_ms, old_calendar) = &self.clock
             && let WallClock::Trusted(new_zero_ms, new_calendar) = &clock
             && old_zero_ms.abs_diff(*new_zero_ms) < CLOCK_STEP_MS
             && old_calendar == new_calendar
@@ -280,24 +202,34 @@ impl Controller {
             return;
         }
 
-        self.inputs.clock = clock;
-        self.inputs.clock_version += 1;
+        self.clock = clock;
+        self.clock_version += 1;
     }
 
-    /// Brings the readings of this board's own devices up to date, and forgets those that no
-    /// output needs.
-    pub(super) fn read_inputs(&mut self) {
-        self.inputs.read_local(&self.config.board, &self.devices, self.readers.inputs());
-
-        let AutomationInputs { readings, outdated, .. } = &mut self.inputs;
-        readings.retain(|name, _| self.readers.is_read(name));
-        outdated.retain(|name, _| readings.contains_key(name));
+    pub(crate) fn clock(&self) -> &WallClock {
+        &self.clock
     }
 
-    /// Like `read_inputs`, for only the devices in the limit of this output.
-    pub(super) fn read_limit_inputs(&mut self, name: &str) {
-        if let Some(output) = self.devices.get(name).and_then(|device| device.output.as_ref()) {
-            self.inputs.read_local(&self.config.board, &self.devices, output.limit.gates.devices());
-        }
+    pub(super) fn clock_version(&self) -> u64 {
+        self.clock_version
+    }
+
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_late
+    }
+
+    /// Records that a reading has changed at an unknown time.
+    pub(crate) fn mark_late(&mut self) {
+        self.is_late = true;
+    }
+
+    /// All outputs have seen the readings, so further changes are timely again.
+    pub(crate) fn mark_seen(&mut self) {
+        self.is_late = false;
+    }
+
+    pub(crate) fn forget_unused(&mut self, readers: &Readers) {
+        self.values.retain(|name, _| readers.is_read(name));
+        self.outdated.retain(|name, _| self.values.contains_key(name));
     }
 }

@@ -1,22 +1,19 @@
 //! A *virtual number* is a sensor whose value clients set.
 //!
-//! - A *set point* keeps its value. It is saved in the cluster and also in the durable file, because
-//!   after a power cut this board's own store may still have an older set point.
+//! - A *set point* keeps its value. It is saved in the cluster and also in the durable file,
+//!   because after a power cut this board's own store may still have an older set point.
 //! - A *reading* has `max-age`. It is never saved, and a command of unknown age does not set it.
 
 use std::time::Duration;
 
 use solder_base::types::Revision;
 
-use super::Controller;
-use super::cause::STARTUP_CAUSE;
-use super::device::{Device, Urgency};
-use super::keys::DeviceKeys;
-use super::saved::SavedState;
-use super::sensor::rounded;
+use super::Device;
 use super::status::Fault;
-use super::timer::Deadlines;
-use crate::{Failure, InvalidCommand, KeyPart, Number, NumberRange};
+use crate::controller::cluster::{Consumers, DeviceKeys};
+use crate::controller::common::{Deadlines, STARTUP_CAUSE, Urgency, rounded};
+use crate::controller::saved::{SavedState, Stamp};
+use crate::{InvalidCommand, KeyPart, Number, NumberRange};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NumberSpec {
@@ -26,9 +23,10 @@ pub struct NumberSpec {
     pub initial: Option<Number>,
 }
 
-pub(super) struct NumberState {
+pub(crate) struct NumberState {
     spec: NumberSpec,
-    /// When a client last set the value. `None`: none has since the start, or the value has expired.
+    /// When a client last set the value. `None`: none has since the start, or the value has
+    /// expired.
     set_at: Option<Duration>,
 }
 
@@ -42,12 +40,12 @@ impl NumberState {
     }
 
     /// The error for a command that is not a number.
-    pub(super) fn needs_number(&self) -> InvalidCommand {
+    pub(crate) fn needs_number(&self) -> InvalidCommand {
         InvalidCommand::NeedsNumber { min: self.spec.range.min, max: self.spec.range.max }
     }
 
     /// Checks the command in the key `set`.
-    pub(super) fn interpret(&self, keys: &DeviceKeys) -> Result<Number, InvalidCommand> {
+    pub(crate) fn interpret(&self, keys: &DeviceKeys) -> Result<Number, InvalidCommand> {
         let value = keys.number().ok_or_else(|| self.needs_number())?;
         self.spec.range.check(value)?;
         Ok(value)
@@ -55,12 +53,12 @@ impl NumberState {
 }
 
 impl Device {
-    pub(super) fn is_set_point(&self) -> bool {
+    pub(crate) fn is_set_point(&self) -> bool {
         self.number.as_ref().is_some_and(|number| number.spec.range.is_set_point())
     }
 
     /// Continues from the newest of the device's own state, `earlier` and its keys.
-    pub(super) fn restore_number(
+    pub(crate) fn restore_number(
         &mut self,
         now: Duration,
         earlier: Option<SavedState>,
@@ -73,13 +71,13 @@ impl Device {
             return;
         }
 
-        let candidates = [Some(self.saved.clone()), earlier, keys.saved.clone()];
+        let candidates = [Some(self.saved.clone()), earlier, keys.saved().cloned()];
         let newest =
             candidates.into_iter().flatten().max_by_key(|saved| saved.version).unwrap_or_default();
         // A renamed set point has only the key `set`.
         let shown = keys.number().filter(|_| !keys.has_new_command());
         let moved =
-            shown.filter(|&value| keys.saved.is_none() && number.spec.range.check(value).is_ok());
+            shown.filter(|&value| keys.saved().is_none() && number.spec.range.check(value).is_ok());
         let value = newest.value.or(moved).filter(|_| self.is_set_point());
         self.saved = SavedState {
             value,
@@ -88,8 +86,7 @@ impl Device {
             incarnation: newest.incarnation,
             ..SavedState::default()
         };
-        self.mailbox.received = self.mailbox.received.max(Revision(newest.seen));
-        self.mailbox.completed = self.mailbox.completed.max(Revision(newest.seen));
+        self.mailbox.skip_to(Revision(newest.seen));
 
         let by = keys.text(KeyPart::Reason).filter(|_| value.is_some() && value == shown);
         match value.or(number.spec.initial).filter(|_| self.is_set_point()) {
@@ -129,52 +126,44 @@ impl Device {
             self.fail(Fault::NumberExpired(max_age));
         }
     }
-}
 
-impl Controller {
-    /// Gives a virtual number its value. `revision` is that of a command from the key `set`.
-    pub(super) fn apply_number(
+    /// Shows a value that a client has set. Returns whether it is the first since the start or
+    /// since a reading has expired.
+    pub(crate) fn set_number(
         &mut self,
         now: Duration,
-        name: &str,
         value: Number,
         by: &str,
-        revision: Option<Revision>,
-    ) -> Result<(), Failure> {
-        if self.is_stopping {
-            return Err(Failure::ShuttingDown);
-        }
-        if self.retired.names.contains(name) {
-            return Err(Failure::Reloading);
-        }
-        let device = self
-            .devices
-            .get_mut(name)
-            .filter(|device| device.exists())
-            .ok_or(InvalidCommand::NoSuchDevice)?;
-        let number = device.number.as_mut().ok_or(InvalidCommand::NotANumber)?;
+        consumers: &Consumers,
+    ) -> Result<bool, InvalidCommand> {
+        let number = self.number.as_mut().ok_or(InvalidCommand::NotANumber)?;
         number.spec.range.check(value)?;
 
         let is_first = number.set_at.replace(now).is_none();
-        if device.status.error.take().is_some() {
-            device.mark_changed(Urgency::Control);
-        }
-        if !device.is_set_point() {
-            device.show_number(now, value, by, self.keys.consumers.urgency_of(&device.name));
-            return Ok(());
-        }
 
-        device.show_number(now, value, by, Urgency::Immediate);
-        if is_first || device.saved.value != Some(value) {
-            device.saved.value = Some(value);
-            device.saved.seen = revision.unwrap_or(device.mailbox.completed).0;
-            self.persistence.save_set_point(
-                now,
-                &mut device.saved,
-                is_first && !self.link.has_synced,
-            );
-            device.mark_changed(Urgency::Immediate);
-        }
-        Ok(())
+        self.clear_error();
+        let urgency =
+            if self.is_set_point() { Urgency::Immediate } else { consumers.urgency_of(&self.name) };
+        self.show_number(now, value, by, urgency);
+        Ok(is_first)
+    }
+
+    /// Saves a set point under a new version. `revision` is that of a command from the key `set`.
+    /// `starts_epoch`: this is its first change, and the board has not reached the cluster yet.
+    pub(crate) fn save_set_point(
+        &mut self,
+        value: Number,
+        revision: Option<Revision>,
+        stamp: &Stamp,
+        starts_epoch: bool,
+    ) {
+        self.saved.value = Some(value);
+        self.saved.seen = revision.unwrap_or(self.mailbox.completed()).0;
+        stamp.renew(&mut self.saved, starts_epoch);
+        self.mark_changed(Urgency::Immediate);
+    }
+
+    pub(crate) fn number(&self) -> Option<&NumberState> {
+        self.number.as_ref()
     }
 }

@@ -11,72 +11,81 @@
 //!
 //! `info` is the device's report, `set` is its latest command, `reason` acknowledges that command,
 //! and `saved` is the state that survives a restart. `outbox` explains the intent and masked
-//! reports, and `mailbox` explains claims.
+//! reports, and `remote_commands` explains claims.
 
 use std::time::Duration;
 
 use serde::Serialize;
-use solder_base::types::{Bug, LeaseId, TxnOp, TxnRequest};
+use solder_base::types::{Bug, Bugs, LeaseId, TxnOp, TxnRequest};
 
-use super::Controller;
-use super::device::Device;
-use super::keys::DeviceKeys;
-use super::saved::SavedState;
-use crate::{KeyPart, ReportClock, txn};
+use super::Device;
+use super::mailbox::Claimed;
+use crate::controller::cluster::DeviceKeys;
+use crate::controller::conditions::UtcClock;
+use crate::controller::saved::SavedState;
+use crate::{Action, KeyPart, Number, ReportClock, StoredCommand, txn};
 
-/// The shortest time between two reports of one device, unless a client waits.
-const REPORT_INTERVAL: Duration = Duration::from_millis(100);
-
-impl Controller {
-    /// Builds the transaction for one device, and marks its report as in flight.
-    pub(super) fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
-        let device = self.devices.get_mut(name)?;
-        let keys = self.keys.device(name);
-        let mut ops = device.unleased_ops(keys);
-
-        device.outbox.in_flight = device.outbox.due.take();
-        device.outbox.not_before = now + REPORT_INTERVAL;
-        device.outbox.is_masked = device.needs_mask(self.link.has_alarm, self.publisher.lease);
-
-        // A state on another lease must be written again, even if it is the same.
-        let lease = self.publisher.lease.unwrap_or(LeaseId::NONE);
-        let published =
-            keys.rows.get(&KeyPart::State).filter(|row| row.lease == lease).map(|row| &*row.value);
-
-        let mut report = if device.outbox.is_masked {
-            // Wires must not act later on the presses that this report hides.
-            if device.is_input() {
-                device.input.late_reports += 1;
-            }
-            device.masked_report(now, self.publisher.clock)
-        } else {
-            device.outgoing_report(now, self.publisher.clock, published)
-        };
-
-        // A report may show a short press that has already ended.
-        let is_replayed = !device.outbox.is_masked && report.state != device.state();
-        let true_at = if is_replayed { device.status.since } else { now };
-        report.clock = Some(ReportClock {
-            start: self.config.start_number,
-            state_ms: true_at.as_millis() as u64,
-            edge_ms: device.input.unpublished_since.map(|at| at.as_millis() as u64),
-        });
-        device.input.unsent_since = None;
-
-        let state = report.shown_state().as_bytes();
-        let has_new_state = published != Some(state);
-        if has_new_state || self.config.bugs.has(Bug::StateWrittenTwice) {
-            ops.push(device.put(KeyPart::State, state.to_vec(), lease));
-        }
-
-        let info = to_json(&report);
-        ops.push(device.put(KeyPart::Info, info.clone(), lease));
-        device.outbox.last_sent = Some((report, info.into()));
-        Some(device.if_unchanged(keys, KeyPart::Info, ops, Vec::new()))
-    }
+/// What the reports of all devices in one write have in common.
+#[derive(Clone, Copy)]
+pub(crate) struct ReportContext {
+    pub(crate) lease: Option<LeaseId>,
+    pub(crate) clock: UtcClock,
+    pub(crate) has_alarm: bool,
+    /// See `ReportClock::start`.
+    pub(crate) start_number: u64,
+    pub(crate) bugs: Bugs,
 }
 
 impl Device {
+    /// Builds the transaction for one device, and marks its report as in flight.
+    pub(crate) fn report_op(
+        &mut self,
+        now: Duration,
+        keys: &DeviceKeys,
+        context: ReportContext,
+    ) -> TxnOp {
+        let mut ops = self.unleased_ops(keys);
+
+        let is_masked = self.needs_mask(context.has_alarm, context.lease);
+        self.outbox.start_write(now, is_masked);
+
+        // A state on another lease must be written again, even if it is the same.
+        let lease = context.lease.unwrap_or(LeaseId::NONE);
+        let published =
+            keys.row(KeyPart::State).filter(|row| row.lease == lease).map(|row| &*row.value);
+
+        let mut report = if is_masked {
+            // Wires must not act later on the presses that this report hides.
+            if self.is_input() {
+                self.input.start_series();
+            }
+            self.masked_report(now, context.clock)
+        } else {
+            self.outgoing_report(now, context.clock, published)
+        };
+
+        // A report may show a short press that has already ended.
+        let is_replayed = !is_masked && report.state != self.state();
+        let true_at = if is_replayed { self.status.since } else { now };
+        report.clock = Some(ReportClock {
+            start: context.start_number,
+            state_ms: true_at.as_millis() as u64,
+            edge_ms: self.input.unpublished_since().map(|at| at.as_millis() as u64),
+        });
+        self.input.report_sent();
+
+        let state = report.shown_state().as_bytes();
+        let has_new_state = published != Some(state);
+        if has_new_state || context.bugs.has(Bug::StateWrittenTwice) {
+            ops.push(self.put(KeyPart::State, state.to_vec(), lease));
+        }
+
+        let info = to_json(&report);
+        ops.push(self.put(KeyPart::Info, info.clone(), lease));
+        self.outbox.record_sent(report, info.into());
+        self.if_unchanged(keys, KeyPart::Info, ops, Vec::new())
+    }
+
     /// The writes of `saved`, `reason` and `set`, which stay when the board goes offline.
     fn unleased_ops(&self, keys: &DeviceKeys) -> Vec<TxnOp> {
         let mut save_only = Vec::new();
@@ -94,13 +103,13 @@ impl Device {
     fn command_ops(&self, keys: &DeviceKeys) -> Vec<TxnOp> {
         let mut ops = Vec::new();
 
-        let claimed = self.mailbox.claim.as_ref().map(|claim| claim.revision.0);
+        let claimed = self.mailbox.claim().map(|claim| claim.revision.0);
         let records_claim = claimed.is_some() && self.is_persistent();
         if records_claim || self.must_write_saved(keys) {
             ops.push(self.put_saved(claimed));
         }
 
-        let reason = match (&self.mailbox.claim, &self.output) {
+        let reason = match (self.mailbox.claim(), &self.output) {
             (Some(claim), _) => claim.cause.name(),
             (None, Some(output)) => output.intent().cause.name(),
             (None, None) if self.saved.value.is_some() => self.status.by.clone(),
@@ -134,8 +143,57 @@ impl Device {
         let request = txn::if_unchanged(self.name.key(&part), keys.revision(part), success);
         TxnOp::Txn(Box::new(TxnRequest { failure, ..request }))
     }
+
+    /// Returns the value to write to `set` in order to claim a command or to show the intent.
+    fn next_set(&self, keys: &DeviceKeys) -> Option<StoredCommand> {
+        let action = match self.mailbox.claim().map(|claim| claim.command) {
+            Some(Claimed::Number(value)) => return Some(StoredCommand::Number(value)),
+            // Older versions read this key too, and know neither `keep` nor `auto`.
+            Some(Claimed::Action(Action::Keep(level))) => Action::Level(level),
+            Some(Claimed::Action(Action::Auto)) => self.output.as_ref()?.intent_as_action(),
+            Some(Claimed::Action(action) | Claimed::Toggle(action)) => action,
+            None if self.number.is_some() => {
+                return self.unshown_set_point(keys).map(StoredCommand::Number);
+            }
+            None => self.unshown_intent(keys)?,
+        };
+        Some(StoredCommand::Action(action))
+    }
+
+    fn unshown_set_point(&self, keys: &DeviceKeys) -> Option<Number> {
+        self.saved.value.filter(|&value| keys.is_leased() || keys.number() != Some(value))
+    }
+
+    fn unshown_intent(&self, keys: &DeviceKeys) -> Option<Action> {
+        let output = self.output.as_ref()?;
+        let action = output.intent_as_action();
+        let is_outdated = if keys.has(KeyPart::Set) {
+            keys.is_leased() || keys.action() != Some(action)
+        } else {
+            output.decisions() > 0 || action != Action::Level(output.settings().initial)
+        };
+
+        // A command that is still running stays in `set`.
+        if is_outdated && !output.has_attempt() { Some(action) } else { None }
+    }
+
+    /// Tells whether `reason` must be written to show that the command in `set` has a result.
+    fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
+        let is_answered = self.mailbox.completed() >= keys.revision(KeyPart::Set);
+        keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
+    }
+
+    /// Tells whether `set` or `reason` must be written.
+    pub(super) fn must_write_command(&self, keys: &DeviceKeys) -> bool {
+        self.next_set(keys).is_some() || self.must_acknowledge(keys)
+    }
+
+    /// Tells whether the key `saved` must be written.
+    pub(super) fn must_write_saved(&self, keys: &DeviceKeys) -> bool {
+        self.is_persistent() && keys.saved_version() != self.saved.version
+    }
 }
 
-pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers always serialize")
 }

@@ -3,14 +3,17 @@
 //! A sensor is read from a file or by running a program. `timer.is_due` also schedules a wakeup if
 //! its time is still ahead.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use solder_base::types::Bug;
+use solder_base::types::{Bug, Bugs};
 
+use super::Device;
+use super::collection::Devices;
 use super::status::Fault;
-use super::timer::Deadlines;
-use super::{Controller, Effect};
 use crate::EffectError;
+use crate::controller::cluster::Consumers;
+use crate::controller::common::{Deadlines, rounded};
 
 /// A value expires after this many intervals without a successful read, unless one read may take
 /// longer than that.
@@ -19,6 +22,7 @@ const STALE_INTERVALS: u32 = 3;
 /// Sensors on one bus wait for each other anyway, and a small board has memory for only a few
 /// interpreters.
 const FILE_READS_MAX: usize = 1;
+
 const PROGRAM_READS_MAX: usize = 4;
 
 /// A read that takes longer than this no longer counts towards those limits, so a hanging sensor
@@ -28,16 +32,13 @@ const SLOW_READ_TIME: Duration = Duration::from_secs(1);
 /// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Values are rounded to six decimal places.
-const ROUNDING_SCALE: f64 = 1e6;
-
 #[derive(Clone, Debug, PartialEq)]
 pub struct SensorSpec {
     pub unit: String,
     pub interval: Duration,
     /// How long one read may take.
     pub time_limit: Duration,
-    /// Smaller changes are not published, unless a limit depends on them.
+    /// Smaller changes are not published, unless a limit or a named rule depends on them.
     pub min_change: f64,
     /// How often a failed read is repeated before the sensor counts as failed.
     pub retries: u32,
@@ -109,12 +110,6 @@ impl SensorState {
     }
 }
 
-/// Drops digits that no sensor has, so that numbers that look the same are equal.
-pub(super) fn rounded(value: f64) -> f64 {
-    // Adding zero turns -0 into 0.
-    (value * ROUNDING_SCALE).round() / ROUNDING_SCALE + 0.0
-}
-
 /// Rounds the result of a read, and rejects a value that is then not finite.
 fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
     let raw = result.map_err(Fault::Driver)?;
@@ -122,30 +117,39 @@ fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
     if value.is_finite() { Ok(value) } else { Err(Fault::ValueTooLarge(raw)) }
 }
 
-impl Controller {
-    pub(super) fn expire_sensors(&mut self, timer: &mut Deadlines) {
-        for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
+impl Devices {
+    pub(crate) fn expire_values(&mut self, bugs: Bugs, timer: &mut Deadlines) {
+        for device in self.values_mut().filter(|device| device.status.fault.is_none()) {
             device.expire_number(timer);
             let Some(sensor) = &mut device.sensor else { continue };
-            if timer.is_due(sensor.expires_at()) && !self.config.bugs.has(Bug::SensorNeverExpires) {
+            if timer.is_due(sensor.expires_at()) && !bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;
                 device.fail(Fault::SensorTimeout);
             }
         }
     }
 
-    pub(super) fn poll_sensors(&mut self, timer: &mut Deadlines) {
-        if !self.is_stopping {
-            self.start_reads(timer, false, FILE_READS_MAX);
-            self.start_reads(timer, true, PROGRAM_READS_MAX);
-        }
+    /// Returns the sensors to read now. Those in `retired` start no read.
+    pub(crate) fn start_reads(
+        &mut self,
+        retired: &BTreeSet<String>,
+        timer: &mut Deadlines,
+    ) -> Vec<String> {
+        let mut started = self.start_reads_of_kind(false, retired, timer);
+        started.extend(self.start_reads_of_kind(true, retired, timer));
+        started
     }
 
     /// Starts the reads that are due, the longest overdue first.
-    fn start_reads(&mut self, timer: &mut Deadlines, is_program: bool, reads_max: usize) {
+    fn start_reads_of_kind(
+        &mut self,
+        is_program: bool,
+        retired: &BTreeSet<String>,
+        timer: &mut Deadlines,
+    ) -> Vec<String> {
         let mut running = 0;
         let mut due = Vec::new();
-        for (name, device) in &mut self.devices {
+        for (name, device) in self.iter_mut() {
             let Some(sensor) = &mut device.sensor else { continue };
             if sensor.spec.is_program != is_program {
                 continue;
@@ -156,44 +160,54 @@ impl Controller {
                 if !is_slow {
                     running += 1;
                 }
-            } else if !self.retired.names.contains(name) && timer.is_due(sensor.next_read_at) {
+            } else if !retired.contains(name) && timer.is_due(sensor.next_read_at) {
                 due.push((name, sensor));
             }
         }
 
+        let reads_max = if is_program { PROGRAM_READS_MAX } else { FILE_READS_MAX };
         due.sort_by_key(|(_, sensor)| sensor.next_read_at);
         due.truncate(reads_max.saturating_sub(running));
-        for (name, sensor) in due {
-            sensor.reading_since = Some(timer.now);
-            sensor.next_read_at = timer.now + sensor.spec.interval;
-            self.effects.push(Effect::Measure(name.clone()));
-        }
-    }
 
-    /// The result of [`Effect::Measure`].
-    pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, EffectError>) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(sensor) = &mut device.sensor else { return };
+        let mut started = Vec::new();
+        for (name, sensor) in due {
+            sensor.reading_since = Some(timer.now());
+            sensor.next_read_at = timer.now() + sensor.spec.interval;
+            started.push(name.clone());
+        }
+        started
+    }
+}
+
+impl Device {
+    /// The result of `Effect::Measure`.
+    pub(crate) fn measured(
+        &mut self,
+        now: Duration,
+        result: Result<f64, EffectError>,
+        consumers: &Consumers,
+    ) {
+        let Some(sensor) = &mut self.sensor else { return };
         sensor.reading_since = None;
-        device.outbox.quiet_until = now;
+        self.outbox.hold_until(now);
 
         match checked_value(result) {
             Ok(value) => {
                 let must_publish = sensor.record_value(now, value, |published| {
-                    self.keys.consumers.crosses_bound(&device.name, published, value)
+                    consumers.crosses_bound(&self.name, published, value)
                 });
                 if must_publish {
-                    device.status.measurement = Some(value.to_string());
-                    device.status.since = now;
-                    device.status.fault = None;
-                    device.status.changes += 1;
-                    device.mark_changed(self.keys.consumers.urgency_of(&device.name));
+                    self.status.measurement = Some(value.to_string());
+                    self.status.since = now;
+                    self.status.fault = None;
+                    self.status.changes += 1;
+                    self.mark_changed(consumers.urgency_of(&self.name));
                 }
             }
             Err(fault) => {
                 let has_failed = sensor.record_failure(now);
                 if has_failed {
-                    device.fail(fault);
+                    self.fail(fault);
                 }
             }
         }

@@ -2,15 +2,24 @@
 //! when the report is built.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use solder_base::input::write_duration;
+use solder_base::types::{Bug, Bugs};
 
-use super::cause::{Cause, Delay};
+use super::Device;
+use super::counter::CounterSpec;
+use super::number::{NumberSpec, NumberState};
+use super::sensor::SensorSpec;
+use super::spec::{Dimming, Role};
+use crate::controller::cluster::{ClusterLink, Consumers, KeyCache};
+use crate::controller::conditions::{Reading, UtcClock};
+use crate::controller::output::{Output, Pending};
+use crate::controller::rules::IgnoredAutomation;
+use crate::report::SENSOR;
 use crate::{
-    AutomationError, AutomationStatus, Control, DeviceName, EffectError, Failure, KeyPart, Level,
-    Number, Trust, Window,
+    AutomationStatus, Control, EffectError, Failure, KeyPart, Level, ListedDevice, Number, Report,
+    Trust, UNKNOWN, direction,
 };
 
 /// What the report says.
@@ -48,13 +57,13 @@ impl DeviceStatus {
     }
 
     /// The field `why` of the report.
-    pub(super) fn delay_message(&self) -> String {
+    fn delay_message(&self) -> String {
         let delay = self.pending.and_then(|pending| pending.delay);
         delay.map(|delay| delay.to_string()).unwrap_or_default()
     }
 
     /// The field `note` of the report.
-    pub(super) fn note(&self) -> String {
+    fn note(&self) -> String {
         let mut notes: Vec<String> = self.ignored.iter().map(ToString::to_string).collect();
         match self.trust {
             Trust::Current | Trust::Assumed => {}
@@ -84,69 +93,132 @@ pub(super) enum Fault {
     NumberExpired(Duration),
 }
 
-/// A level that an output does not have yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Pending {
-    pub(super) level: Level,
-    /// `None`: the reason is another one, such as a fault.
-    pub(super) delay: Option<Delay>,
-}
+impl Device {
+    pub(crate) fn to_listed(&self) -> ListedDevice {
+        let mut listed = ListedDevice {
+            line: self.spec.line.clone(),
+            direction: direction(self.output.is_some()),
+            dims: self.spec.dimming == Dimming::Supported,
+            counter: self.counter.is_some(),
+            class: self.spec.class.clone(),
+            is_virtual: self.spec.is_virtual(),
+            number: self.number.as_ref().map(NumberState::range),
+            alert: self.spec.alert,
+            ..ListedDevice::default()
+        };
 
-/// Why a rule or a condition does not want "on", or why its output has another level.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-pub(super) enum Note {
-    #[display("{_0} is unknown")]
-    UnknownInput(DeviceName),
-    #[display("{_0} is out of date")]
-    StaleInput(DeviceName),
-    #[display("{device} is {level}")]
-    GateClosed { device: DeviceName, level: Level },
-    #[display("{_0} is too high")]
-    TooHigh(DeviceName),
-    #[display("{_0} is too low")]
-    TooLow(DeviceName),
-    #[display("the time is outside {_0}")]
-    OutsideWindow(Window),
-    #[display("'{test}' has not been true for {} yet", write_duration(*time))]
-    NotLongEnough { test: String, time: Duration },
-    #[display("waiting for min-on")]
-    MinOn,
-    #[display("waiting for min-off")]
-    MinOff,
-    #[display("the board's clock is not synchronized")]
-    NoClock,
-    #[display("the board has no `location` for sunrise and sunset")]
-    NoLocation,
-    #[display("no window opens within a year, because each would end before it starts")]
-    NeverOpens,
-    #[display("the output's safety settings keep it off until a command or the next change")]
-    NoCatchUp,
-    #[display("overridden by {}", _0.name())]
-    Overridden(Cause),
-}
-
-/// An automation that does not run.
-#[derive(Debug, PartialEq)]
-pub(super) struct IgnoredAutomation {
-    pub(super) part: KeyPart,
-    pub(super) reason: IgnoreReason,
-}
-
-#[derive(Debug, PartialEq, derive_more::Display)]
-pub(super) enum IgnoreReason {
-    Invalid(AutomationError),
-    #[display("this is not an output")]
-    NotAnOutput,
-    #[display("this output can only be on or off")]
-    NotDimmable,
-}
-
-impl fmt::Display for IgnoredAutomation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.part {
-            KeyPart::Rule(name) => write!(f, "the rule {name} is ignored: {}", self.reason),
-            KeyPart::Wire(input) => write!(f, "the wire from {input} is ignored: {}", self.reason),
-            _ => write!(f, "the schedule is ignored: {}", self.reason),
+        if let Role::Sensor(SensorSpec { unit, .. })
+        | Role::Counter(CounterSpec { unit, .. })
+        | Role::Number(NumberSpec { unit, .. }) = &self.spec.role
+        {
+            listed.kind = SENSOR.to_owned();
+            listed.unit = unit.clone();
         }
+
+        if let Some(output) = &self.output {
+            listed.momentary = output.settings().pulse.is_some();
+
+            let safe_level = output.settings().safe_level();
+            if safe_level.is_on() {
+                listed.safe = safe_level.to_string();
+            }
+        }
+        listed
+    }
+
+    /// See `Report::state`.
+    pub(crate) fn state(&self) -> String {
+        match (&self.status.measurement, self.status.level) {
+            (Some(measurement), _) => measurement.clone(),
+            (None, Some(level)) => level.to_string(),
+            (None, None) => UNKNOWN.to_owned(),
+        }
+    }
+
+    /// See `Report::uncertain`. It is all that older versions understand of the trust.
+    fn is_uncertain(&self) -> bool {
+        let status = &self.status;
+        status.level.is_some() && (status.fault.is_some() || !status.trust.satisfies_limit(true))
+    }
+
+    /// Other boards do not wait for a virtual switch whose own board is still starting.
+    fn published_trust(&self) -> Trust {
+        self.status.trust.min(Trust::Unknown)
+    }
+
+    pub(crate) fn report(&self, now: Duration, clock: UtcClock) -> Report {
+        let status = &self.status;
+        let cause = self.output.as_ref().map(|output| output.cause().description());
+        let state = self.state();
+
+        Report {
+            since: if state == UNKNOWN { String::new() } else { clock.utc(status.since) },
+            state,
+            uncertain: self.is_uncertain(),
+            trust: self.published_trust(),
+            timed: self.spec.is_virtual() && self.output.as_ref().is_some_and(Output::has_deadline),
+            device: self.to_listed(),
+            presses: status.presses,
+            late: self.input.late_reports(),
+            gestures: status.gestures,
+            progress: status.progress.clone(),
+            control: status.control.clone(),
+            changes: status.changes,
+            set: self.mailbox.completed().0.unsigned_abs(),
+            answers: self.mailbox.outcomes().clone(),
+            wanted: status.pending.map(|pending| pending.level.to_string()).unwrap_or_default(),
+            why: status.delay_message(),
+            by: status.by.clone(),
+            cause: cause.unwrap_or_default(),
+            error: status.error_message(),
+            note: status.note(),
+            throttled: status.throttled_at.is_some(),
+            time: clock.utc(now),
+            clock: None,
+        }
+    }
+
+    pub(crate) fn level_text(&self) -> String {
+        self.status.level.map(|level| level.to_string()).unwrap_or_default()
+    }
+
+    pub(crate) fn control(&self) -> Option<Control> {
+        self.status.control.clone()
+    }
+
+    pub(crate) fn error_message(&self) -> String {
+        self.status.error_message()
+    }
+
+    /// Returns the revision of a device's report in the store, unless the device has changed since.
+    pub(crate) fn revision_if_true(
+        &self,
+        cache: &KeyCache,
+        link: &ClusterLink,
+        bugs: Bugs,
+    ) -> Option<i64> {
+        let row = cache.device(&self.name.name).row(KeyPart::Info)?;
+        let report = Report::parse(&row.value)?;
+
+        let is_same = report.state == self.state()
+            && report.uncertain == self.is_uncertain()
+            && report.trust == self.published_trust();
+        let is_true = is_same
+            || self.is_close_enough(&report, cache.consumers(), link)
+            || bugs.has(Bug::ConfirmsOutdatedReport);
+        is_true.then_some(row.rev.main.0)
+    }
+
+    /// A throttled sensor always has a newer value than its report. As with the setting `change`,
+    /// that is acceptable unless the difference matters to a limit or a named rule.
+    fn is_close_enough(&self, report: &Report, consumers: &Consumers, link: &ClusterLink) -> bool {
+        let Some(Reading::Number(value)) = self.reading() else { return false };
+        let Reading::Number(published) = Reading::from_report(report) else { return false };
+
+        let awaits_only_budget = self.status.throttled_at.is_some()
+            && link.is_connected()
+            && !self.outbox.is_in_flight()
+            && !self.outbox.has_failed();
+        awaits_only_budget && !consumers.crosses_bound(&self.name, published, value)
     }
 }

@@ -1,18 +1,22 @@
 //! Tracks the hardware state of one output, and when to retry after a failure. A *driver* sets the
 //! output's level, through a GPIO line or by running a program. It runs one operation at a time.
 
+mod left_on;
+
 use std::time::Duration;
 
 use solder_base::types::Backoff;
 
-use super::left_on::LeftOn;
-use super::timer::Deadlines;
-use crate::Level;
+use self::left_on::LeftOn;
+pub use self::left_on::LeftOnOutputs;
+use crate::controller::common::Deadlines;
+use crate::{EffectError, Level};
 
 /// Opening a line takes a millisecond, and an expander that is plugged back in should work again
 /// soon.
-pub(super) const LINE_RETRY: Backoff =
+pub(crate) const LINE_RETRY: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// The level that failed last, and when to try it again.
@@ -35,32 +39,32 @@ enum Startup {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct DriverState {
-    pub(super) is_program: bool,
+pub(crate) struct DriverState {
+    is_program: bool,
     /// The last level that was set successfully.
-    pub(super) confirmed: Option<Level>,
+    confirmed: Option<Level>,
     /// No operation has failed since `confirmed` was set. A program that fails may have switched
     /// the hardware anyway.
-    pub(super) is_certain: bool,
+    is_certain: bool,
     /// The level that is being set.
-    pub(super) running: Option<Level>,
+    running: Option<Level>,
     /// A command needs an operation, even if the hardware seems to have its level.
-    pub(super) must_repeat: bool,
+    must_repeat: bool,
     /// Since when the output may have been on without interruption.
-    pub(super) on_since: Option<Duration>,
-    pub(super) off_since: Duration,
+    on_since: Option<Duration>,
+    off_since: Duration,
     /// A reload has created the driver, and it has neither switched on nor failed since.
-    pub(super) is_newcomer: bool,
+    is_newcomer: bool,
     /// An operation has failed after it may have reached the hardware.
-    pub(super) has_failed_midway: bool,
-    pub(super) left_on: LeftOn,
+    has_failed_midway: bool,
+    left_on: LeftOn,
     startup: Startup,
     retry: Option<Retry>,
     backoff: Backoff,
 }
 
 impl DriverState {
-    pub(super) fn new(is_program: bool) -> DriverState {
+    pub(crate) fn new(is_program: bool) -> DriverState {
         DriverState {
             is_program,
             confirmed: None,
@@ -79,14 +83,14 @@ impl DriverState {
     }
 
     /// Prepares a new driver during a reload. Its output counts as off since the given time.
-    pub(super) fn join_running_board(&mut self, off_since: Duration) {
+    pub(crate) fn join_running_board(&mut self, off_since: Duration) {
         self.off_since = off_since;
         self.startup = Startup::Reloaded;
         self.is_newcomer = true;
     }
 
     /// Records that the previous process may have left the output on.
-    pub(super) fn assume_left_on(&mut self) {
+    pub(crate) fn assume_left_on(&mut self) {
         if self.startup == Startup::Unknown {
             self.startup = Startup::MayBeOn;
         }
@@ -95,7 +99,7 @@ impl DriverState {
     /// Tells whether Solder may have given the hardware another level than this. A line that could
     /// never be opened has switched nothing, nor has a program that could never be started. A
     /// program that starts and then fails may have.
-    pub(super) fn may_differ_from(&self, level: Level) -> bool {
+    pub(crate) fn may_differ_from(&self, level: Level) -> bool {
         let has_had_level = self.startup == Startup::Finished || self.confirmed.is_some();
         if level.is_on() {
             return has_had_level && !self.is_settled_at(level);
@@ -107,17 +111,17 @@ impl DriverState {
     }
 
     /// Tells whether the hardware certainly has this level, and no operation is about to change it.
-    pub(super) fn is_settled_at(&self, level: Level) -> bool {
+    pub(crate) fn is_settled_at(&self, level: Level) -> bool {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }
 
     /// Tells whether the hardware is certainly off. An operation may be repeating that level.
-    pub(super) fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         self.confirmed == Some(Level::OFF) && self.is_certain && !self.may_be_on()
     }
 
     /// Tells whether the hardware may be on. A running operation counts as done.
-    pub(super) fn may_be_on(&self) -> bool {
+    pub(crate) fn may_be_on(&self) -> bool {
         match self.running {
             Some(level) => level.is_on(),
             None => self.on_since.is_some(),
@@ -125,19 +129,19 @@ impl DriverState {
     }
 
     /// Returns when the hardware last went on or off. A running change counts as just done.
-    pub(super) fn switched_at(&self, now: Duration) -> Duration {
+    pub(crate) fn switched_at(&self, now: Duration) -> Duration {
         let is_changing =
             self.running.is_some_and(|level| level.is_on() != self.on_since.is_some());
         if is_changing { now } else { self.on_since.unwrap_or(self.off_since) }
     }
 
-    pub(super) fn has_failed(&self, level: Level) -> bool {
+    pub(crate) fn has_failed(&self, level: Level) -> bool {
         self.running.is_none() && self.retry.is_some_and(|retry| retry.level == level)
     }
 
     /// Tells whether the driver is free. Only the level that failed last has to wait for its retry
     /// time.
-    pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
+    pub(crate) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
         if self.running.is_some() {
             return false;
         }
@@ -148,18 +152,18 @@ impl DriverState {
         }
     }
 
-    pub(super) fn start(&mut self, level: Level) {
+    pub(crate) fn start(&mut self, level: Level) {
         self.running = Some(level);
         self.must_repeat = false;
         self.is_newcomer &= !level.is_on();
     }
 
-    pub(super) fn retry_now(&mut self) {
+    pub(crate) fn retry_now(&mut self) {
         self.retry = None;
     }
 
     /// Like `retry_now`, and further retries start with the shortest pause.
-    pub(super) fn restart_retries(&mut self) {
+    pub(crate) fn restart_retries(&mut self) {
         self.retry_now();
         self.backoff.reset();
     }
@@ -167,8 +171,14 @@ impl DriverState {
     /// Ends the running operation, and returns its level. A failed "on" may have switched the
     /// hardware, so it counts as on. After a failure, a line has no confirmed level, while a
     /// program keeps its last.
-    pub(super) fn finish(&mut self, now: Duration, is_ok: bool) -> Option<Level> {
+    pub(crate) fn finish(
+        &mut self,
+        now: Duration,
+        result: &Result<(), EffectError>,
+    ) -> Option<Level> {
         let level = self.running.take()?;
+        let is_ok = result.is_ok();
+        self.has_failed_midway |= result.as_ref().is_err_and(|error| error.may_have_acted);
         if level.is_on() {
             self.on_since.get_or_insert(now);
         } else if is_ok && !self.is_off() {
@@ -196,7 +206,7 @@ impl DriverState {
     }
 
     /// Records that the line has disappeared, so the level must be set again.
-    pub(super) fn line_lost(&mut self, now: Duration) {
+    pub(crate) fn line_lost(&mut self, now: Duration) {
         self.is_certain = false;
         self.is_newcomer = false;
         if let Some(level) = self.confirmed.take() {
@@ -207,5 +217,57 @@ impl DriverState {
     fn schedule_retry(&mut self, now: Duration, level: Level) {
         let pause = self.backoff.next_pause();
         self.retry = Some(Retry { level, at: now + pause });
+    }
+
+    pub(crate) fn is_program(&self) -> bool {
+        self.is_program
+    }
+
+    pub(crate) fn confirmed(&self) -> Option<Level> {
+        self.confirmed
+    }
+
+    pub(crate) fn is_certain(&self) -> bool {
+        self.is_certain
+    }
+
+    pub(crate) fn on_since(&self) -> Option<Duration> {
+        self.on_since
+    }
+
+    pub(crate) fn off_since(&self) -> Duration {
+        self.off_since
+    }
+
+    pub(crate) fn is_newcomer(&self) -> bool {
+        self.is_newcomer
+    }
+
+    pub(crate) fn must_repeat(&self) -> bool {
+        self.must_repeat
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Requests an operation, even if the hardware seems to have its level.
+    pub(crate) fn request_repeat(&mut self) {
+        self.must_repeat = true;
+    }
+
+    pub(crate) fn cancel_repeat(&mut self) {
+        self.must_repeat = false;
+    }
+
+    /// Takes the hardware to have this level, without an operation.
+    pub(crate) fn assume_level(&mut self, now: Duration, level: Level) {
+        self.confirmed = Some(level);
+        self.on_since = level.is_on().then_some(now);
+    }
+
+    /// Withdraws an assumed level, so that the hardware is driven.
+    pub(crate) fn forget_level(&mut self) {
+        self.confirmed = None;
     }
 }

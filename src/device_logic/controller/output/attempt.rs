@@ -7,15 +7,14 @@
 //!
 //! A *waiter* is a client that waits for the outcome. `bugs` enables deliberate faults for tests.
 
+use std::mem;
 use std::time::Duration;
 
 use solder_base::types::{Bug, Revision};
 
-use super::cause::Cause;
-use super::output::Output;
-use super::readings::AutomationInputs;
-use super::safety::FailsafeState;
-use super::timer::Deadlines;
+use super::Output;
+use crate::controller::common::{Cause, Deadlines};
+use crate::controller::conditions::Readings;
 use crate::remote::EXECUTION_TIMEOUT;
 use crate::{Action, EffectError, Failure, InvalidCommand, Level, Outcome};
 
@@ -28,7 +27,7 @@ const WAITERS_MAX: usize = 16;
 
 /// The recipient of the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Waiter {
+pub(crate) enum Waiter {
     Local(u64),
     /// A pigpio client of this board. It waits for the hardware, but not until the level is saved.
     Pin(u64),
@@ -39,8 +38,8 @@ pub(super) enum Waiter {
 /// A command that the hardware has not confirmed yet.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
-    pub(super) action: Action,
-    pub(super) cause: Cause,
+    action: Action,
+    cause: Cause,
     started_at: Duration,
     waiters: Vec<Waiter>,
 }
@@ -49,9 +48,9 @@ pub(super) struct Attempt {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replies {
     /// The clients that wait for the end of a pulse.
-    pub(super) pulse_waiters: Vec<Waiter>,
+    pulse_waiters: Vec<Waiter>,
     /// Results that the controller has not delivered yet.
-    pub(super) results: Vec<(Waiter, Outcome)>,
+    results: Vec<(Waiter, Outcome)>,
 }
 
 impl Replies {
@@ -68,7 +67,7 @@ impl Replies {
 }
 
 impl Output {
-    pub(super) fn has_attempt(&self) -> bool {
+    pub(crate) fn has_attempt(&self) -> bool {
         self.attempt.is_some()
     }
 
@@ -83,12 +82,12 @@ impl Output {
     }
 
     /// Checks that neither a rest nor a limit forbids a level above off.
-    pub(super) fn check_may_be_on(
+    pub(crate) fn check_may_be_on(
         &mut self,
         now: Duration,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
     ) -> Result<(), Failure> {
-        if let Some(rest) = self.rules.rest.filter(|_| self.safety.is_resting) {
+        if let Some(rest) = self.settings.rest.filter(|_| self.safety.is_resting()) {
             let remaining = self.rest_ends_at().map_or(rest, |at| at.saturating_sub(now));
             return Err(Failure::Resting { remaining });
         }
@@ -105,25 +104,27 @@ impl Output {
     pub(super) fn abort_attempt(&mut self, reason: Failure) {
         let Some(attempt) = self.attempt.take() else { return };
 
-        self.driver.must_repeat &= self.is_adopted_at_once(attempt.action);
+        if !self.is_adopted_at_once(attempt.action) {
+            self.driver.cancel_repeat();
+        }
 
-        let may_act = self.driver.running.is_some() || self.is_adopted_at_once(attempt.action);
+        let may_act = self.driver.is_running() || self.is_adopted_at_once(attempt.action);
         let outcome = if may_act { Outcome::Unknown(reason) } else { Outcome::Failed(reason) };
         self.replies.answer(attempt.waiters, outcome);
 
         if self.bugs.has(Bug::FailedCommandStays) {
             let action = Action::Level(attempt.action.level());
-            self.adopt_command(self.safety.commanded_at, action, attempt.cause);
+            self.adopt_command(self.safety.commanded_at(), action, attempt.cause);
         }
     }
 
     fn is_adopted_at_once(&self, action: Action) -> bool {
-        action == Action::Auto || action.is_safe(self.rules.safe_level())
+        action == Action::Auto || action.is_safe(self.settings.safe_level())
     }
 
-    /// Checks a command against the rules, and returns what it means for this output.
-    pub(super) fn interpret(&self, action: Action) -> Result<Action, InvalidCommand> {
-        match (action, self.rules.pulse) {
+    /// Checks a command against the settings, and returns what it means for this output.
+    pub(crate) fn interpret(&self, action: Action) -> Result<Action, InvalidCommand> {
+        match (action, self.settings.pulse) {
             (Action::Pulse, None) => Err(InvalidCommand::NotMomentary),
             (Action::Pulse | Action::Level(Level::ON), Some(_)) => Ok(Action::Pulse),
             (action, Some(_)) if action.level().is_on() => Err(InvalidCommand::IsMomentary),
@@ -134,7 +135,7 @@ impl Output {
     /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A
     /// command that equals the running attempt shares its result, and any other command replaces
     /// that attempt.
-    pub(super) fn start_command(
+    pub(crate) fn start_command(
         &mut self,
         now: Duration,
         action: Action,
@@ -166,16 +167,20 @@ impl Output {
         self.attempt =
             Some(Attempt { action, cause, started_at: now, waiters: waiter.into_iter().collect() });
 
-        self.safety.requested_at = Some(now);
+        self.interlock.request(now);
         if action != Action::Auto {
-            self.safety.commanded_at = now;
-            self.automations.override_unread_wires();
+            self.safety.postpone_failsafe(now);
+            self.rules.override_unread_wires();
         }
 
         // Someone may have switched the device by hand, so the driver runs even at the same level.
         // A momentary output cannot be left on by hand, and an extra run could trigger it.
         self.is_idle = false;
-        self.driver.must_repeat = self.driver.running.is_none() && !self.is_momentary();
+        if self.driver.is_running() || self.is_momentary() {
+            self.driver.cancel_repeat();
+        } else {
+            self.driver.request_repeat();
+        }
         self.driver.retry_now();
     }
 
@@ -193,8 +198,8 @@ impl Output {
 
         let level = self.wanted();
         let is_outranked = self.attempted().is_some_and(|(attempted, _)| attempted != level);
-        if !is_outranked && !self.driver.must_repeat && self.driver.is_settled_at(level) {
-            self.confirm_attempt(timer.now);
+        if !is_outranked && !self.driver.must_repeat() && self.driver.is_settled_at(level) {
+            self.confirm_attempt(timer.now());
         }
 
         if let Some(attempt) = &mut self.attempt
@@ -208,17 +213,17 @@ impl Output {
     /// Adopts the attempt. The time of a timed level starts now.
     fn confirm_attempt(&mut self, now: Duration) {
         let Some(attempt) = self.attempt.take() else { return };
-        let action = match (attempt.action, self.rules.pulse) {
+        let action = match (attempt.action, self.settings.pulse) {
             (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
             (action, _) => action,
         };
 
         if action != Action::Auto {
             self.adopt_command(now, action, attempt.cause);
-            self.safety.failsafe = FailsafeState::Inactive;
+            self.safety.end_failsafe();
         }
 
-        let is_long_pulse = self.rules.pulse.is_some_and(|length| length > AWAITED_PULSE_MAX);
+        let is_long_pulse = self.settings.pulse.is_some_and(|length| length > AWAITED_PULSE_MAX);
         if attempt.action == Action::Pulse && !is_long_pulse {
             self.replies.pulse_waiters = attempt.waiters;
         } else {
@@ -229,18 +234,31 @@ impl Output {
     /// The driver could not set `level`.
     pub(super) fn drive_failed(&mut self, level: Level, error: &EffectError) {
         let retrying =
-            Failure::Retrying { error: error.clone(), safe_level: self.rules.safe_level() };
+            Failure::Retrying { error: error.clone(), safe_level: self.settings.safe_level() };
         self.replies.answer_pulse_waiters(Outcome::Unknown(retrying.clone()));
 
-        let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
+        let Some(action) = self.attempted_action() else { return };
         let is_attempted_level = action != Action::Auto && action.level() == level;
         if is_attempted_level && self.is_adopted_at_once(action) {
             self.abort_attempt(retrying);
         } else if is_attempted_level
             || matches!(action, Action::Pulse | Action::Auto)
-            || self.safety.is_overdue
+            || self.safety.is_overdue()
         {
             self.abort_attempt(Failure::Driver(error.clone()));
         }
+    }
+
+    pub(super) fn attempted_action(&self) -> Option<Action> {
+        self.attempt.as_ref().map(|attempt| attempt.action)
+    }
+
+    /// The first client that waits for the end of a pulse.
+    pub(crate) fn pulse_waiter(&self) -> Option<Waiter> {
+        self.replies.pulse_waiters.first().copied()
+    }
+
+    pub(crate) fn take_results(&mut self) -> Vec<(Waiter, Outcome)> {
+        mem::take(&mut self.replies.results)
     }
 }

@@ -1,21 +1,8 @@
 //! The priority table, which chooses the level of an output. The first row that has an opinion
 //! decides. The driver and the output's report both use the result.
 
-use super::cause::Cause;
+use crate::controller::common::{Cause, Demand};
 use crate::{Level, Priority};
-
-/// A level that something asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Demand {
-    pub(super) level: Level,
-    pub(super) cause: Cause,
-}
-
-impl Demand {
-    pub(super) fn off(cause: Cause) -> Demand {
-        Demand { level: Level::OFF, cause }
-    }
-}
 
 /// What each row of the table asks for, from the highest priority to the lowest. A row that has
 /// only a cause asks for "off".
@@ -43,10 +30,10 @@ pub(super) struct Sources<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decision<'a> {
-    pub(super) level: Level,
-    pub(super) priority: Priority,
-    pub(super) cause: &'a Cause,
+pub(crate) struct Decision<'a> {
+    pub(crate) level: Level,
+    pub(crate) priority: Priority,
+    pub(crate) cause: &'a Cause,
 }
 
 pub(super) fn decide<'a>(sources: &Sources<'a>) -> Decision<'a> {

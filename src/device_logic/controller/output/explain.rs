@@ -8,17 +8,16 @@ use std::time::Duration;
 use solder_base::input::write_duration;
 use solder_base::types::Bug;
 
-use super::cause::{Cause, Delay};
+use super::Output;
 use super::decision::{Sources, decide};
-use super::output::Output;
-use super::readings::WallClock;
-use super::status::Note;
+use crate::controller::common::{Cause, Delay, Note};
+use crate::controller::conditions::WallClock;
 use crate::{Action, AutomationStatus, Blocked, Control, Level, Opinion, Priority};
 
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
     /// limit that would survive a power cut.
-    pub(super) fn control(
+    pub(crate) fn control(
         &self,
         clock: &WallClock,
         durable_limit: Option<&str>,
@@ -26,12 +25,8 @@ impl Output {
         let sources = self.sources();
         let safety = self.safety_row(&sources, clock);
         let is_pulse = self.is_momentary() && self.manual.is_timed_on();
-        let has_override = self.manual.current.is_some() && !is_pulse;
-        if safety.is_none()
-            && !has_override
-            && !self.limit.exists()
-            && !self.automations.has_rules()
-        {
+        let has_override = self.manual.current().is_some() && !is_pulse;
+        if safety.is_none() && !has_override && !self.limit.exists() && !self.rules.has_rules() {
             return None;
         }
 
@@ -47,33 +42,33 @@ impl Output {
         ];
 
         let decision = decide(&sources);
-        let limit = self.limit.text.as_deref().filter(|&text| durable_limit == Some(text));
+        let limit = self.limit.text().filter(|&text| durable_limit == Some(text));
         Some(Control {
             level: decision.level.to_string(),
             decided_by: decision.priority,
             rows: rows.into_iter().flatten().collect(),
             limit: limit.unwrap_or_default().to_owned(),
-            limits: self.limit.gates.statuses(),
+            limits: self.limit.gates().statuses(),
             blocked: self.blocked(&sources),
             needs_clock: self.has_window() && matches!(clock, WallClock::Untrusted),
-            provisional: sources.manual.is_none() && self.automations.is_provisional(),
+            provisional: sources.manual.is_none() && self.rules.is_provisional(),
             longest_on_ms: self.longest_on_before_deadline().map(|time| time.as_millis() as u64),
         })
     }
 
     /// Returns `longest-on` if it expires before the override does.
     fn longest_on_before_deadline(&self) -> Option<Duration> {
-        let longest = self.rules.longest_on.filter(|_| self.manual.is_timed_on())?;
-        let allowed = longest.saturating_sub(self.safety.interrupted_on_time);
-        (self.driver.on_since? + allowed < self.override_deadline()?).then_some(longest)
+        let longest = self.settings.longest_on.filter(|_| self.manual.is_timed_on())?;
+        let allowed = self.safety.allowed_run(longest);
+        (self.driver.on_since()? + allowed < self.override_deadline()?).then_some(longest)
     }
 
     /// Why the output will stay off until a person acts, or until its board is stable.
     fn blocked(&self, sources: &Sources) -> Option<Blocked> {
-        if self.is_momentary() || self.safety.is_stopping || self.bugs.has(Bug::BlockedSilently) {
+        if self.is_momentary() || self.is_stopping || self.bugs.has(Bug::BlockedSilently) {
             return None;
         }
-        if self.limit.is_unreadable() && self.automations.wants_on() {
+        if self.limit.is_unreadable() && self.rules.wants_on() {
             return Some(Blocked::UnreadableLimit);
         }
 
@@ -86,7 +81,7 @@ impl Output {
             return None;
         }
         match cause {
-            Cause::Interlock(_) if self.safety.is_interlock_taken => None,
+            Cause::Interlock(_) if self.interlock.is_taken() => None,
             Cause::Interlock(_) => Some(Blocked::Interlock),
             Cause::LongestOn => Some(Blocked::LongestOn),
             _ => Some(Blocked::CatchUp),
@@ -98,7 +93,7 @@ impl Output {
             let mut row = opinion(Priority::Safety, Level::OFF, cause.description());
             if let Some(time) = self.rest_ends_at().and_then(|at| clock.format(at)) {
                 row.until_time = time;
-            } else if let Some(rest) = self.rules.rest {
+            } else if let Some(rest) = self.settings.rest {
                 row.until = format!("it has been off for {}", write_duration(rest));
             }
             return Some(row);
@@ -115,7 +110,7 @@ impl Output {
         }
 
         if let Some(level) = sources.failsafe {
-            let reason = if self.safety.is_stopping {
+            let reason = if self.is_stopping {
                 Cause::Shutdown.description()
             } else if self.is_starting() {
                 Delay::StartupFailsafe.to_string()
@@ -131,8 +126,8 @@ impl Output {
             _ => Cause::NoCatchUp.description(),
         };
         let until = match cause {
-            Cause::Interlock(_) if self.rules.catches_up() => "the interlock is free",
-            Cause::NoCatchUp | Cause::Deadline if self.automations.takeover_at.is_some() => {
+            Cause::Interlock(_) if self.settings.catches_up() => "the interlock is free",
+            Cause::NoCatchUp | Cause::Deadline if self.rules.awaits_takeover() => {
                 "a command, the rules' next change, or a threshold takes over within an hour"
             }
             _ => "a command or the rules' next change",
@@ -141,7 +136,7 @@ impl Output {
     }
 
     fn limit_row(&self, cause: &Cause) -> Opinion {
-        let reason = match self.limit.gates.obstacle() {
+        let reason = match self.limit.gates().obstacle() {
             Some((gate, _)) => format!("a limit needs {gate}"),
             None if self.limit.is_unreadable() => "its limit cannot be read".to_owned(),
             None => cause.description(),
@@ -157,14 +152,14 @@ impl Output {
             return Some(row(level, cause));
         }
 
-        let current = self.manual.current.as_ref()?;
+        let current = self.manual.current()?;
         let deadline = self.override_deadline();
         let until_time = deadline.and_then(|at| clock.format(at));
 
         Some(Opinion {
-            until: self.override_ends(current.action, until_time.is_some()).join(" or "),
+            until: self.override_ends(current.action(), until_time.is_some()).join(" or "),
             until_time: until_time.unwrap_or_default(),
-            ..row(current.action.level(), &current.cause)
+            ..row(current.action().level(), current.cause())
         })
     }
 
@@ -174,7 +169,7 @@ impl Output {
         let mut ends = Vec::new();
         match action {
             Action::Timed(level, time) => {
-                if level.is_on() && self.automations.has_rules() && !self.is_momentary() {
+                if level.is_on() && self.rules.has_rules() && !self.is_momentary() {
                     ends.push("the rules change to off".to_owned());
                 }
                 if !has_end_time {
@@ -191,9 +186,9 @@ impl Output {
         }
 
         if action.level().is_on()
-            && let Some(longest) = self.rules.longest_on
+            && let Some(longest) = self.settings.longest_on
         {
-            let may_expire_first = match (self.driver.on_since, deadline) {
+            let may_expire_first = match (self.driver.on_since(), deadline) {
                 (Some(on_since), Some(deadline)) => on_since + longest < deadline,
                 _ => true,
             };
@@ -205,11 +200,11 @@ impl Output {
     }
 
     fn rules_row(&self) -> Option<Opinion> {
-        let rules = &self.automations;
+        let rules = &self.rules;
         let Some((level, cause)) = self.sources().rules else {
             let reason = if self.is_momentary() {
                 "it pulses when its rules change to on".to_owned()
-            } else if let Some(note) = rules.rules().find_map(|(part, it)| it.progress(part).note) {
+            } else if let Some(note) = rules.iter().find_map(|(part, it)| it.progress(part).note) {
                 note.to_string()
             } else {
                 "no rule knows its input yet".to_owned()
@@ -219,14 +214,14 @@ impl Output {
         };
 
         let mut row = opinion(Priority::Rules, level, cause.name());
-        if rules.lingering.is_some() {
+        if rules.is_lingering() {
             row.reason = format!("{}: {}", row.reason, Note::MinOn);
-        } else if let Some((part, rule)) = rules.source.as_ref().zip(rules.source_rule()) {
+        } else if let Some((part, rule)) = rules.source().zip(rules.source_rule()) {
             let progress = rule.progress(part);
 
-            if let Some(note) = progress.note.or(rules.awaits_min_off.then_some(Note::MinOff)) {
+            if let Some(note) = progress.note.or(rules.delay_of(part)) {
                 row.reason = format!("{}: {note}", row.reason);
-            } else if !rule.is_threshold() && rules.rules().count() == 1 {
+            } else if !rule.is_value_rule() && rules.iter().count() == 1 {
                 row.until_time = progress.until;
             }
         }
@@ -234,13 +229,13 @@ impl Output {
     }
 
     /// The status of each rule. If the output differs from what a rule wants, a note says why.
-    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
+    pub(crate) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
         let decision = decide(&self.sources());
         let is_on = decision.level.is_on();
         let cause = self.cause();
         let mut statuses = BTreeMap::new();
 
-        for (part, rule) in self.automations.rules() {
+        for (part, rule) in self.rules.iter() {
             let progress = rule.progress(part);
             let Some(wants) = progress.wants else { continue };
 
@@ -251,7 +246,7 @@ impl Output {
             let note = if !differs || self.is_momentary() {
                 progress.note
             } else if is_by_rules {
-                self.automations.delay_of(part).or(progress.note)
+                self.rules.delay_of(part).or(progress.note)
             } else {
                 Some(self.explain_difference())
             };
@@ -268,9 +263,35 @@ impl Output {
 
     fn explain_difference(&self) -> Note {
         match self.cause() {
-            Cause::NoCatchUp | Cause::Deadline if self.safety.block.is_some() => Note::NoCatchUp,
+            Cause::NoCatchUp | Cause::Deadline if self.safety.block().is_some() => Note::NoCatchUp,
             cause => Note::Overridden(cause.clone()),
         }
+    }
+
+    /// The level that an output does not have yet, and why.
+    pub(crate) fn pending(&self, is_throttled: bool) -> Option<Pending> {
+        let level = self.requested().level;
+        let is_confirmed = self.driver.confirmed() == Some(level) && !self.driver.has_failed(level);
+        if self.is_idle || is_confirmed {
+            return None;
+        }
+
+        let delay = if self.sources().restart_hold.is_some() {
+            Some(Delay::RestartLoop)
+        } else if self.is_starting() {
+            Some(Delay::StartupFailsafe)
+        } else if self.is_in_failsafe() {
+            Some(Delay::Failsafe)
+        } else if self.driver.is_running() {
+            Some(Delay::Program)
+        } else if is_throttled {
+            Some(Delay::RateLimit)
+        } else if self.settings.interlock.is_some() && level.is_on() {
+            Some(Delay::Interlock)
+        } else {
+            None
+        };
+        Some(Pending { level, delay })
     }
 }
 
@@ -285,4 +306,12 @@ fn describe_base(cause: &Cause) -> String {
         Cause::LongestOn => "longest-on ended the last command".to_owned(),
         cause => cause.name(),
     }
+}
+
+/// A level that an output does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pending {
+    pub(crate) level: Level,
+    /// `None`: the reason is another one, such as a fault.
+    pub(crate) delay: Option<Delay>,
 }

@@ -13,39 +13,69 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::Controller;
-use super::cause::Cause;
-use super::output::Output;
-use super::timer::Deadlines;
+use super::Output;
+use crate::controller::common::{Cause, Deadlines};
 use crate::{EffectError, Failure};
 
-impl Controller {
+/// What one output knows about its interlock.
+#[derive(Clone, Debug, Default)]
+pub(super) struct InterlockState {
+    /// When the output was asked to switch on. `None` if it is off or only catches up. In an
+    /// interlock, the newest request wins.
+    requested_at: Option<Duration>,
+    /// Another output of its interlock should be on.
+    is_taken: bool,
+    /// When a member of its interlock went off that a reload has since taken out of the group.
+    released_at: Option<Duration>,
+}
+
+impl InterlockState {
+    /// Records that the output was asked to switch on.
+    pub(super) fn request(&mut self, now: Duration) {
+        self.requested_at = Some(now);
+    }
+
+    /// Like `request`, but an earlier request keeps its time.
+    pub(super) fn request_unless_pending(&mut self, now: Duration) {
+        self.requested_at.get_or_insert(now);
+    }
+
+    pub(super) fn is_taken(&self) -> bool {
+        self.is_taken
+    }
+}
+
+/// The outputs of a board that have an interlock, by name.
+pub(crate) struct Interlocks<'a> {
+    outputs: BTreeMap<&'a str, &'a mut Output>,
+}
+
+impl<'a> Interlocks<'a> {
+    pub(crate) fn among(outputs: impl Iterator<Item = (&'a str, &'a mut Output)>) -> Self {
+        Interlocks { outputs: outputs.filter(|(_, output)| group_of(output).is_some()).collect() }
+    }
+
     /// Returns the names of the interlocked outputs that may be on now. In each group, the newest
     /// request wins. An output that only catches up has no request, so it displaces no other.
-    pub(super) fn resolve_interlocks(&mut self, timer: &mut Deadlines) -> Vec<String> {
+    pub(crate) fn resolve(&mut self, timer: &mut Deadlines) -> Vec<String> {
         let mut members = Vec::new();
-        for (name, device) in &mut self.devices {
-            let Some(output) = &mut device.output else { continue };
-            if output.rules.interlock.is_none() {
-                continue;
-            }
-
+        for (&name, output) in &mut self.outputs {
             if !output.wanted().is_on() {
-                output.safety.requested_at = None;
+                output.interlock.requested_at = None;
             }
-            members.push((output.safety.requested_at, output.driver.may_be_on(), name.clone()));
+            members.push((output.interlock.requested_at, output.driver.may_be_on(), name));
         }
         members.sort();
 
         for (_, _, name) in &members {
-            self.resume_if_interlock_is_free(timer.now, name);
+            self.resume_if_free(timer.now(), name);
         }
 
         let mut cleared = Vec::new();
         for (_, _, name) in members.into_iter().rev() {
-            let is_clear = self.acquire_interlock(timer, &name);
+            let is_clear = self.acquire(timer, name);
             if is_clear {
-                cleared.push(name);
+                cleared.push(name.to_owned());
             }
         }
         cleared
@@ -53,24 +83,25 @@ impl Controller {
 
     /// An output that has lost its interlock returns to its rules once the group is free, if its
     /// config allows that.
-    fn resume_if_interlock_is_free(&mut self, now: Duration, name: &str) {
+    fn resume_if_free(&mut self, now: Duration, name: &str) {
         let is_taken = self.interlocked_with(name).any(|other| other.wanted().is_on());
-        let Some(output) = self.output_mut(name) else { return };
+        let Some(output) = self.outputs.get_mut(name) else { return };
 
-        output.safety.is_interlock_taken = is_taken;
-        let has_lost = matches!(output.safety.block, Some(Cause::Interlock(_)));
-        if has_lost && !is_taken && output.rules.catches_up() && !output.safety.is_stopping {
-            output.safety.block = None;
-            output.automations.schedule_takeover(now);
+        output.interlock.is_taken = is_taken;
+        let has_lost = matches!(output.safety.block(), Some(Cause::Interlock(_)));
+        if has_lost && !is_taken && output.settings.catches_up() && !output.is_stopping {
+            output.safety.unblock();
+            output.rules.schedule_takeover(now);
         }
     }
 
     /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the
     /// pause has passed.
-    fn acquire_interlock(&mut self, timer: &mut Deadlines, name: &str) -> bool {
-        let Some(output) = self.output(name) else { return false };
-        let Some(interlock) = &output.rules.interlock else { return false };
+    fn acquire(&mut self, timer: &mut Deadlines, name: &str) -> bool {
+        let Some(output) = self.outputs.get(name) else { return false };
+        let Some(interlock) = &output.settings.interlock else { return false };
         let pause = interlock.pause;
+        let bugs = output.bugs;
 
         // The winner of the group may just have switched this output off.
         if !output.wanted().is_on() {
@@ -78,35 +109,35 @@ impl Controller {
         }
 
         let is_on = output.driver.may_be_on();
-        let released_at = output.safety.interlock_released_at;
+        let released_at = output.interlock.released_at;
         let mut is_clear = is_on || released_at.is_none_or(|at| timer.is_due(at + pause));
         for other in self.interlocked_with(name) {
             if other.requested().level.is_on() {
-                other.lose_interlock(timer.now, name);
+                other.lose_interlock(timer.now(), name);
             }
             // The level of an idle output is only assumed, so it must be driven now.
             other.is_idle = false;
 
             // A reload that adds or redefines a member must not interrupt the running output.
-            if is_on && other.driver.is_newcomer {
+            if is_on && other.driver.is_newcomer() {
                 continue;
             }
 
             // The pause only delays a start. A reload may have lengthened it since.
             let is_off = other.driver.is_off();
-            if !is_off || (!is_on && !timer.is_due(other.driver.off_since + pause)) {
+            if !is_off || (!is_on && !timer.is_due(other.driver.off_since() + pause)) {
                 is_clear = false;
             }
         }
-        is_clear || self.config.bugs.has(Bug::InterlockTrustsIntent)
+        is_clear || bugs.has(Bug::InterlockTrustsIntent)
     }
 
     /// Drops the requests that an output blocks because it could not be switched off. Otherwise the
     /// other outputs would switch on unexpectedly when this one recovers.
-    pub(super) fn drop_blocked_requests(&mut self, now: Duration, name: &str, error: EffectError) {
+    pub(crate) fn drop_blocked_requests(&mut self, now: Duration, name: &str, error: EffectError) {
         let reason = Failure::Interlocked { other: name.to_owned(), error };
         for other in self.interlocked_with(name) {
-            if other.requested().level.is_on() && other.driver.on_since.is_none() {
+            if other.requested().level.is_on() && other.driver.on_since().is_none() {
                 other.abort_attempt(reason.clone());
                 other.lose_interlock(now, name);
             }
@@ -114,37 +145,39 @@ impl Controller {
     }
 
     /// Returns for each group when the last of these outputs went off.
-    pub(super) fn interlock_releases(
-        &self,
-        names: &BTreeSet<String>,
-    ) -> BTreeMap<String, Duration> {
+    pub(crate) fn releases(&self, names: &BTreeSet<String>) -> BTreeMap<String, Duration> {
         let mut releases = BTreeMap::new();
-        for output in names.iter().filter_map(|name| self.output(name)) {
+        for output in names.iter().filter_map(|name| self.outputs.get(name.as_str())) {
             if let Some(group) = group_of(output) {
                 let released_at = releases.entry(group.to_owned()).or_default();
-                *released_at = output.driver.off_since.max(*released_at);
+                *released_at = output.driver.off_since().max(*released_at);
             }
         }
         releases
     }
 
     /// Makes each group pause after its release, even if a reload has removed the output that ran.
-    pub(super) fn continue_interlock_pauses(&mut self, releases: &BTreeMap<String, Duration>) {
-        for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
+    pub(crate) fn continue_pauses(&mut self, releases: &BTreeMap<String, Duration>) {
+        for output in self.outputs.values_mut() {
             let released_at = group_of(output).and_then(|group| releases.get(group)).copied();
-            output.safety.interlock_released_at =
-                output.safety.interlock_released_at.max(released_at);
+            output.interlock.released_at = output.interlock.released_at.max(released_at);
         }
     }
 
     /// Returns the other outputs in the interlock group of this one.
-    pub(super) fn interlocked_with(&mut self, name: &str) -> impl Iterator<Item = &mut Output> {
-        let group = self.output(name).and_then(group_of).map(str::to_owned);
-        self.devices
-            .values_mut()
-            .filter(move |device| device.name.name != name)
-            .filter_map(|device| device.output.as_mut())
-            .filter(move |other| group.is_some() && group_of(other) == group.as_deref())
+    fn interlocked_with(&mut self, name: &str) -> impl Iterator<Item = &mut Output> {
+        let group = self.outputs.get(name).and_then(|output| group_of(output)).map(str::to_owned);
+        self.outputs
+            .iter_mut()
+            .filter(move |(other, output)| **other != name && group_of(output) == group.as_deref())
+            .map(|(_, output)| &mut **output)
+    }
+
+    /// A command should not have to wait for the next retry of an output that blocks it.
+    pub(crate) fn retry_others(&mut self, name: &str) {
+        for other in self.interlocked_with(name) {
+            other.driver.retry_now();
+        }
     }
 }
 
@@ -154,13 +187,13 @@ impl Output {
         self.abort_attempt(Failure::Overridden { by: cause.name() });
         self.cancel_manual_on(cause.clone());
 
-        if !self.rules.catches_up() {
-            self.automations.cancel_takeover(now);
+        if !self.settings.catches_up() {
+            self.rules.cancel_takeover(now);
         }
         self.block(cause);
     }
 }
 
 fn group_of(output: &Output) -> Option<&str> {
-    output.rules.interlock.as_ref().map(|interlock| interlock.group.as_str())
+    output.settings.interlock.as_ref().map(|interlock| interlock.group.as_str())
 }

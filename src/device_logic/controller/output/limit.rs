@@ -4,23 +4,21 @@
 //! A limit that the board cannot read counts as tripped. So if the guard file is damaged, outputs
 //! with a limit stay off until the board reaches its cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::gates::{Gates, Owner, Truth};
-use super::output::Output;
-use super::readings::AutomationInputs;
-use super::status::Note;
-use super::timer::Deadlines;
-use crate::{Failure, Limit, Outcome, Trust};
+use super::Output;
+use crate::controller::common::{Cause, Deadlines, Note};
+use crate::controller::conditions::{Gates, Owner, Readings, Truth};
+use crate::{DeviceName, Failure, Limit, Outcome, Trust};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LimitState {
     /// The value of the key `limit`. `None`: the output has no limit.
-    pub(super) text: Option<String>,
-    pub(super) gates: Gates,
+    text: Option<String>,
+    gates: Gates,
     /// The result when the output last acted on it.
     applied: Truth,
     /// A client has changed the limit while the board was running.
@@ -28,13 +26,6 @@ pub(super) struct LimitState {
 }
 
 impl LimitState {
-    pub(super) fn set(&mut self, text: Option<String>, is_edited: bool) {
-        let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
-        self.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
-        self.text = text;
-        self.is_edited = is_edited;
-    }
-
     /// Tells whether only the first readings for an edit are missing. The output is off meanwhile,
     /// but continues as before if the conditions turn out to hold.
     fn is_loading(&self) -> bool {
@@ -54,7 +45,7 @@ impl LimitState {
     }
 
     /// Why a command fails while the limit is tripped.
-    pub(super) fn failure(&self, inputs: &AutomationInputs) -> Failure {
+    pub(super) fn failure(&self, inputs: &Readings) -> Failure {
         let Some((gate, note)) = self.gates.obstacle() else {
             return Failure::Limited {
                 condition: "valid conditions".to_owned(),
@@ -72,32 +63,40 @@ impl LimitState {
         };
         Failure::Limited { condition: gate.to_string(), state }
     }
+
+    pub(super) fn text(&self) -> Option<&str> {
+        self.text.as_deref()
+    }
+
+    pub(super) fn gates(&self) -> &Gates {
+        &self.gates
+    }
 }
 
 impl Output {
     pub(super) fn is_limit_tripped(&self) -> bool {
-        let is_manual = self.has_attempt() || self.manual.current.is_some();
+        let is_manual = self.has_attempt() || self.manual.current().is_some();
         if is_manual && self.bugs.has(Bug::OverrideBeatsLimit) {
             return false;
         }
 
         match self.limit.truth() {
             // Nothing watches the conditions once the process has stopped.
-            Truth::True => self.safety.is_stopping && self.limit.exists(),
+            Truth::True => self.is_stopping && self.limit.exists(),
             Truth::Unknown => !self.bugs.has(Bug::UnknownLimitHolds),
             Truth::False | Truth::Unread => true,
         }
     }
 
-    pub(super) fn evaluate_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+    pub(super) fn evaluate_limit(&mut self, inputs: &Readings, timer: &mut Deadlines) {
         let owner = Owner::Limit { is_output_on: self.driver.may_be_on() };
         self.limit.gates.evaluate(inputs, owner, timer);
     }
 
     /// Evaluates the limit. While it is tripped, no manual "on" is left to return to later.
-    pub(super) fn enforce_limit(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
+    pub(crate) fn enforce_limit(&mut self, inputs: &Readings, timer: &mut Deadlines) {
         self.evaluate_limit(inputs, timer);
-        if !self.is_limit_tripped() || self.safety.is_stopping {
+        if !self.is_limit_tripped() || self.is_stopping {
             return;
         }
 
@@ -124,8 +123,34 @@ impl Output {
         let previous = std::mem::replace(&mut self.limit.applied, truth);
 
         if truth == Truth::True && previous != Truth::True {
-            let is_late = self.limit.exists() && self.limit.gates.is_late;
+            let is_late = self.limit.exists() && self.limit.gates.is_late();
             self.resume_rules(now, previous == Truth::False && !is_late);
         }
+    }
+
+    pub(crate) fn has_limit(&self) -> bool {
+        self.limit.exists()
+    }
+
+    pub(crate) fn limit_inputs(&self) -> impl Iterator<Item = &DeviceName> {
+        self.limit.gates.devices()
+    }
+
+    /// Applies the value of the key `limit`. `is_edited`: a client has just changed it.
+    pub(crate) fn load_limit(&mut self, text: Option<String>, is_edited: bool) {
+        if text == self.limit.text {
+            return;
+        }
+
+        let limit = text.as_deref().and_then(|text| Limit::parse(text).ok());
+        self.limit.gates.replace(&limit.map(|limit| limit.gates).unwrap_or_default());
+        self.limit.text = text;
+        self.limit.is_edited = is_edited;
+    }
+
+    /// Marks the conditions on these devices, which depend on this output.
+    pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
+        self.limit.gates.mark_cycles(dependents);
+        self.rules.mark_cycles(dependents);
     }
 }

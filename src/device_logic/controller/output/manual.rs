@@ -3,7 +3,7 @@
 //!
 //! | command | its override ends |
 //! |---|---|
-//! | a plain level | when the rules change or agree, or after an hour against a threshold |
+//! | a plain level | when the rules change or agree, or after an hour against a value rule |
 //! | `on for` | after its time, or when the rules change to off or to its own level |
 //! | `off for` | after its time |
 //! | `keep` | only with the next command, which also ends all others |
@@ -15,17 +15,12 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::decision::Demand;
-use super::guard_file::OffOverride;
-use super::output::Output;
-use super::readings::WallClock;
-use super::timer::Deadlines;
+use super::Output;
+use crate::controller::common::{Cause, Deadlines, Demand};
+use crate::controller::conditions::WallClock;
+use crate::controller::rules::OVERRIDE_MAX;
+use crate::controller::saved::OffOverride;
 use crate::{Action, Failure, Level};
-
-/// How long a threshold can be overruled. Without this limit, a heater that was switched on in a
-/// warm room would stay on, because its threshold would never change.
-pub(super) const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 
 /// Added before rounding down to seconds, so that a restart never shortens `off for`.
 const ROUND_UP: Duration = Duration::from_millis(999);
@@ -33,8 +28,8 @@ const ROUND_UP: Duration = Duration::from_millis(999);
 #[derive(Clone, Debug)]
 pub(super) struct Override {
     /// A plain, timed or kept level. A pulse is a timed "on".
-    pub(super) action: Action,
-    pub(super) cause: Cause,
+    action: Action,
+    cause: Cause,
     since: Duration,
     /// The Unix time at which `off for` ends.
     until_s: Option<i64>,
@@ -46,7 +41,7 @@ pub(super) struct Override {
 }
 
 impl Override {
-    pub(super) fn new(since: Duration, action: Action, cause: Cause) -> Override {
+    fn new(since: Duration, action: Action, cause: Cause) -> Override {
         Override {
             action,
             cause,
@@ -62,10 +57,10 @@ impl Override {
     }
 
     /// The time at which it ends at the latest.
-    fn deadline(&self, has_threshold: bool) -> Option<Duration> {
+    fn deadline(&self, has_value_rule: bool) -> Option<Duration> {
         match self.action {
             Action::Timed(_, time) => Some(self.since + time),
-            Action::Level(_) if has_threshold => Some(self.since + OVERRIDE_MAX),
+            Action::Level(_) if has_value_rule => Some(self.since + OVERRIDE_MAX),
             _ => None,
         }
     }
@@ -85,15 +80,23 @@ impl Override {
         }
         self.until_s = clock.unix_s(self.since + *time + ROUND_UP);
     }
+
+    pub(super) fn action(&self) -> Action {
+        self.action
+    }
+
+    pub(super) fn cause(&self) -> &Cause {
+        &self.cause
+    }
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Manual {
     /// The level while neither an override nor a rule has an opinion.
-    pub(super) base: Demand,
-    pub(super) current: Option<Override>,
+    base: Demand,
+    current: Option<Override>,
     /// A command has taken effect since the start.
-    pub(super) is_commanded: bool,
+    is_commanded: bool,
 }
 
 impl Manual {
@@ -155,6 +158,28 @@ impl Manual {
             ..Override::new(Duration::ZERO, action, cause)
         });
     }
+
+    pub(super) fn base(&self) -> &Demand {
+        &self.base
+    }
+
+    pub(super) fn current(&self) -> Option<&Override> {
+        self.current.as_ref()
+    }
+
+    /// Sets what applies while neither an override nor a rule has an opinion.
+    pub(super) fn fall_back_to(&mut self, demand: Demand) {
+        self.base = demand;
+    }
+
+    /// Like `fall_back_to`, but the cause stays.
+    pub(super) fn fall_back_to_level(&mut self, level: Level) {
+        self.base.level = level;
+    }
+
+    pub(super) fn end_override(&mut self) {
+        self.current = None;
+    }
 }
 
 /// Tells whether a timer must switch the output off after this command.
@@ -175,15 +200,17 @@ impl Output {
     pub(super) fn adopt_command(&mut self, now: Duration, action: Action, cause: Cause) {
         self.decisions += 1;
         self.manual.is_commanded = true;
-        self.automations.lingering.take_if(|_| action != Action::Auto);
-        self.automations.schedule_takeover(now);
+        if action != Action::Auto {
+            self.rules.stop_lingering();
+        }
+        self.rules.schedule_takeover(now);
         if action == Action::Auto || action.level().is_on() {
-            self.safety.block = None;
+            self.safety.unblock();
         }
 
         if action == Action::Auto {
             self.manual.current = None;
-            self.automations.reassert(now);
+            self.rules.reassert(now);
             return;
         }
 
@@ -193,20 +220,20 @@ impl Output {
         };
         self.manual.current = Some(Override::new(now, action, cause));
         if !self.is_momentary() {
-            self.automations.set_overridden(true);
+            self.rules.set_overridden(true);
         }
     }
 
     /// Discards all commands for a level above off, and what is left of `min-on`.
     pub(super) fn cancel_manual_on(&mut self, cause: Cause) {
-        self.automations.lingering = None;
+        self.rules.stop_lingering();
         if self.is_attempting_on() {
             self.abort_attempt(Failure::Overridden { by: cause.name() });
         }
 
         let cancelled = self.manual.current.take_if(|current| current.action.level().is_on());
         if cancelled.is_some() || self.manual.base.level.is_on() {
-            self.automations.end_override_of_unread(cause == Cause::Limit);
+            self.rules.end_override_of_unread(cause == Cause::Limit);
             self.manual.base = Demand::off(cause);
             self.decisions += 1;
         }
@@ -223,8 +250,7 @@ impl Output {
 
     /// Ends the commands that last only until the rules change to this level.
     pub(super) fn yield_to_rules(&mut self, rules: &Demand) {
-        if self.attempt.as_ref().is_some_and(|attempt| yields_to_rules(attempt.action, rules.level))
-        {
+        if self.attempted_action().is_some_and(|action| yields_to_rules(action, rules.level)) {
             self.abort_attempt(Failure::Overridden { by: rules.cause.name() });
         }
 
@@ -243,8 +269,8 @@ impl Output {
 
     /// A plain command is no override if there are no rules, or if they want the same level.
     pub(super) fn drop_redundant_override(&mut self) {
-        let has_rules = self.automations.has_rules() && !self.is_momentary();
-        let rules_level = self.automations.level();
+        let has_rules = self.rules.has_rules() && !self.is_momentary();
+        let rules_level = self.rules.level();
         self.manual.current.take_if(|current| {
             current.is_plain() && (!has_rules || rules_level == Some(current.action.level()))
         });
@@ -254,10 +280,10 @@ impl Output {
     /// for its `min-on`.
     pub(super) fn override_deadline(&self) -> Option<Duration> {
         let current = self.manual.current.as_ref()?;
-        let deadline = current.deadline(self.automations.has_threshold())?;
+        let deadline = current.deadline(self.rules.has_value_rule())?;
 
         if current.is_plain() && current.action.level().is_on() {
-            return Some(deadline.max(self.automations.min_on_ends_at(&self.driver)));
+            return Some(deadline.max(self.rules.min_on_ends_at(&self.driver)));
         }
         Some(deadline)
     }
@@ -275,16 +301,32 @@ impl Output {
         self.manual.base = Demand::off(Cause::Deadline);
 
         let was_on = expired.action.level().is_on();
-        self.automations.end_override_of_unread(!expired.is_plain());
+        self.rules.end_override_of_unread(!expired.is_plain());
 
         if expired.is_plain() {
-            self.automations.return_to_thresholds(timer.now, was_on);
-            self.resume_rules(timer.now, true);
+            self.rules.return_to_value_rules(timer.now(), was_on);
+            self.resume_rules(timer.now(), true);
         } else if !was_on {
-            self.resume_rules(timer.now, true);
+            self.resume_rules(timer.now(), true);
         } else if !expired.is_joined_by_rules && !self.is_momentary() {
-            self.automations.end_timed_command(timer.now);
-            self.block_after_timer(timer.now);
+            self.rules.end_timed_command(timer.now());
+            self.block_after_timer(timer.now());
+        }
+    }
+
+    pub(crate) fn has_lasting_off(&self) -> bool {
+        self.manual.lasting_off().is_some()
+    }
+
+    /// Tells whether a command has taken effect since the start.
+    pub(crate) fn is_commanded(&self) -> bool {
+        self.manual.is_commanded
+    }
+
+    /// Ends a restored "on" override, which a newer saved state no longer has.
+    pub(crate) fn end_restored_on(&mut self) {
+        if self.manual.current.take_if(|it| it.action.level().is_on()).is_some() {
+            self.manual.base.level = Level::OFF;
         }
     }
 }

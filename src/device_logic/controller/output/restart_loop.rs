@@ -17,11 +17,10 @@ use std::time::Duration;
 
 use solder_base::input::write_duration;
 
+use super::Output;
 use super::decision::{Sources, decide};
-use super::output::Output;
-use super::timer::Deadlines;
-use super::{Controller, Effect};
-use crate::{Action, EffectError, Level, Trust};
+use crate::controller::common::Deadlines;
+use crate::{Action, Level, Trust};
 
 /// A person who sets up a board restarts it a few times.
 const FREE_RESTARTS: u32 = 3;
@@ -82,7 +81,7 @@ pub(super) struct RestartState {
     has_lost_level: bool,
     has_had_hold: bool,
     /// An input has switched the output. A short press would be over before the count is saved.
-    pub(super) is_pressed: bool,
+    is_pressed: bool,
 }
 
 impl RestartState {
@@ -95,7 +94,7 @@ impl RestartState {
 
     /// A client has caused the output's next level, so this run does not count. Once a hold has
     /// begun, only a stable run clears the count.
-    pub(super) fn excuse(&mut self) {
+    fn excuse(&mut self) {
         if self.held_until().is_none() {
             self.phase = Phase::Free;
             if !self.has_had_hold {
@@ -117,11 +116,15 @@ impl RestartState {
             _ => {}
         }
 
-        if timer.now >= self.stable_at {
+        if timer.now() >= self.stable_at {
             *self = RestartState::default();
         } else if self.count > 0 {
             timer.wake_at(self.stable_at);
         }
+    }
+
+    pub(super) fn record_press(&mut self) {
+        self.is_pressed = true;
     }
 }
 
@@ -139,36 +142,36 @@ impl Output {
         }
 
         let ends_with_process =
-            self.rules.needs_supervision() || self.limit.exists() || self.has_deadline();
-        let starts_at_initial = !self.rules.resumes_level() && self.automations.has_rules();
+            self.settings.needs_supervision() || self.limit.exists() || self.has_deadline();
+        let starts_at_initial = !self.settings.resumes_level() && self.rules.has_rules();
         ends_with_process || starts_at_initial || self.restarts.has_lost_level
     }
 
     /// An output that does not catch up still obeys `initial`, `if-unknown` and `for`.
     fn may_start_unasked(&self) -> bool {
-        let mut rules = self.automations.rules();
+        let mut rules = self.rules.iter();
         let has_fallback = rules.any(|(_, rule)| {
-            rule.wants_on() && (rule.trust != Trust::Current || rule.starts_by_timer())
+            rule.wants_on() && (rule.trust() != Trust::Current || rule.starts_by_timer())
         });
-        let has_own_level = self.rules.initial.is_on() || self.rules.safe_level().is_on();
-        !self.is_momentary() && (self.rules.catches_up() || has_own_level || has_fallback)
+        let has_own_level = self.settings.initial.is_on() || self.settings.safe_level().is_on();
+        !self.is_momentary() && (self.settings.catches_up() || has_own_level || has_fallback)
     }
 
     /// Ends the hold for a command that cannot be a repetition from an earlier run.
-    pub(super) fn admit_fresh_command(&mut self, action: Action) {
+    pub(crate) fn admit_fresh_command(&mut self, action: Action) {
         if action == Action::Auto || action.level() != self.safe_level() {
             self.restarts.excuse();
             self.restarts.phase = Phase::Free;
         }
     }
 
-    pub(super) fn awaits_restart_count(&self) -> bool {
+    pub(crate) fn awaits_restart_count(&self) -> bool {
         matches!(self.restarts.phase, Phase::Saving { .. })
             && self.wanted().is_on()
-            && !self.safety.is_stopping
+            && !self.is_stopping
     }
 
-    fn poll_restarts(&mut self, is_virtual: bool, timer: &mut Deadlines) {
+    pub(crate) fn poll_restarts(&mut self, is_virtual: bool, timer: &mut Deadlines) {
         self.restarts.poll(timer);
         if self.restarts.phase != Phase::Armed || !self.is_cycled_at(self.wanted()) {
             return;
@@ -178,39 +181,25 @@ impl Output {
         self.restarts.phase = if is_virtual || self.restarts.is_pressed {
             Phase::Free
         } else {
-            timer.wake_at(timer.now + SAVE_WAIT_MAX);
-            Phase::Saving { until: timer.now + SAVE_WAIT_MAX }
+            timer.wake_at(timer.now() + SAVE_WAIT_MAX);
+            Phase::Saving { until: timer.now() + SAVE_WAIT_MAX }
         };
     }
-}
 
-/// Tracks the writes of the counts, of which one runs at a time.
-pub(super) struct RestartRecord {
-    /// The counts of the latest write. A failed write is not repeated.
-    written: RestartCounts,
-    pub(super) is_busy: bool,
-}
-
-impl RestartRecord {
-    pub(super) fn new(restarts: &Restarts) -> RestartRecord {
-        RestartRecord { written: restarts.counts.clone(), is_busy: false }
-    }
-}
-
-impl Controller {
     /// Continues the count of an output that the board starts with.
-    pub(super) fn restore_restart_count(&mut self, name: &str) {
-        let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = &mut device.output else { return };
-        let restarts = &self.config.restarts;
-
+    pub(crate) fn restore_restart_count(
+        &mut self,
+        name: &str,
+        is_virtual: bool,
+        restarts: &Restarts,
+    ) {
         let count = restarts.counts.get(name).copied().unwrap_or(0);
-        let is_line = !output.driver.is_program && !device.spec.is_virtual();
-        output.restarts.count = count;
-        output.restarts.has_lost_level = is_line && restarts.has_rebooted;
-        output.restarts.begin(restarts.hold(count));
+        let is_line = !self.driver.is_program() && !is_virtual;
+        self.restarts.count = count;
+        self.restarts.has_lost_level = is_line && restarts.has_rebooted;
+        self.restarts.begin(restarts.hold(count));
 
-        if let Some(hold) = output.restarts.held_until() {
+        if let Some(hold) = self.restarts.held_until() {
             log::warn!(
                 "device {name}: {count} restarts in a row have switched it. It stays at its safe \
                  level until Solder has run for {}",
@@ -219,44 +208,26 @@ impl Controller {
         }
     }
 
-    /// Ends holds, counts the outputs that are leaving their safe level, and saves the counts.
-    pub(super) fn poll_restarts(&mut self, timer: &mut Deadlines) {
-        let mut counts = RestartCounts::new();
-        for (name, device) in &mut self.devices {
-            let Some(output) = &mut device.output else { continue };
-            if !self.is_stopping {
-                output.poll_restarts(device.spec.is_virtual(), timer);
-            }
-            if output.restarts.count > 0 {
-                counts.insert(name.clone(), output.restarts.count);
-            }
+    /// The write of this count has ended. If it has failed, a hold begins.
+    pub(crate) fn restart_count_saved(&mut self, count: u32, is_ok: bool, restarts: &Restarts) {
+        let state = &mut self.restarts;
+        if state.count != count || !matches!(state.phase, Phase::Saving { .. }) {
+            return;
         }
 
-        if !self.restart_record.is_busy && counts != self.restart_record.written {
-            self.restart_record = RestartRecord { written: counts.clone(), is_busy: true };
-            self.effects.push(Effect::SaveRestarts(counts));
+        state.phase = Phase::Free;
+        if !is_ok && count < UNSAVED_COUNT && !self.driver.may_be_on() {
+            state.count = UNSAVED_COUNT;
+            state.begin(restarts.hold(UNSAVED_COUNT));
         }
     }
 
-    /// The result of [`Effect::SaveRestarts`].
-    pub fn restarts_saved(&mut self, result: Result<(), EffectError>) {
-        self.restart_record.is_busy = false;
-        if let Err(error) = &result {
-            log::warn!("cannot count restarts: {error}. Outputs resume late. Check the disk");
-        }
+    pub(crate) fn restart_count(&self) -> u32 {
+        self.restarts.count
+    }
 
-        for (name, &count) in &self.restart_record.written {
-            let output = self.devices.get_mut(name).and_then(|device| device.output.as_mut());
-            let Some(Output { restarts: state, driver, .. }) = output else { continue };
-            if state.count != count || !matches!(state.phase, Phase::Saving { .. }) {
-                continue;
-            }
-
-            state.phase = Phase::Free;
-            if result.is_err() && count < UNSAVED_COUNT && !driver.may_be_on() {
-                state.count = UNSAVED_COUNT;
-                state.begin(self.config.restarts.hold(UNSAVED_COUNT));
-            }
-        }
+    /// A client has edited the rules or the limit, so this run does not count.
+    pub(crate) fn excuse_restart(&mut self) {
+        self.restarts.excuse();
     }
 }

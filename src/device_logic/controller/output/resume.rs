@@ -8,61 +8,60 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::decision::Demand;
+use super::Output;
 use super::manual::is_timed_on;
-use super::output::Output;
-use super::readings::WallClock;
-use super::rule::RunningAutomation;
-use super::saved::{SavedRules, SavedState};
 use super::start_level::{OutputMemory, start_level};
+use crate::controller::common::{Cause, Deadlines, Demand};
+use crate::controller::conditions::WallClock;
+use crate::controller::rules::RunningAutomation;
+use crate::controller::saved::{OffOverride, SavedRules, SavedState};
 use crate::{Action, KeyPart, Level, Priority};
 
 impl Output {
     /// Tells whether the output relies on this process to switch it off, by a timer or a rule.
-    pub(super) fn has_deadline(&self) -> bool {
+    pub(crate) fn has_deadline(&self) -> bool {
         let intent = self.intent();
         let is_by_rule = intent.priority == Priority::Rules
-            && (self.automations.lingering.is_some()
-                || self.automations.supporters().any(RunningAutomation::needs_process));
+            && (self.rules.is_lingering()
+                || self.rules.supporters().any(RunningAutomation::needs_process));
 
-        (intent.level.is_on() && (is_by_rule || self.automations.has_threshold()))
+        (intent.level.is_on() && (is_by_rule || self.rules.has_value_rule()))
             || self.manual.is_timed_on()
-            || self.attempt.as_ref().is_some_and(|attempt| is_timed_on(attempt.action))
+            || self.attempted_action().is_some_and(is_timed_on)
     }
 
     /// The intended level as a command that every version can read from the key `set`.
-    pub(super) fn intent_as_action(&self) -> Action {
+    pub(crate) fn intent_as_action(&self) -> Action {
         let intent = self.intent();
-        if let Some(current) = &self.manual.current
-            && matches!(current.action, Action::Timed(..))
-            && !matches!(current.cause, Cause::Start(_))
+        if let Some(current) = self.manual.current()
+            && matches!(current.action(), Action::Timed(..))
+            && !matches!(current.cause(), Cause::Start(_))
         {
-            return current.action;
+            return current.action();
         }
 
         let is_by_rule = intent.priority == Priority::Rules && intent.level.is_on();
-        match self.automations.source_rule().and_then(RunningAutomation::hold_time) {
+        match self.rules.source_rule().and_then(RunningAutomation::hold_time) {
             Some(time) if is_by_rule && !time.is_zero() => Action::Timed(intent.level, time),
             _ => Action::Level(intent.level),
         }
     }
 
     /// Leaves `seen`, `version` and `incarnation` to the caller.
-    pub(super) fn to_saved(&self, now: Duration) -> SavedState {
+    pub(crate) fn to_saved(&self, now: Duration) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
         let limited = self.limit.exists();
-        let level = match self.safety.retired {
+        let level = match self.retired {
             _ if timed || limited => Level::OFF,
             Some(retired) => retired.saved_level,
             None => self.intent().level,
         };
         let off = self.manual.saved_off(now);
 
-        let override_level = self.manual.current.as_ref().map(|current| current.action.level());
-        let rules = self.automations.level().map(|result| SavedRules {
+        let override_level = self.manual.current().map(|current| current.action().level());
+        let rules = self.rules.level().map(|result| SavedRules {
             millionths: if timed { 0 } else { result.as_millionths() },
-            source: self.automations.source.as_ref().filter(|_| !timed).map(KeyPart::automation_id),
+            source: self.rules.source().filter(|_| !timed).map(KeyPart::automation_id),
             outlasts_source: self.level_outlasts_source(),
             overridden: off.is_none() && override_level == Some(level),
         });
@@ -70,10 +69,7 @@ impl Output {
         let millionths = level.as_millionths();
         let mut saved =
             SavedState { millionths, timed, limited, off, rules, ..SavedState::default() };
-        let source = self.automations.source_after_restart();
-        for (part, member) in &self.automations.members {
-            member.save(part, source.as_ref() == Some(part), &mut saved);
-        }
+        self.rules.save(&mut saved);
         saved
     }
 
@@ -83,23 +79,17 @@ impl Output {
             level: Some(saved.level()),
             is_timed: saved.timed,
             has_limit: self.limit.exists(),
-            is_kept_off: self.manual.lasting_off().is_some() || self.safety.is_resting,
-            is_left_on: self.driver.left_on.is_set(),
+            is_kept_off: self.manual.lasting_off().is_some() || self.safety.is_resting(),
+            is_left_on: self.driver.left_on() == Some(true),
             ..OutputMemory::default()
         }
     }
 
     /// Continues from the state before a restart. `by` names what had switched the output. The
-    /// limit, `off for` and `off keep` must have been restored already (see `guards`).
-    pub(super) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
-        let resumes = self.rules.resumes_level();
-        for (part, member) in &mut self.automations.members {
-            if self.bugs.has(Bug::WireForgets) && member.wire().is_some() {
-                member.set_overridden(true);
-            } else {
-                member.restore(part, saved, resumes);
-            }
-        }
+    /// limit, `off for` and `off keep` must have been restored already (see `guard_file`).
+    pub(crate) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
+        let resumes = self.settings.resumes_level();
+        self.rules.restore(saved, resumes, self.bugs);
 
         // The output may have been running until a moment ago, unless it is new.
         if saved.version > 0 {
@@ -110,53 +100,102 @@ impl Output {
         }
 
         if self.manual.lasting_off().is_none() {
-            self.manual.current = None;
+            self.manual.end_override();
         }
-        self.manual.base.level = start_level(&self.rules, &self.memory(saved)).resumed;
+        self.manual.fall_back_to_level(start_level(&self.settings, &self.memory(saved)).resumed);
         if resumes {
-            self.manual.base.cause = Cause::Start(by.filter(|_| !saved.timed));
+            let cause = Cause::Start(by.filter(|_| !saved.timed));
+            self.manual.fall_back_to(Demand { level: self.manual.base().level, cause });
         }
 
-        self.automations.set_result(None);
         if resumes && let Some(rules) = &saved.rules {
             self.restore_result(rules, saved.level());
         }
-        if !self.automations.is_latest() {
-            self.automations.merge(Duration::ZERO, &[], self.manual.base.level, |_| false);
+        if !self.rules.is_latest() {
+            self.rules.merge(Duration::ZERO, &[], self.manual.base().level, |_| false);
         }
     }
 
     /// Restores what the rules wanted together, and a plain override at `saved_level`.
     fn restore_result(&mut self, saved: &SavedRules, saved_level: Level) {
-        let rules = &mut self.automations;
-        let level = Level::from_millionths(saved.millionths);
-        let source = saved.source.as_deref().map(KeyPart::from_automation_id);
-        let cause = match &source {
-            Some(part) => rules.members.get(part).map(|rule| rule.cause(part)),
-            None => rules.has_rules().then_some(Cause::Start(None)),
-        };
-
-        if let Some(cause) = cause {
-            rules.result = Some(Demand { level, cause });
-            rules.source = source;
-        } else if source.is_some() && !saved.outlasts_source && !saved.overridden {
+        let is_restored = self.rules.restore_result(saved);
+        if !is_restored && saved.source.is_some() && !saved.outlasts_source && !saved.overridden {
             // The rule was withdrawn in the meantime.
-            self.manual.base.level = Level::OFF;
+            self.manual.fall_back_to_level(Level::OFF);
         }
 
-        // A threshold ends an override of unknown age. With `latest`, its first reading does that.
-        let has_ended = rules.has_threshold() && !rules.is_latest();
-        if saved.overridden && !has_ended && self.manual.base.level == saved_level {
+        // A value rule ends an override of unknown age. With `latest`, its first reading does that.
+        let has_ended = self.rules.has_value_rule() && !self.rules.is_latest();
+        if saved.overridden && !has_ended && self.manual.base().level == saved_level {
             self.manual.hold_base(Duration::ZERO);
         }
     }
 
     /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether
     /// that level still applies.
-    pub(super) fn awaits_clock(&self, clock: &WallClock) -> bool {
+    pub(crate) fn awaits_clock(&self, clock: &WallClock) -> bool {
         matches!(clock, WallClock::Unchecked)
-            && self.automations.members.contains_key(&KeyPart::Schedule)
+            && self.rules.get(&KeyPart::Schedule).is_some()
             && self.is_untouched()
             && self.wanted().is_on()
+    }
+
+    /// An output whose safe level is "on" is meant to be left on, and does not count.
+    fn is_left_on(&self) -> bool {
+        let may_be_on = if self.is_idle {
+            self.driver.may_be_on()
+        } else {
+            (self.driver.is_running() && self.driver.may_be_on())
+                || self.driver.may_differ_from(Level::OFF)
+        };
+        may_be_on && !self.safe_level().is_on()
+    }
+
+    /// Brings the record of `driver::left_on` up to date, and returns whether it has changed.
+    pub(crate) fn update_left_on(&mut self, timer: &mut Deadlines) -> bool {
+        if !self.driver.is_program() {
+            return false;
+        }
+
+        let is_left_on = self.is_left_on();
+        // An outdated record would outlive this definition, or cause an unwanted run at startup.
+        let must_be_exact = self.is_retired() || self.is_stopping || !self.settings.runs_at_startup;
+
+        let has_changed = self.driver.record_left_on(is_left_on, must_be_exact, timer);
+
+        // A retirement waits until the last decision is saved, and the record along with it.
+        if has_changed && self.is_retired() {
+            self.decisions += 1;
+        }
+        has_changed
+    }
+
+    pub(crate) fn restore_left_on(&mut self) {
+        self.driver.restore_left_on();
+    }
+
+    /// `off for` or `off keep`, with the time that it has left at `now`.
+    pub(crate) fn saved_off(&self, now: Duration) -> Option<OffOverride> {
+        self.manual.saved_off(now)
+    }
+
+    pub(crate) fn restore_off(&mut self, saved: Option<&OffOverride>) {
+        self.manual.restore_off(saved);
+    }
+
+    /// Makes the output idle if its hardware can be assumed to have the wanted level, and returns
+    /// that level.
+    pub(crate) fn assume_level(&mut self, now: Duration, saved: &SavedState) -> Option<Level> {
+        let level = self.wanted();
+
+        let mut memory = self.memory(saved);
+        memory.has_limit |= saved.limited;
+        if start_level(&self.settings, &memory).assumed != Some(level) {
+            return None;
+        }
+
+        self.is_idle = true;
+        self.driver.assume_level(now, level);
+        Some(level)
     }
 }

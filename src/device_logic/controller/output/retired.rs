@@ -12,13 +12,11 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::decision::Demand;
-use super::output::Output;
-use super::rule::Runner;
-use super::saved::SavedState;
+use super::Output;
 use super::start_level::start_level;
-use crate::{Failure, Level, Outcome, OutputRules};
+use crate::controller::common::{Cause, Demand};
+use crate::controller::saved::SavedState;
+use crate::{Failure, Interlock, Level, Outcome, OutputRules};
 
 /// The state of an output during its retirement.
 #[derive(Clone, Copy, Debug)]
@@ -33,16 +31,16 @@ pub(super) struct RetiredOutput {
 }
 
 impl Output {
-    pub(super) fn is_retired(&self) -> bool {
-        self.safety.retired.is_some()
+    pub(crate) fn is_retired(&self) -> bool {
+        self.retired.is_some()
     }
 
     /// The level for as long as no server controls the output.
-    pub(super) fn safe_level(&self) -> Level {
-        start_level(&self.rules, &self.memory(&SavedState::default())).safe
+    pub(crate) fn safe_level(&self) -> Level {
+        start_level(&self.settings, &self.memory(&SavedState::default())).safe
     }
 
-    pub(super) fn retire(&mut self, now: Duration) {
+    pub(crate) fn retire(&mut self, now: Duration) {
         if self.is_retired() {
             return;
         }
@@ -51,29 +49,25 @@ impl Output {
         self.abort_attempt(Failure::Reloading);
         self.replies.answer_pulse_waiters(Outcome::Unknown(Failure::Reloading));
         self.cancel_manual_on(Cause::Reload);
-        for member in self.automations.members.values_mut() {
-            if let Runner::Wire(runner) = &mut member.runner {
-                runner.end_hold_time(now);
-            }
-        }
+        self.rules.end_hold_times(now);
 
         let level = self.safe_level();
         if level.is_on() {
-            self.manual.current = None;
+            self.manual.end_override();
         }
 
-        self.safety.retired = Some(RetiredOutput {
+        self.retired = Some(RetiredOutput {
             level,
             saved_level: level.min(previous),
-            on_since: self.driver.on_since,
+            on_since: self.driver.on_since(),
         });
         self.decisions += 1;
         self.driver.restart_retries();
     }
 
     /// Tells whether the old definition has nothing left to do.
-    pub(super) fn is_safely_retired(&self) -> bool {
-        if !self.is_retired() || self.driver.running.is_some() {
+    pub(crate) fn is_safely_retired(&self) -> bool {
+        if !self.is_retired() || self.driver.is_running() {
             return false;
         }
 
@@ -83,20 +77,20 @@ impl Output {
     }
 
     /// Takes the settings and the driver of `new`, an output that was created from the new config.
-    pub(super) fn redefine(&mut self, new: Output) {
+    pub(crate) fn redefine(&mut self, new: Output) {
         let reacts_to_outages =
-            |rules: &OutputRules| rules.failsafe.and_then(|it| it.after).is_some();
-        if !reacts_to_outages(&self.rules) || !reacts_to_outages(&new.rules) {
-            self.safety.failsafe = new.safety.failsafe;
+            |settings: &OutputRules| settings.failsafe.and_then(|it| it.after).is_some();
+        if !reacts_to_outages(&self.settings) || !reacts_to_outages(&new.settings) {
+            self.safety.take_failsafe_from(&new.safety);
         }
 
-        let off_since = self.driver.off_since;
+        let off_since = self.driver.off_since();
         self.driver = new.driver;
         self.driver.join_running_board(off_since);
         self.is_idle = false;
-        self.rules = new.rules;
+        self.settings = new.settings;
 
-        if self.safety.is_resting {
+        if self.safety.is_resting() {
             self.start_rest();
         }
         self.review_block();
@@ -104,45 +98,70 @@ impl Output {
 
     /// Lifts a block that the new settings would not have caused.
     fn review_block(&mut self) {
-        let still_applies = match self.safety.block {
+        let still_applies = match self.safety.block() {
             None => return,
             Some(Cause::LongestOn) => {
                 self.start_rest();
-                !self.safety.is_resting
+                !self.safety.is_resting()
             }
-            Some(Cause::Interlock(_)) => self.rules.interlock.is_some(),
-            Some(_) => !self.rules.catches_up(),
+            Some(Cause::Interlock(_)) => self.settings.interlock.is_some(),
+            Some(_) => !self.settings.catches_up(),
         };
 
         if !still_applies || self.is_momentary() {
-            self.safety.block = None;
+            self.safety.unblock();
         }
     }
 
-    pub(super) fn end_retirement(&mut self, now: Duration) {
-        let Some(retired) = self.safety.retired.take() else { return };
+    pub(crate) fn end_retirement(&mut self, now: Duration) {
+        let Some(retired) = self.retired.take() else { return };
 
         // The interruption must not give a pump a new `longest-on`.
         if let Some(on_since) = retired.on_since {
-            self.safety.interrupted_on_time += self.driver.off_since.saturating_sub(on_since);
+            self.safety.count_interrupted_run(self.driver.off_since().saturating_sub(on_since));
             self.start_rest();
         }
 
         self.cancel_manual_on(Cause::Reload);
-        self.manual.base = Demand { level: self.level_after(retired), cause: Cause::Reload };
+        self.manual.fall_back_to(Demand { level: self.level_after(retired), cause: Cause::Reload });
         self.resume_rules(now, false);
         self.decisions += 1;
     }
 
     /// The level that the output has after its retirement, unless a rule has an opinion.
     fn level_after(&self, retired: RetiredOutput) -> Level {
-        if self.is_guarded() || self.rules.longest_on.is_some() {
+        if self.is_guarded() || self.settings.longest_on.is_some() {
             Level::OFF
-        } else if self.rules.resumes_level() {
+        } else if self.settings.resumes_level() {
             // It stays on only if that is safe by both definitions.
-            retired.level.min(self.rules.safe_level())
+            retired.level.min(self.settings.safe_level())
         } else {
-            self.rules.initial
+            self.settings.initial
         }
+    }
+
+    /// Tells whether a reload has set the level, and no command has taken effect since the start.
+    pub(crate) fn is_only_reloaded(&self) -> bool {
+        (self.is_retired() || self.manual.base().cause == Cause::Reload) && !self.is_commanded()
+    }
+
+    /// The members of an interlock share its pause, so editing one changes it for all.
+    pub(crate) fn update_in_place(&mut self, interlock: Option<&Interlock>) {
+        if let Some((own, new)) = self.settings.interlock.as_mut().zip(interlock) {
+            own.pause = new.pause;
+        }
+        if self.bugs.has(Bug::ReloadDrivesAll) {
+            self.driver.request_repeat();
+        }
+    }
+
+    /// Prepares an output that a reload has added.
+    pub(crate) fn join_running_board(&mut self, now: Duration) {
+        self.driver.join_running_board(now);
+        self.manual.prolong_restored_off(now);
+        // A reload is no command, so it does not postpone the failsafe.
+        self.safety.postpone_failsafe(Duration::ZERO);
+        // As a decision, the initial level is saved, and outranks the stale state from now on.
+        self.decisions += 1;
     }
 }

@@ -17,26 +17,18 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::decision::{Demand, Sources, decide};
-use super::observation::Origin;
-use super::output::Output;
-use super::readings::{AutomationInputs, WallClock};
-use super::rule::{RuleChange, Runner};
-use super::timer::Deadlines;
+use super::Output;
+use super::decision::{Sources, decide};
+use super::manual::Override;
+use crate::controller::common::{Cause, Deadlines, Demand, Origin};
+use crate::controller::conditions::{Readings, WallClock};
+use crate::controller::rules::{Edits, RuleChange};
 use crate::{Action, KeyPart, Level, Priority};
 
 impl Output {
-    pub(super) fn poll_rules(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
-        let members = &mut self.automations.members;
-        let mut changes = Vec::new();
-        for (part, member) in members.iter_mut() {
-            member.poll(part, inputs, &self.driver, timer, &mut changes);
-        }
-
-        // Among simultaneous changes, the schedule beats wires, and thresholds beat both.
-        changes.sort_by_key(|change| members[&change.part].wire().is_none());
-        self.apply_changes(timer.now, changes, &inputs.clock);
+    pub(super) fn poll_rules(&mut self, inputs: &Readings, timer: &mut Deadlines) {
+        let changes = self.rules.poll(inputs, &self.driver, timer);
+        self.apply_changes(timer.now(), changes, inputs.clock());
         self.drop_redundant_override();
     }
 
@@ -52,13 +44,12 @@ impl Output {
         clock: &WallClock,
     ) {
         let was_on = self.is_meant_to_be_on();
-        let previous = self.automations.level();
-        let is_edited = std::mem::take(&mut self.automations.is_edited);
-        let is_withdrawn = std::mem::take(&mut self.automations.is_withdrawn);
-        let running = if self.rules.min_on.is_zero() { None } else { self.rule_in_control() };
+        let previous = self.rules.level();
+        let Edits { is_edited, is_withdrawn } = self.rules.take_edits();
+        let running = if self.settings.min_on.is_zero() { None } else { self.rule_in_control() };
         self.merge_changes(now, &mut changes);
 
-        let has_new_level = self.automations.level() != previous;
+        let has_new_level = self.rules.level() != previous;
         if changes.is_empty() && !has_new_level {
             return;
         }
@@ -71,15 +62,18 @@ impl Output {
             return;
         }
 
-        if is_withdrawn && changes.is_empty() && !was_on && self.automations.wants_on() {
+        if is_withdrawn && changes.is_empty() && !was_on && self.rules.wants_on() {
             self.stay_off_after_withdrawal(now);
             return;
         }
-        if running.is_some() && !self.automations.wants_on() && !changes.is_empty() {
-            self.automations.lingering = running;
+        if let Some((part, demand)) = running
+            && !self.rules.wants_on()
+            && !changes.is_empty()
+        {
+            self.rules.linger(part, demand);
         }
 
-        if previous.is_none() && !is_event && self.automations.is_latest() {
+        if previous.is_none() && !is_event && self.rules.is_latest() {
             // The last command is newer than the rules' first opinion.
             self.manual.hold_base(now);
         } else {
@@ -88,7 +82,7 @@ impl Output {
 
         let is_request = is_edited && has_new_level && changes.is_empty();
         let may_act = self.update_block(now, &changes, is_request, was_on);
-        match self.automations.result.clone() {
+        match self.rules.result().cloned() {
             Some(result) if is_event && may_act => self.yield_to_rules(&result),
             Some(_) => {}
             None => self.release(previous),
@@ -102,21 +96,20 @@ impl Output {
     /// The rule that keeps the output on now, and its demand.
     fn rule_in_control(&self) -> Option<(KeyPart, Demand)> {
         let intent = self.intent();
-        let is_by_rules = intent.priority == Priority::Rules
-            && intent.level.is_on()
-            && self.automations.wants_on();
+        let is_by_rules =
+            intent.priority == Priority::Rules && intent.level.is_on() && self.rules.wants_on();
         if !is_by_rules {
             return None;
         }
-        self.automations.source.clone().zip(self.automations.result.clone())
+        self.rules.source().cloned().zip(self.rules.result().cloned())
     }
 
     /// Removing or pausing a rule never switches an output on. If the other rules would do that,
     /// the output continues as after a plain "off".
     fn stay_off_after_withdrawal(&mut self, now: Duration) {
         self.decisions += 1;
-        if self.safety.block.is_none() && self.manual.current.is_none() {
-            self.manual.base = Demand::off(Cause::AutomationEnded);
+        if self.safety.block().is_none() && self.manual.current().is_none() {
+            self.manual.fall_back_to(Demand::off(Cause::AutomationEnded));
             self.manual.hold_base(now);
         }
     }
@@ -126,19 +119,19 @@ impl Output {
         let is_in_failsafe = self.is_in_failsafe();
         let is_ignored = |change: &RuleChange| {
             let is_catching_up = change.level.is_on() && !change.origin.is_fresh(is_in_failsafe);
-            is_catching_up && !self.rules.catches_up()
+            is_catching_up && !self.settings.catches_up()
         };
 
-        let rules = &mut self.automations;
+        let rules = &mut self.rules;
         changes.retain(|change| !rules.ends_hold(change) || rules.active_hold().is_none());
-        rules.merge(now, changes, self.manual.base.level, is_ignored);
+        rules.merge(now, changes, self.manual.base().level, is_ignored);
     }
 
     /// With `latest`, each rule's change is an event. Otherwise only a new result is.
     fn is_event(&self, changes: &[RuleChange], has_new_level: bool, is_edited: bool) -> bool {
         let is_newer_than_command =
             changes.iter().any(|change| change.origin != Origin::Superseded);
-        if self.automations.is_latest() {
+        if self.rules.is_latest() {
             return is_newer_than_command;
         }
         has_new_level && (is_newer_than_command || is_edited)
@@ -146,7 +139,7 @@ impl Output {
 
     /// Tells whether the output would be on without limits and temporary safety measures.
     fn is_meant_to_be_on(&self) -> bool {
-        let rules = self.automations.result.as_ref().map(|result| (result.level, &result.cause));
+        let rules = self.rules.result().map(|result| (result.level, &result.cause));
         let sources = Sources {
             cutoff: None,
             tripped_limit: None,
@@ -168,20 +161,20 @@ impl Output {
         is_request: bool,
         was_on: bool,
     ) -> bool {
-        let wants_on = self.automations.wants_on();
+        let wants_on = self.rules.wants_on();
         if !wants_on {
-            self.safety.block = None;
+            self.safety.unblock();
         }
 
         let is_fresh = (is_request && !self.is_in_failsafe())
             || changes.iter().any(|change| change.level.is_on() && self.is_fresh(change.origin));
         if wants_on && is_fresh {
-            self.safety.block = None;
-            self.safety.requested_at = Some(now);
+            self.safety.unblock();
+            self.interlock.request(now);
             return true;
         }
 
-        if changes.iter().any(|change| self.automations.ends_hold(change)) {
+        if changes.iter().any(|change| self.rules.ends_hold(change)) {
             self.end_hold(now, was_on);
             return true;
         }
@@ -189,33 +182,35 @@ impl Output {
         if !was_on {
             self.block_catching_up(Cause::NoCatchUp);
         }
-        !wants_on || self.rules.catches_up()
+        !wants_on || self.settings.catches_up()
     }
 
     /// Hands over to the other rules at the end of a hold. If the output was off already, that
     /// counts as a new request.
     fn end_hold(&mut self, now: Duration, was_on: bool) {
-        if self.automations.wants_on() {
+        if self.rules.wants_on() {
             if was_on {
                 self.block_after_timer(now);
             } else {
-                self.safety.block.take_if(|_| !self.safety.is_overdue);
+                if !self.safety.is_overdue() {
+                    self.safety.unblock();
+                }
                 self.resume_rules(now, true);
             }
         }
 
-        let stays_off = self.safety.block.is_some() || self.automations.source.is_none();
-        if stays_off && !self.rules.catches_up() {
-            self.automations.schedule_takeover_after_hold(now);
+        let stays_off = self.safety.block().is_some() || self.rules.source().is_none();
+        if stays_off && !self.settings.catches_up() {
+            self.rules.schedule_takeover_after_hold(now);
         }
     }
 
     /// The rules wanted `previous`, and have been withdrawn. Only an override keeps the output on.
     fn release(&mut self, previous: Option<Level>) {
-        if self.manual.current.is_none() {
-            self.manual.base = Demand::off(Cause::AutomationEnded);
+        if self.manual.current().is_none() {
+            self.manual.fall_back_to(Demand::off(Cause::AutomationEnded));
             if self.bugs.has(Bug::WithdrawnRuleStaysOn) {
-                self.manual.base.level = previous.unwrap_or_default();
+                self.manual.fall_back_to_level(previous.unwrap_or_default());
             }
         }
     }
@@ -227,24 +222,13 @@ impl Output {
             return;
         }
 
-        for RuleChange { part, level, origin } in changes {
-            if !level.is_on() || *origin == Origin::Fallback || !self.is_fresh(*origin) {
-                continue;
+        for change in changes {
+            let is_trigger = change.level.is_on()
+                && change.origin != Origin::Fallback
+                && self.is_fresh(change.origin);
+            if is_trigger && let Some(cause) = self.rules.claim_pulse(now, change, clock) {
+                self.start_command(now, Action::Pulse, cause, None);
             }
-            let Some(rule) = self.automations.members.get_mut(part) else { continue };
-            // A press has its own age, so only its conditions need to be current.
-            let trust = if *origin == Origin::Live { rule.gates.trust() } else { rule.trust };
-            if !trust.may_switch_on() {
-                continue;
-            }
-            if let Runner::Polled(runner) = &mut rule.runner
-                && !runner.claim_pulse(now, clock)
-            {
-                continue;
-            }
-
-            let cause = rule.cause(part);
-            self.start_command(now, Action::Pulse, cause, None);
         }
     }
 
@@ -255,10 +239,27 @@ impl Output {
         }
 
         self.poll_takeover(timer);
-        if !self.automations.wants_on() {
-            self.safety.block = None;
+        if !self.rules.wants_on() {
+            self.safety.unblock();
         }
-        self.automations.update_waiting(self.rules.min_off, &self.driver, timer);
-        self.automations.update_lingering(self.rules.min_on, &self.driver, timer);
+        self.rules.update_waiting(self.settings.min_off, &self.driver, timer);
+        self.rules.update_lingering(self.settings.min_on, &self.driver, timer);
+    }
+
+    /// Lets the value rules take over once the hour and their `min-on` have passed.
+    fn poll_takeover(&mut self, timer: &mut Deadlines) {
+        if !self.is_takeover_suspended()
+            && self.rules.poll_takeover(self.safety.block().is_some(), &self.driver, timer)
+        {
+            self.resume_rules(timer.now(), true);
+            self.decisions += 1;
+        }
+    }
+
+    /// These overrides hand over to the value rules when they end, and these blocks need a change.
+    fn is_takeover_suspended(&self) -> bool {
+        self.manual.current().is_some_and(Override::is_plain)
+            || self.manual.is_timed_on()
+            || matches!(self.safety.block(), Some(Cause::LongestOn | Cause::Interlock(_)))
     }
 }

@@ -9,14 +9,13 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::cause::Cause;
-use super::output::Output;
-use super::retired_output::RetiredOutput;
-use super::timer::Deadlines;
+use super::Output;
+use crate::controller::cluster::ClusterLink;
+use crate::controller::common::{Cause, Deadlines};
 use crate::{Failure, Level};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum FailsafeState {
+enum FailsafeState {
     #[default]
     Inactive,
     /// The board has not reached the cluster since it started. The failsafe may have been active
@@ -27,32 +26,72 @@ pub(super) enum FailsafeState {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Safety {
-    pub(super) failsafe: FailsafeState,
+    failsafe: FailsafeState,
     /// The time of the last command or press. The failsafe waits while a person is in control.
-    pub(super) commanded_at: Duration,
+    commanded_at: Duration,
     /// `longest-on` has expired, and the hardware has not confirmed "off" yet.
-    pub(super) is_overdue: bool,
-    pub(super) is_resting: bool,
+    is_overdue: bool,
+    is_resting: bool,
     /// What has blocked the output.
-    pub(super) block: Option<Cause>,
-    /// When the output was asked to switch on. `None` if it is off or only catches up. In an
-    /// interlock, the newest request wins.
-    pub(super) requested_at: Option<Duration>,
-    /// Another output of its interlock should be on.
-    pub(super) is_interlock_taken: bool,
-    /// When a member of its interlock went off that a reload has since taken out of the group.
-    pub(super) interlock_released_at: Option<Duration>,
-    pub(super) retired: Option<RetiredOutput>,
+    block: Option<Cause>,
+
     /// How much of `longest-on` the output had used when reloads interrupted its run.
-    pub(super) interrupted_on_time: Duration,
-    /// The process is about to exit.
-    pub(super) is_stopping: bool,
+    interrupted_on_time: Duration,
+}
+
+impl Safety {
+    pub(super) fn new(now: Duration, starts_safe: bool) -> Safety {
+        let failsafe = if starts_safe { FailsafeState::Starting } else { FailsafeState::Inactive };
+        Safety { failsafe, commanded_at: now, ..Safety::default() }
+    }
+
+    /// Lets the time until the failsafe count from `commanded_at`.
+    pub(super) fn postpone_failsafe(&mut self, commanded_at: Duration) {
+        self.commanded_at = commanded_at;
+    }
+
+    pub(super) fn end_failsafe(&mut self) {
+        self.failsafe = FailsafeState::Inactive;
+    }
+
+    pub(super) fn take_failsafe_from(&mut self, other: &Safety) {
+        self.failsafe = other.failsafe;
+    }
+
+    pub(super) fn unblock(&mut self) {
+        self.block = None;
+    }
+
+    /// What interrupted runs have left of `longest-on`.
+    pub(super) fn allowed_run(&self, longest_on: Duration) -> Duration {
+        longest_on.saturating_sub(self.interrupted_on_time)
+    }
+
+    pub(super) fn count_interrupted_run(&mut self, time: Duration) {
+        self.interrupted_on_time += time;
+    }
+
+    pub(super) fn block(&self) -> Option<&Cause> {
+        self.block.as_ref()
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        self.is_overdue
+    }
+
+    pub(super) fn is_resting(&self) -> bool {
+        self.is_resting
+    }
+
+    pub(super) fn commanded_at(&self) -> Duration {
+        self.commanded_at
+    }
 }
 
 impl Output {
     /// Tells whether the config has `failsafe-after = "never"`.
-    pub(super) fn runs_without_quorum(&self) -> bool {
-        self.rules.failsafe.is_some_and(|failsafe| failsafe.after.is_none())
+    pub(crate) fn runs_without_quorum(&self) -> bool {
+        self.settings.failsafe.is_some_and(|failsafe| failsafe.after.is_none())
     }
 
     /// A running command for a level suspends the failsafe.
@@ -60,27 +99,27 @@ impl Output {
         self.safety.failsafe != FailsafeState::Inactive && self.attempted().is_none()
     }
 
-    pub(super) fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         self.is_in_failsafe() && self.safety.failsafe == FailsafeState::Starting
     }
 
     /// A person has pressed an input, which ends the failsafe as a command does.
-    pub(super) fn record_press(&mut self, now: Duration) {
-        self.restarts.is_pressed = true;
+    pub(crate) fn record_press(&mut self, now: Duration) {
+        self.restarts.record_press();
         self.safety.commanded_at = now;
         self.safety.failsafe = FailsafeState::Inactive;
     }
 
     /// Blocks the output if its rules want it on. An existing block stays as it is.
     pub(super) fn block(&mut self, cause: Cause) {
-        if self.automations.wants_on() && !self.is_momentary() {
+        if self.rules.wants_on() && !self.is_momentary() {
             self.safety.block.get_or_insert(cause);
         }
     }
 
     /// Like `block`, but only for an output that must not catch up.
     pub(super) fn block_catching_up(&mut self, cause: Cause) {
-        if !self.rules.catches_up() {
+        if !self.settings.catches_up() {
             self.block(cause);
         }
     }
@@ -90,48 +129,46 @@ impl Output {
     pub(super) fn resume_rules(&mut self, now: Duration, is_fresh: bool) {
         if is_fresh && !self.is_in_failsafe() {
             if self.safety.block.take_if(|cause| *cause != Cause::LongestOn).is_some() {
-                self.automations.schedule_takeover(now);
+                self.rules.schedule_takeover(now);
             }
-            self.safety.requested_at.get_or_insert(now);
-        } else if !self.rules.catches_up() && self.automations.wants_on() {
-            self.automations.cancel_takeover(now);
+            self.interlock.request_unless_pending(now);
+        } else if !self.settings.catches_up() && self.rules.wants_on() {
+            self.rules.cancel_takeover(now);
             self.block(Cause::NoCatchUp);
         }
     }
 
     /// Lets a hold or `on for` end in "off" as promised, if the output must not catch up. With
-    /// `latest`, a threshold's `if-unknown on` keeps it on, because a fallback has no age.
+    /// `latest`, a value rule's `if-unknown on` keeps it on, because a fallback has no age.
     pub(super) fn block_after_timer(&mut self, now: Duration) {
-        let has_fallback = self.automations.is_latest() && self.automations.has_fallback_on();
-        if self.rules.catches_up() || (has_fallback && !self.is_in_failsafe()) {
+        let has_fallback = self.rules.is_latest() && self.rules.has_fallback_on();
+        if self.settings.catches_up() || (has_fallback && !self.is_in_failsafe()) {
             return;
         }
 
-        self.automations.cancel_takeover(now);
+        self.rules.cancel_takeover(now);
         self.block(Cause::Deadline);
     }
 
     /// Switches the output off when the hardware has been on for `longest-on`.
     pub(super) fn poll_longest_on(&mut self, timer: &mut Deadlines) {
         let may_continue_run =
-            self.automations.wants_on() && self.safety.block.is_none() && !self.safety.is_resting;
-        if self.driver.on_since.is_none() && !may_continue_run {
+            self.rules.wants_on() && self.safety.block.is_none() && !self.safety.is_resting;
+        if self.driver.on_since().is_none() && !may_continue_run {
             self.safety.interrupted_on_time = Duration::ZERO;
         }
 
-        let is_overdue = match (self.driver.on_since, self.rules.longest_on) {
-            (Some(since), Some(longest)) => {
-                timer.is_due(since + longest.saturating_sub(self.safety.interrupted_on_time))
-            }
+        let is_overdue = match (self.driver.on_since(), self.settings.longest_on) {
+            (Some(since), Some(longest)) => timer.is_due(since + self.safety.allowed_run(longest)),
             _ => false,
         };
 
         if is_overdue && !self.safety.is_overdue {
             self.cancel_manual_on(Cause::LongestOn);
-            if self.rules.rest.is_some() {
+            if self.settings.rest.is_some() {
                 self.start_rest();
             } else {
-                self.automations.cancel_takeover(timer.now);
+                self.rules.cancel_takeover(timer.now());
                 self.block(Cause::LongestOn);
             }
         }
@@ -143,14 +180,14 @@ impl Output {
     }
 
     pub(super) fn start_rest(&mut self) {
-        self.safety.is_resting = self.rules.rest.is_some() && !self.bugs.has(Bug::RestSkipped);
+        self.safety.is_resting = self.settings.rest.is_some() && !self.bugs.has(Bug::RestSkipped);
     }
 
     /// `None` unless the output is resting, and the hardware has confirmed "off".
     pub(super) fn rest_ends_at(&self) -> Option<Duration> {
-        let is_off = self.driver.confirmed == Some(Level::OFF) && !self.driver.may_be_on();
-        let rest = self.rules.rest.filter(|_| self.safety.is_resting && is_off)?;
-        Some(self.driver.off_since + rest)
+        let is_off = self.driver.confirmed() == Some(Level::OFF) && !self.driver.may_be_on();
+        let rest = self.settings.rest.filter(|_| self.safety.is_resting && is_off)?;
+        Some(self.driver.off_since() + rest)
     }
 
     /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`.
@@ -162,7 +199,9 @@ impl Output {
         has_quorum: bool,
         since: Duration,
     ) {
-        let Some(after) = self.rules.failsafe.and_then(|failsafe| failsafe.after) else { return };
+        let Some(after) = self.settings.failsafe.and_then(|failsafe| failsafe.after) else {
+            return;
+        };
 
         let is_recovering = has_quorum && self.safety.failsafe == FailsafeState::Active;
         if is_recovering && timer.is_due(since + after) {
@@ -173,10 +212,10 @@ impl Output {
         let unattended_since = since.max(self.safety.commanded_at);
         if is_pending && timer.is_due(unattended_since + after) {
             self.abort_attempt(Failure::Failsafe);
-            if !self.rules.catches_up() && self.requested().level.is_on() {
-                self.automations.cancel_takeover(timer.now);
+            if !self.settings.catches_up() && self.requested().level.is_on() {
+                self.rules.cancel_takeover(timer.now());
             }
-            if !self.rules.resumes_level() {
+            if !self.settings.resumes_level() {
                 self.cancel_manual_on(Cause::Failsafe);
             }
             self.block_catching_up(Cause::Failsafe);
@@ -185,7 +224,7 @@ impl Output {
     }
 
     /// The board has reached the cluster, so the failsafe that it started with ends.
-    pub(super) fn end_startup(&mut self) {
+    pub(crate) fn end_startup(&mut self) {
         if self.safety.failsafe == FailsafeState::Starting {
             self.safety.failsafe = FailsafeState::Inactive;
         }
@@ -193,22 +232,22 @@ impl Output {
 
     /// Ends all activity before the process exits. Outputs whose safety depends on this process go
     /// to their safe level, and outputs with a limit go off.
-    pub(super) fn shut_down(&mut self) {
+    pub(crate) fn shut_down(&mut self) {
         self.abort_attempt(Failure::ShuttingDown);
         if self.bugs.has(Bug::StopLeavesOn) {
             return;
         }
 
-        let must_go_off = !self.rules.resumes_level() && self.rules.needs_supervision();
+        let must_go_off = !self.settings.resumes_level() && self.settings.needs_supervision();
         if self.has_deadline() || must_go_off {
             self.cancel_manual_on(Cause::Shutdown);
-            self.automations.interrupt();
+            self.rules.interrupt();
             self.decisions += 1;
         }
-        if self.rules.failsafe.is_some() {
+        if self.settings.failsafe.is_some() {
             self.safety.failsafe = FailsafeState::Active;
         }
-        self.safety.is_stopping = true;
+        self.is_stopping = true;
 
         if self.exit_level().is_some() {
             self.driver.retry_now();
@@ -217,13 +256,17 @@ impl Output {
 
     /// The level that the driver must try to set before the process exits.
     fn exit_level(&self) -> Option<Level> {
-        Some(self.wanted()).filter(|&level| !level.is_on() || level == self.rules.safe_level())
+        Some(self.wanted()).filter(|&level| !level.is_on() || level == self.settings.safe_level())
     }
 
     /// Tells whether the driver has nothing more to do before the process exits.
-    pub(super) fn is_ready_to_exit(&self) -> bool {
+    pub(crate) fn is_ready_to_exit(&self) -> bool {
         let has_tried = |level| self.driver.is_settled_at(level) || self.driver.has_failed(level);
-        self.driver.running.is_none()
-            && (self.stays_idle() || self.exit_level().is_none_or(has_tried))
+        !self.driver.is_running() && (self.stays_idle() || self.exit_level().is_none_or(has_tried))
+    }
+
+    /// Tells whether the output runs its rules although the board has not reached the cluster yet.
+    pub(crate) fn starts_alone(&self, link: &ClusterLink) -> bool {
+        !link.has_synced() && self.runs_without_quorum()
     }
 }

@@ -33,31 +33,31 @@ pub struct StartLevel {
     pub assumed: Option<Level>,
 }
 
-pub fn start_level(rules: &OutputRules, memory: &OutputMemory) -> StartLevel {
+pub fn start_level(settings: &OutputRules, memory: &OutputMemory) -> StartLevel {
     let is_guarded = memory.has_limit || memory.is_kept_off;
-    let safe = if is_guarded { Level::OFF } else { rules.safe_level() };
+    let safe = if is_guarded { Level::OFF } else { settings.safe_level() };
 
-    let resumed = if !rules.resumes_level() && !memory.is_kept_off {
-        rules.initial
+    let resumed = if !settings.resumes_level() && !memory.is_kept_off {
+        settings.initial
     } else if is_guarded {
         Level::OFF
     } else {
-        memory.level.unwrap_or(rules.initial)
+        memory.level.unwrap_or(settings.initial)
     };
 
     // An output with a limit is always saved as "off". But a momentary output does rest at "off",
     // and an extra run of its program could trigger it.
-    let is_momentary = rules.pulse.is_some();
+    let is_momentary = settings.pulse.is_some();
     let is_off_unconfirmed = memory.is_left_on && memory.level == Some(Level::OFF);
     let is_in_doubt = memory.is_timed
         || memory.has_failed
         || is_off_unconfirmed
         || (memory.has_limit && !is_momentary);
-    let assumed = memory.level.filter(|_| !rules.runs_at_startup && !is_in_doubt);
+    let assumed = memory.level.filter(|_| !settings.runs_at_startup && !is_in_doubt);
 
     // The end of a timer is saved before the hardware has followed.
     let may_be_timed = memory.was_last_run_timed && !memory.level.is_some_and(Level::is_on);
-    let needs_server = rules.needs_supervision()
+    let needs_server = settings.needs_supervision()
         || is_guarded
         || memory.is_timed
         || may_be_timed

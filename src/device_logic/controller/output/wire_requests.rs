@@ -5,48 +5,39 @@
 
 use std::time::Duration;
 
-use super::cause::Cause;
-use super::gates::Owner;
-use super::observation::{Observation, Origin, Timing};
-use super::output::Output;
-use super::readings::AutomationInputs;
-use super::rule::{RuleChange, Runner};
-use super::timer::Deadlines;
-use super::wire::WireRequest;
+use super::Output;
+use crate::controller::common::{Cause, Deadlines, Observation, Origin, Timing};
+use crate::controller::conditions::Readings;
+use crate::controller::rules::{RuleChange, WireRequest};
 use crate::{Action, Failure, KeyPart, Level};
 
 impl Output {
     /// Passes the state of an input to the wire in this key. `None`: the state is unknown.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         now: Duration,
         part: &KeyPart,
         observation: Option<Observation>,
         timing: Timing,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
     ) {
         // A condition may have changed since the last poll. The next poll schedules the wakeups.
-        let mut timer = Deadlines::new(now);
-        self.evaluate_limit(inputs, &mut timer);
+        self.evaluate_limit(inputs, &mut Deadlines::new(now));
 
-        let Some(member) = self.automations.members.get_mut(part) else { return };
+        let request = self.rules.observe(now, part, observation, timing, inputs);
+        let Some(member) = self.rules.get(part) else { return };
         let cause = member.cause(part);
-        let Runner::Wire(runner) = &mut member.runner else { return };
-        let gate = member.gates.evaluate(inputs, Owner::Rule, &mut timer);
-        let request = runner.observe(now, observation, timing, gate);
-        member.update_trust(part, inputs);
-        let may_switch_on = member.gates.trust().may_switch_on();
+        let may_switch_on = member.gates().trust().may_switch_on();
 
         match request {
             Some(WireRequest::Level(level, origin)) => {
                 let change = RuleChange { part: part.clone(), level, origin };
-                let ends_hold =
-                    self.automations.ends_hold(&change) && self.automations.active_hold().is_none();
-                self.apply_changes(now, vec![change], &inputs.clock);
+                let ends_hold = self.rules.ends_hold(&change) && self.rules.active_hold().is_none();
+                self.apply_changes(now, vec![change], inputs.clock());
 
                 // The rule that takes over ties with the changes from the same snapshot.
-                if ends_hold && timing == Timing::Late && self.rules.resumes_level() {
-                    self.automations.repeat_source();
+                if ends_hold && timing == Timing::Late && self.settings.resumes_level() {
+                    self.rules.repeat_source();
                 }
             }
             Some(WireRequest::Set(level, origin)) if may_switch_on || !level.is_on() => {
@@ -70,8 +61,8 @@ impl Output {
             return;
         }
 
-        let is_too_late = !self.is_fresh(origin) && !self.rules.resumes_level();
-        if level.is_on() && (self.is_limit_tripped() || self.safety.is_resting || is_too_late) {
+        let is_too_late = !self.is_fresh(origin) && !self.settings.resumes_level();
+        if level.is_on() && (self.is_limit_tripped() || self.safety.is_resting() || is_too_late) {
             return;
         }
 
@@ -84,7 +75,7 @@ impl Output {
 
         self.abort_attempt(Failure::Overridden { by: cause.name() });
         self.adopt_command(now, Action::Level(level), cause);
-        self.safety.requested_at = Some(now);
+        self.interlock.request(now);
         if is_by_person {
             self.record_press(now);
             self.admit_fresh_command(Action::Level(level));

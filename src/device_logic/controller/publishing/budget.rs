@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::timer::Deadlines;
+use crate::controller::common::Deadlines;
 
 const DAY_S: f64 = 86_400.0;
 
@@ -43,7 +43,7 @@ impl WriteBudget {
 
     /// Tells whether the account may write now. If not, this schedules a wakeup to check again.
     pub(super) fn allows(&mut self, timer: &mut Deadlines, account: &Account) -> bool {
-        let available_at = self.available_at(timer.now, account);
+        let available_at = self.available_at(timer.now(), account);
         timer.is_due(available_at)
     }
 

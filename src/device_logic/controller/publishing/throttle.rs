@@ -13,8 +13,8 @@ use std::time::Duration;
 use solder_base::types::{Bug, Bugs, TxnOp};
 
 use super::budget::{Account, WriteBudget};
-use super::device::{Device, Urgency};
-use super::timer::Deadlines;
+use crate::controller::common::{Deadlines, Urgency};
+use crate::controller::device::Device;
 
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -27,6 +27,7 @@ const BURST_DIVISOR: u64 = 4;
 
 /// What control traffic may write in addition to the report budget: one block in 3.5 s on average.
 const CONTROL_BYTES_PER_DAY: u64 = 100_000_000;
+
 const CONTROL_BURST_BYTES: u64 = 4_000_000;
 
 /// A device is shown as throttled until nothing has delayed it for this long.
@@ -45,7 +46,7 @@ pub(super) struct DueReport {
 pub(super) struct Throttle {
     report_budget: WriteBudget,
     control_budget: WriteBudget,
-    pub(super) written_bytes: u64,
+    written_bytes: u64,
 }
 
 impl Throttle {
@@ -64,9 +65,9 @@ impl Throttle {
         device: &mut Device,
         bugs: Bugs,
     ) -> Option<Urgency> {
-        let outbox = &device.outbox;
-        let urgency = outbox.due?;
-        if !outbox.has_failed && !timer.is_due(outbox.quiet_until) {
+        let outbox = device.outbox();
+        let urgency = outbox.due()?;
+        if !outbox.has_failed() && outbox.is_held(timer) {
             return None;
         }
         if bugs.has(Bug::SharedBudget) && !self.report_budget.allows(timer, &Account::Board) {
@@ -77,12 +78,12 @@ impl Throttle {
         if urgency == Urgency::Immediate {
             return Some(Urgency::Immediate);
         }
-        if !timer.is_due(outbox.not_before) {
+        if outbox.is_deferred(timer) {
             return None;
         }
 
         // The first attempt has paid for this report, and the lease is waiting for it.
-        if outbox.has_failed {
+        if outbox.has_failed() {
             return Some(Urgency::Immediate);
         }
         self.choose_budget(timer, device, urgency)
@@ -96,7 +97,7 @@ impl Throttle {
         device: &mut Device,
         urgency: Urgency,
     ) -> Option<Urgency> {
-        let account = Account::Device(device.name.name.clone());
+        let account = Account::Device(device.name().name.clone());
         if self.report_budget.allows(timer, &account) {
             return Some(Urgency::Telemetry);
         }
@@ -105,9 +106,9 @@ impl Throttle {
         }
 
         // One more report shows that the device is throttled.
-        let is_newly_throttled = device.mark_throttled(timer.now);
+        let is_newly_throttled = device.mark_throttled(timer.now());
         if is_newly_throttled {
-            log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
+            log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name());
             return Some(Urgency::Telemetry);
         }
         None
@@ -143,15 +144,14 @@ impl Throttle {
 
     /// Stops showing a device as throttled once it has been quiet, and the budget allows a report.
     pub(super) fn end_throttling(&mut self, timer: &mut Deadlines, device: &mut Device) {
-        let Some(throttled_at) = device.status.throttled_at else { return };
-        if device.outbox.due.is_some() || !timer.is_due(throttled_at + THROTTLED_TIME) {
+        let Some(throttled_at) = device.throttled_at() else { return };
+        if device.outbox().due().is_some() || !timer.is_due(throttled_at + THROTTLED_TIME) {
             return;
         }
 
-        let account = Account::Device(device.name.name.clone());
+        let account = Account::Device(device.name().name.clone());
         if self.report_budget.allows(timer, &account) {
-            device.status.throttled_at = None;
-            device.mark_changed(Urgency::Telemetry);
+            device.end_throttling();
         }
     }
 
@@ -160,9 +160,13 @@ impl Throttle {
     pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
         let is_allowed = self.control_budget.allows(timer, &Account::Board);
         if is_allowed {
-            self.control_budget.spend(timer.now, &Account::Board, BLOCK_BYTES);
+            self.control_budget.spend(timer.now(), &Account::Board, BLOCK_BYTES);
         }
         is_allowed
+    }
+
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 }
 

@@ -1,5 +1,6 @@
-//! The second half of a reload: replaces the devices that `retirement` has made safe, and adds new
-//! devices. Other devices are not touched. Nothing here can fail or needs a quorum.
+//! Applies a new config. First, `retirement` makes the changed devices safe. Then this module
+//! replaces them, and adds new devices. Other devices are not touched. None of these steps can fail
+//! or needs a quorum:
 //!
 //! 1. Take out the retired devices, and move the keys and guards of those that were renamed.
 //! 2. Install each new definition. It continues the state of its *predecessor*: the retired device
@@ -12,18 +13,22 @@
 //!
 //! `bugs` enables deliberate faults for tests.
 
+mod renaming;
+mod retirement;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::Controller;
-use super::device::{Device, DeviceSpec, Role, Urgency};
-use super::link::SyncState;
-use super::observation::Timing;
-use super::saved::SavedState;
-use crate::{DeviceName, KeyPart, KeyRow, Report};
+use self::renaming::renamed_rows;
+pub(super) use self::retirement::RetiredDevices;
+pub use self::retirement::Retirement;
+use crate::controller::Controller;
+use crate::controller::common::{Timing, Urgency};
+use crate::controller::device::{Device, DeviceSpec};
+use crate::controller::saved::SavedState;
+use crate::{DeviceName, KeyRow};
 
 /// The devices of a board after a reload.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +46,29 @@ pub struct Reconfiguration {
 }
 
 impl Controller {
+    /// Starts to retire these devices, in addition to any that are retired already. Call `poll` as
+    /// usual while [`Controller::retirement`] is pending.
+    pub fn retire(&mut self, now: Duration, names: &BTreeSet<String>) {
+        self.retired.add(now, names, &mut self.devices);
+    }
+
+    pub fn retirement(&self) -> Retirement {
+        self.retired.progress()
+    }
+
+    /// Returns the retired devices to service with their old definitions.
+    pub fn cancel_retirement(&mut self, now: Duration) {
+        if self.is_stopping {
+            return;
+        }
+
+        for name in self.retired.finish() {
+            if let Some(output) = self.devices.output_mut(&name) {
+                output.end_retirement(now);
+            }
+        }
+    }
+
     /// Applies a new config. All devices that it removes or redefines must have been retired.
     pub fn reconfigure(&mut self, now: Duration, mut new: Reconfiguration) {
         if self.is_stopping {
@@ -48,7 +76,7 @@ impl Controller {
         }
         self.update_in_place(&new);
 
-        let retired = mem::take(&mut self.retired).names;
+        let retired = self.retired.finish();
         let mut incoming = new.devices.clone();
         incoming
             .retain(|name, _| retired.contains(name) || !self.config.devices.contains_key(name));
@@ -57,11 +85,11 @@ impl Controller {
         }
 
         // Nothing is published until the keys have been read again, which follows their move.
-        self.link.sync = SyncState::Needed;
+        self.link.request_sync();
         self.config.devices = new.devices;
         new.renamed.retain(|old, name| retired.contains(old) && incoming.contains_key(name));
 
-        let interlocks = self.interlock_releases(&retired);
+        let interlocks = self.devices.interlocks().releases(&retired);
         let mut predecessors = self.take_devices(&retired, &new.renamed);
         let lost_inputs = lost_inputs(&predecessors, &incoming);
         self.rename_keys(&new.renamed);
@@ -73,9 +101,9 @@ impl Controller {
         for device in predecessors.into_values() {
             self.discard(&device);
         }
-        self.continue_interlock_pauses(&interlocks);
+        self.devices.interlocks().continue_pauses(&interlocks);
 
-        for name in self.device_names() {
+        for name in self.devices.names() {
             self.load_automations(now, &name);
         }
         for name in lost_inputs {
@@ -85,7 +113,7 @@ impl Controller {
 
         self.is_changed = true;
         self.publisher.list_changed();
-        self.persistence.save_now(now);
+        self.state_files.save_now(now);
     }
 
     /// Applies the settings that need no retirement.
@@ -99,26 +127,8 @@ impl Controller {
 
         for (name, spec) in &new.devices {
             let Some(device) = self.devices.get_mut(name) else { continue };
-            if device.spec.class != spec.class || device.spec.alert != spec.alert {
-                device.spec.alert = spec.alert;
-                device.spec.class.clone_from(&spec.class);
-                device.mark_changed(Urgency::Immediate);
+            if device.update_in_place(spec) {
                 self.publisher.list_changed();
-            }
-
-            // The members of an interlock share its pause, so editing one changes it for all.
-            if let Role::Output(rules) | Role::Program(rules) = &spec.role
-                && let Some(new_interlock) = &rules.interlock
-                && let Some(output) = &mut device.output
-                && let Some(interlock) = &mut output.rules.interlock
-            {
-                interlock.pause = new_interlock.pause;
-            }
-
-            if self.config.bugs.has(Bug::ReloadDrivesAll)
-                && let Some(output) = &mut device.output
-            {
-                output.driver.must_repeat = true;
             }
         }
     }
@@ -151,82 +161,61 @@ impl Controller {
         rows: &[KeyRow],
     ) {
         let full_name = DeviceName::new(&self.config.board, name);
-        let mut device = Device::new(now, full_name, spec, self.link.has_synced, self.config.bugs);
+        let mut device =
+            Device::new(now, full_name, spec, self.link.has_synced(), self.config.bugs);
 
         // A client may have used the name before the device existed.
         let placeholder = self.devices.remove(name);
         match predecessor.or(placeholder) {
-            Some(old) if old.output.is_some() && device.output.is_some() => {
+            Some(old) if old.output().is_some() && device.output().is_some() => {
                 self.redefine_output(now, old, device);
             }
             old => {
                 if let Some(old) = old {
                     self.remember_count(name, &old);
-                    device.input.is_simulated = old.input.is_simulated;
-                    device.saved.value = old.saved.value.filter(|_| device.number.is_some());
-                    device.inherit(old);
+                    device.take_over_from(old);
                 }
                 self.start_device(now, device, rows);
             }
         }
     }
 
-    /// Gives a retired output the name and the definition of `new`.
+    /// Returns a retired output to service as `new`, which may have another name.
     fn redefine_output(&mut self, now: Duration, mut device: Device, new: Device) {
-        let name = new.name.name.clone();
-        if device.name != new.name {
+        let name = new.name().name.clone();
+        if device.name() != new.name() {
             // The move gives `set` a new revision, so a rejected command would look new.
             let has_command = self.keys.device(&name).has_new_command();
-            device.mailbox.distrusts_snapshot |= has_command || self.link.may_have_missed_changes();
-            device.saved.version = device.saved.version.max(self.highest_version(&name));
+            if has_command || self.link.may_have_missed_changes() {
+                device.distrust_snapshot();
+            }
+            device.raise_version(self.highest_version(&name));
         }
 
-        if let Some((output, new_output)) = device.output.as_mut().zip(new.output) {
-            output.redefine(new_output);
-            output.end_retirement(now);
-        }
-        if device.status.fault.take().is_some() {
-            device.status.level = None;
-        }
-        device.status.error = None;
-        device.name = new.name;
-        device.spec = new.spec;
-        device.mark_changed(Urgency::Immediate);
-
-        self.devices.insert(name.clone(), device);
-        self.skip_startup_run(now, &name);
+        device.redefine_output(now, new);
+        self.devices.insert(device);
     }
 
     /// Starts any device other than a redefined output.
     fn start_device(&mut self, now: Duration, mut device: Device, rows: &[KeyRow]) {
-        let name = device.name.name.clone();
+        let name = device.name().name.clone();
         device.mark_changed(Urgency::Immediate);
-        self.devices.insert(name.clone(), device);
+        self.devices.insert(device);
         self.cache_newer_rows(&name, rows);
 
         let keys = self.keys.device(&name);
-        let device = self.devices.get_mut(&name).expect("it was just inserted");
+        let device = &mut self.devices[&name];
 
-        // Other boards must not compare its presses with those of an earlier device of this name.
-        if let Some(report) = keys.rows.get(&KeyPart::Info).and_then(|it| Report::parse(&it.value))
-        {
-            device.input.late_reports =
-                device.input.late_reports.max(report.late.saturating_add(1));
-        }
+        device.start_report_series(keys);
 
-        if let Some(counter) = &mut device.counter {
-            counter.restore(self.persistence.absent_counters.remove(&name).as_ref());
-            counter.restore(keys.saved.as_ref());
-        } else if device.number.is_some() {
-            // What its predecessor had outranks what an earlier device has left under this name.
-            if device.saved.value.is_some() {
-                device.saved.version = device.saved.version.max(keys.saved_version());
-                self.persistence.save_set_point(now, &mut device.saved, false);
+        if device.is_counter() {
+            device.restore_count(self.state_files.take_count(&name).as_ref(), keys);
+        } else if device.number().is_some() {
+            if device.start_added_number(now, keys, &self.stamp) {
+                self.state_files.save_now(now);
             }
-            device.mailbox.distrusts_snapshot = true;
-            device.restore_number(now, None, keys);
-        } else if device.output.is_some() {
-            self.persistence.absent_counters.remove(&name);
+        } else if device.output().is_some() {
+            self.state_files.take_count(&name);
             self.start_added_output(now, &name);
         }
     }
@@ -234,50 +223,78 @@ impl Controller {
     /// Starts an output at its `initial` level. Of what an earlier device has left under this name,
     /// it takes the rules and whatever holds it off, but neither the level nor the command.
     fn start_added_output(&mut self, now: Duration, name: &str) {
-        let stale = self.keys.device(name).saved.clone().unwrap_or_default();
+        let stale = self.keys.device(name).saved().cloned().unwrap_or_default();
         self.load_limit(name);
         self.restore_guard(name, &stale);
 
         let version = self.highest_version(name);
         let seen = self.keys.forget_command(name);
         let Some(device) = self.devices.get_mut(name) else { return };
-        let Some(output) = &mut device.output else { return };
-        device.mailbox.distrusts_snapshot = self.link.may_have_missed_changes();
+        if self.link.may_have_missed_changes() {
+            device.distrust_snapshot();
+        } else {
+            device.trust_commands();
+        }
 
-        output.driver.join_running_board(now);
-        output.manual.prolong_restored_off(now);
-        // A reload is no command, so it does not postpone the failsafe.
-        output.safety.commanded_at = Duration::ZERO;
-        // As a decision, the initial level is saved, and outranks the stale state from now on.
-        output.decisions += 1;
+        let Some(output) = device.output_mut() else { return };
 
-        let millionths = output.rules.initial.as_millionths();
-        self.restore(
-            name,
-            SavedState { millionths, seen: seen.0, version, ..SavedState::default() },
-        );
-        self.skip_startup_run(now, name);
+        output.join_running_board(now);
+
+        let millionths = output.settings().initial.as_millionths();
+        let initial = SavedState { millionths, seen: seen.0, version, ..SavedState::default() };
+        device.restore(initial, self.keys.device(name), &self.stamp);
+        device.skip_startup_run(now);
         self.observe_local(now, name, Timing::Late);
     }
 
     /// The highest version of the states that are stored under this name.
     fn highest_version(&self, name: &str) -> u64 {
-        let in_files = self.guards.version(name).max(self.persistence.durable_version(name));
+        let in_files = self.guards.version(name).max(self.state_files.durable_version(name));
         in_files.max(self.keys.device(name).saved_version())
     }
 
     /// Keeps the count of a retired counter for the next counter that has this name.
     fn remember_count(&mut self, name: &str, device: &Device) {
-        let Some(counter) = &device.counter else { return };
-        let saved = counter.to_saved();
-        if saved.count > 0 && !self.config.bugs.has(Bug::ReloadLosesCount) {
-            self.persistence.absent_counters.insert(name.to_owned(), saved);
+        if let Some(saved) = device.current_count()
+            && !self.config.bugs.has(Bug::ReloadLosesCount)
+        {
+            self.state_files.keep_count(name, &saved);
         }
     }
 
     fn discard(&mut self, device: &Device) {
-        self.remember_count(&device.name.name, device);
-        self.delete_device_keys(&device.name.name, device.counter.is_some());
+        self.remember_count(&device.name().name, device);
+        self.publisher
+            .delete_device_keys(self.keys.device(&device.name().name), device.is_counter());
+    }
+
+    /// Caches the rows of one device that are missing or out of date.
+    fn cache_newer_rows(&mut self, name: &str, rows: &[KeyRow]) {
+        for row in rows {
+            let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
+            let is_own = device.board == self.config.board && device.name == name;
+            if is_own && row.rev.main > self.keys.device(name).revision(part) {
+                self.cache_row(row);
+            }
+        }
+    }
+
+    /// `renamed` maps old names to new names. Devices may swap their names.
+    fn rename_keys(&mut self, renamed: &BTreeMap<String, String>) {
+        if renamed.is_empty() {
+            return;
+        }
+
+        let board = self.config.board.clone();
+        let rename = |device: &DeviceName| {
+            let new_name = renamed.get(&device.name).filter(|_| device.board == board)?;
+            Some(DeviceName::new(&board, new_name))
+        };
+
+        for row in renamed_rows(&self.keys.take_rows(), &rename) {
+            self.cache_row(&row);
+        }
+        self.guards.rename(&rename);
     }
 }
 
@@ -287,7 +304,7 @@ fn lost_inputs(
     incoming: &BTreeMap<String, DeviceSpec>,
 ) -> Vec<String> {
     let has_successor = |name: &String, device: &Device| {
-        incoming.get(name).is_some_and(|spec| spec.role.is_same_kind(&device.spec.role))
+        incoming.get(name).is_some_and(|spec| spec.role.is_same_kind(&device.spec().role))
     };
     let lost = retired.iter().filter(|(name, device)| !has_successor(name, device));
     lost.map(|(name, _)| name.clone()).collect()

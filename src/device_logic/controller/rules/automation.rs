@@ -1,45 +1,41 @@
-//! One running automation of an output, with its conditions (`gates`).
+//! One running automation of an output: its conditions (`gates`) and its runner.
 //!
-//! A *rule* wants a level now. A *button* only gives commands. A *threshold* is any rule that
-//! compares a value, except for a schedule.
+//! An automation is a rule, which wants a level now, or a *button*, which only gives commands.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::cause::Cause;
-use super::driver::DriverState;
-use super::gates::{Gates, Owner, Truth};
-use super::observation::Origin;
-use super::readings::AutomationInputs;
-use super::runner::{Progress, RuleKind, RuleRunner};
-use super::saved::SavedState;
-use super::status::Note;
-use super::timer::Deadlines;
-use super::wire::WireRunner;
-use crate::{Automation, Form, GateTimer, IfUnknown, KeyPart, Level, Trigger, Trust};
+use super::legacy::{WireRequest, WireRunner};
+use super::rule_runner::{Progress, RuleKind, RuleRunner};
+use crate::controller::common::{Cause, Deadlines, Note, Observation, Origin, Timing};
+use crate::controller::conditions::{Gates, Owner, Readings, Truth, WallClock};
+use crate::controller::driver::DriverState;
+use crate::controller::saved::SavedState;
+use crate::{Automation, DeviceName, Form, GateTimer, IfUnknown, KeyPart, Level, Trigger, Trust};
 
 /// A rule's new level. A new press counts too, even if the level stays the same.
 #[derive(Clone, Debug)]
-pub(super) struct RuleChange {
-    pub(super) part: KeyPart,
-    pub(super) level: Level,
-    pub(super) origin: Origin,
+pub(crate) struct RuleChange {
+    pub(crate) part: KeyPart,
+    pub(crate) level: Level,
+    pub(crate) origin: Origin,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Runner {
-    /// A wire acts on each edge of its input.
+enum Runner {
+    /// A wire acts on each edge of its input. `legacy` explains why.
     Wire(WireRunner),
     /// Any other rule depends only on its conditions.
-    Polled(RuleRunner),
+    Rule(RuleRunner),
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct RunningAutomation {
-    pub(super) definition: Automation,
-    pub(super) gates: Gates,
-    pub(super) runner: Runner,
+pub(crate) struct RunningAutomation {
+    definition: Automation,
+    gates: Gates,
+    runner: Runner,
     /// The trust in its level, which follows from the trust in its inputs.
-    pub(super) trust: Trust,
+    trust: Trust,
 }
 
 impl RunningAutomation {
@@ -53,7 +49,7 @@ impl RunningAutomation {
         let mut start_rule = |kind| {
             let rule = definition.to_rule(part).expect("only a wire can be a button");
             gates.replace(&rule.gates);
-            Runner::Polled(RuleRunner::new(rule, kind, is_requested))
+            Runner::Rule(RuleRunner::new(rule, kind, is_requested))
         };
 
         let runner = match definition.form {
@@ -75,7 +71,7 @@ impl RunningAutomation {
                 runner.edit(*wire);
                 self.gates.replace(&definition.gates);
             }
-            (Runner::Polled(runner), form, Some(rule)) if !matches!(form, Form::Wire(_)) => {
+            (Runner::Rule(runner), form, Some(rule)) if !matches!(form, Form::Wire(_)) => {
                 self.gates.replace(&rule.gates);
                 runner.edit(rule, *form != self.definition.form, is_requested);
             }
@@ -97,7 +93,7 @@ impl RunningAutomation {
     }
 
     /// Tells whether it can change to "on" after a restart without any change of its inputs.
-    pub(super) fn starts_by_timer(&self) -> bool {
+    pub(crate) fn starts_by_timer(&self) -> bool {
         self.definition.gates.iter().any(|gate| matches!(gate.timer, Some(GateTimer::For(_))))
     }
 
@@ -109,46 +105,46 @@ impl RunningAutomation {
         self.wire().is_none_or(WireRunner::is_rule)
     }
 
-    pub(super) fn is_threshold(&self) -> bool {
-        matches!(&self.runner, Runner::Polled(runner) if runner.is_threshold())
+    pub(crate) fn is_value_rule(&self) -> bool {
+        matches!(&self.runner, Runner::Rule(runner) if runner.is_value_rule())
     }
 
-    pub(super) fn hold_time(&self) -> Option<Duration> {
-        if let Trigger::Hold(time) = self.wire()?.wire.trigger { Some(time) } else { None }
+    pub(crate) fn hold_time(&self) -> Option<Duration> {
+        if let Trigger::Hold(time) = self.wire()?.trigger() { Some(time) } else { None }
     }
 
     /// The wire, if it follows its input without conditions.
-    pub(super) fn plain_follow_wire(&self) -> Option<&WireRunner> {
-        self.wire().filter(|runner| runner.wire.trigger == Trigger::Follow && self.gates.is_empty())
+    pub(crate) fn plain_follow_wire(&self) -> Option<&WireRunner> {
+        self.wire().filter(|runner| runner.trigger() == Trigger::Follow && self.gates.is_empty())
     }
 
     /// Tells whether its "on" must end when Solder stops. Only a plain wire from an input is like
     /// a wall switch, whose lamp should stay on.
-    pub(super) fn needs_process(&self) -> bool {
-        self.plain_follow_wire().is_none_or(|runner| runner.follows_output)
+    pub(crate) fn needs_process(&self) -> bool {
+        self.plain_follow_wire().is_none_or(|runner| runner.follows_output())
     }
 
-    pub(super) fn level(&self) -> Option<Level> {
+    pub(crate) fn level(&self) -> Option<Level> {
         match &self.runner {
-            Runner::Wire(runner) => runner.last_level,
-            Runner::Polled(runner) => runner.last_level,
+            Runner::Wire(runner) => runner.last_level(),
+            Runner::Rule(runner) => runner.last_level(),
         }
     }
 
-    pub(super) fn wants_on(&self) -> bool {
+    pub(crate) fn wants_on(&self) -> bool {
         self.level().is_some_and(Level::is_on)
     }
 
-    /// Tells whether it is a threshold or a schedule that lacks one of its inputs.
+    /// Tells whether it is a rule that lacks one of its inputs. Wires do not count.
     pub(super) fn is_falling_back(&self) -> bool {
-        matches!(&self.runner, Runner::Polled(runner) if !runner.was_known)
+        matches!(&self.runner, Runner::Rule(runner) if !runner.was_known())
     }
 
     /// How long the output must have been on before this rule switches it off. A failed sensor and
     /// a condition do not wait.
     pub(super) fn min_on(&self) -> Duration {
         match &self.runner {
-            Runner::Polled(runner) if runner.was_known && self.gates.are_others_true() => {
+            Runner::Rule(runner) if runner.was_known() && self.gates.are_others_true() => {
                 runner.rule().min_on
             }
             _ => Duration::ZERO,
@@ -156,7 +152,7 @@ impl RunningAutomation {
     }
 
     /// The cause of its levels, if it is stored in this key.
-    pub(super) fn cause(&self, part: &KeyPart) -> Cause {
+    pub(crate) fn cause(&self, part: &KeyPart) -> Cause {
         match (self.wire(), part.input()) {
             (Some(_), Some(input)) => Cause::Wire(input.clone()),
             _ => Cause::Automation(part.clone()),
@@ -164,35 +160,35 @@ impl RunningAutomation {
     }
 
     /// Records whether a command is newer than what the rule has yet to find out.
-    pub(super) fn set_overridden(&mut self, is_overridden: bool) {
+    pub(crate) fn set_overridden(&mut self, is_overridden: bool) {
         match &mut self.runner {
-            Runner::Wire(runner) => runner.is_overridden = is_overridden,
-            Runner::Polled(runner) => runner.is_overridden = is_overridden,
+            Runner::Wire(runner) => runner.set_overridden(is_overridden),
+            Runner::Rule(runner) => runner.set_overridden(is_overridden),
         }
     }
 
     /// Evaluates the gates and the rule, and adds the results to `changes`.
-    pub(super) fn poll(
+    pub(crate) fn poll(
         &mut self,
         part: &KeyPart,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
         driver: &DriverState,
         timer: &mut Deadlines,
         changes: &mut Vec<RuleChange>,
     ) {
         let previous = self.gates.truth();
         let truth = self.gates.evaluate(inputs, Owner::Rule, timer);
-        let is_late = self.gates.is_late;
+        let is_late = self.gates.is_late();
         let change = |(level, origin)| RuleChange { part: part.clone(), level, origin };
 
         match &mut self.runner {
             Runner::Wire(runner) => {
-                changes.extend(runner.set_gate(timer.now, truth, is_late).map(change));
+                changes.extend(runner.set_gate(timer.now(), truth, is_late).map(change));
                 changes.extend(std::iter::from_fn(|| runner.poll(timer)).map(change));
             }
-            Runner::Polled(runner) => {
+            Runner::Rule(runner) => {
                 if is_late && truth != previous {
-                    runner.was_known = false;
+                    runner.mark_late();
                 }
                 changes.extend(runner.poll(&self.gates, inputs, driver, timer).map(change));
             }
@@ -200,7 +196,7 @@ impl RunningAutomation {
         self.update_trust(part, inputs);
     }
 
-    pub(super) fn update_trust(&mut self, part: &KeyPart, inputs: &AutomationInputs) {
+    pub(crate) fn update_trust(&mut self, part: &KeyPart, inputs: &Readings) {
         self.trust = self.gates.trust();
         if let Some((runner, input)) = self.wire().zip(part.input()) {
             let conditions = (self.trust, self.gates.truth() == Truth::False);
@@ -215,35 +211,35 @@ impl RunningAutomation {
 
     fn is_on_if_unknown(&self) -> bool {
         match &self.runner {
-            Runner::Wire(runner) => runner.wire.if_unknown == Some(IfUnknown::On),
-            Runner::Polled(runner) => runner.rule().options.if_unknown == IfUnknown::On,
+            Runner::Wire(runner) => runner.if_unknown() == Some(IfUnknown::On),
+            Runner::Rule(runner) => runner.rule().options.if_unknown == IfUnknown::On,
         }
     }
 
     /// Tells whether a threshold waits for its `min-on` or `min-off`.
     pub(super) fn is_delaying_change(&self) -> bool {
-        let Runner::Polled(runner) = &self.runner else { return false };
-        matches!(runner.progress.note, Some(Note::MinOn | Note::MinOff))
+        let Runner::Rule(runner) = &self.runner else { return false };
+        matches!(runner.progress().note, Some(Note::MinOn | Note::MinOff))
     }
 
     /// Tells whether it may switch on an output that is off. Its level must not be only a memory
     /// from before the restart, and its inputs must be current.
-    pub(super) fn may_switch_on(&self) -> bool {
+    pub(crate) fn may_switch_on(&self) -> bool {
         match &self.runner {
             _ if self.gates.truth() == Truth::Unread => false,
             _ if matches!(self.trust, Trust::Overdue | Trust::Stale | Trust::Unknown) => false,
-            Runner::Wire(runner) => !runner.awaits_input,
-            Runner::Polled(runner) => runner.progress.wants.is_some(),
+            Runner::Wire(runner) => !runner.awaits_input(),
+            Runner::Rule(runner) => runner.progress().wants.is_some(),
         }
     }
 
-    pub(super) fn progress(&self, part: &KeyPart) -> Progress {
+    pub(crate) fn progress(&self, part: &KeyPart) -> Progress {
         let mut progress = match &self.runner {
-            Runner::Polled(runner) => runner.progress.clone(),
+            Runner::Rule(runner) => runner.progress().clone(),
             Runner::Wire(runner) => {
-                let unknown_input = part.input().filter(|_| runner.is_input_unknown);
+                let unknown_input = part.input().filter(|_| runner.is_input_unknown());
                 let note = self.gates.note().or(unknown_input.cloned().map(Note::UnknownInput));
-                Progress { wants: runner.last_level, until: String::new(), note }
+                Progress { wants: runner.last_level(), until: String::new(), note }
             }
         };
 
@@ -257,18 +253,18 @@ impl RunningAutomation {
 
     /// The output goes off because Solder stops, so "on" is a change after the restart.
     /// `is_source`: the result of the rules comes from this rule.
-    pub(super) fn interrupt(&mut self, is_source: bool) {
+    pub(crate) fn interrupt(&mut self, is_source: bool) {
         if self.wants_on() && (is_source || self.needs_process()) {
             match &mut self.runner {
-                Runner::Wire(runner) => runner.last_level = Some(Level::OFF),
-                Runner::Polled(runner) => runner.last_level = Some(Level::OFF),
+                Runner::Wire(runner) => runner.interrupt(),
+                Runner::Rule(runner) => runner.interrupt(),
             }
         }
     }
 
     /// Adds its state to `saved`. If the output goes off with the process (`saved.timed`), this is
     /// the state after `interrupt`.
-    pub(super) fn save(&self, part: &KeyPart, is_source: bool, saved: &mut SavedState) {
+    pub(crate) fn save(&self, part: &KeyPart, is_source: bool, saved: &mut SavedState) {
         let id = part.automation_id();
         self.gates.save(&id, &mut saved.gates);
 
@@ -276,19 +272,82 @@ impl RunningAutomation {
             let is_interrupted = saved.timed && (is_source || self.needs_process());
             saved.set_rule_level(&id, if is_interrupted { Level::OFF } else { level });
         }
-        if let Runner::Polled(runner) = &self.runner {
+        if let Runner::Rule(runner) = &self.runner {
             runner.save(&id, &self.gates, saved);
         }
     }
 
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
-    pub(super) fn restore(&mut self, part: &KeyPart, saved: &SavedState, resumes: bool) {
+    pub(crate) fn restore(&mut self, part: &KeyPart, saved: &SavedState, resumes: bool) {
         let id = part.automation_id();
         self.gates.restore(&id, &saved.gates);
 
         match &mut self.runner {
             Runner::Wire(runner) => runner.restore(&id, saved, resumes),
-            Runner::Polled(runner) => runner.restore(&id, saved, resumes, &mut self.gates),
+            Runner::Rule(runner) => runner.restore(&id, saved, resumes, &mut self.gates),
         }
+    }
+
+    pub(crate) fn definition(&self) -> &Automation {
+        &self.definition
+    }
+
+    pub(crate) fn gates(&self) -> &Gates {
+        &self.gates
+    }
+
+    pub(crate) fn trust(&self) -> Trust {
+        self.trust
+    }
+
+    /// How long the output must have been off before this rule switches it on.
+    pub(super) fn min_off(&self) -> Duration {
+        match &self.runner {
+            Runner::Rule(runner) => runner.rule().min_off,
+            Runner::Wire(_) => Duration::ZERO,
+        }
+    }
+
+    pub(super) fn repeat_level(&mut self) {
+        if let Runner::Rule(runner) = &mut self.runner {
+            runner.repeat_level();
+        }
+    }
+
+    pub(super) fn end_hold_time(&mut self, now: Duration) {
+        if let Runner::Wire(runner) = &mut self.runner {
+            runner.end_hold_time(now);
+        }
+    }
+
+    pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
+        self.gates.mark_cycles(dependents);
+    }
+
+    /// Tells whether a change to "on" may pulse a momentary output, and records that pulse.
+    pub(crate) fn claim_pulse(&mut self, now: Duration, origin: Origin, clock: &WallClock) -> bool {
+        // A press has its own age, so only its conditions need to be current.
+        let trust = if origin == Origin::Live { self.gates.trust() } else { self.trust };
+        match &mut self.runner {
+            _ if !trust.may_switch_on() => false,
+            Runner::Rule(runner) => runner.claim_pulse(now, clock),
+            Runner::Wire(_) => true,
+        }
+    }
+
+    /// Passes the state of its input to a wire. The next poll schedules the wakeups.
+    pub(crate) fn observe(
+        &mut self,
+        now: Duration,
+        part: &KeyPart,
+        observation: Option<Observation>,
+        timing: Timing,
+        inputs: &Readings,
+    ) -> Option<WireRequest> {
+        let Runner::Wire(runner) = &mut self.runner else { return None };
+        let gate = self.gates.evaluate(inputs, Owner::Rule, &mut Deadlines::new(now));
+        let request = runner.observe(now, observation, timing, gate);
+        self.update_trust(part, inputs);
+        request
     }
 }

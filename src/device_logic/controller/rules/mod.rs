@@ -1,50 +1,67 @@
-//! Combines the rules of one output into one *result*. The rule that it comes from is its *source*.
+//! Decides what the rules of one output want.
 //!
-//! `any` takes the highest level that a rule wants, and `all` the lowest. The mode `latest` depends
-//! on the order of changes: see the modules `latest` and `takeover`.
+//! A *rule* wants a level while all its conditions hold. [`RuleSet`] combines the rules into one
+//! *result*: the highest level that any rule wants. The rule that it comes from is its *source*.
+//!
+//! Thresholds and schedules are translated into rules when they are loaded, so `rule_runner` runs
+//! them like named rules. `legacy` has what only the older forms need: wires, and the modes
+//! `latest` and `all`.
+//!
+//! A *value rule* compares a value, as a thermostat does. It is a threshold, or a named rule with
+//! a comparison. A plain command overrules it for at most [`OVERRIDE_MAX`].
 
-use std::collections::BTreeMap;
+mod automation;
+mod editing;
+mod legacy;
+mod min_times;
+mod resume;
+mod rule_runner;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::cause::Cause;
-use super::decision::Demand;
-use super::driver::DriverState;
-use super::rule::{RuleChange, Runner, RunningAutomation};
-use super::status::Note;
-use super::timer::Deadlines;
-use crate::{Combine, DeviceName, KeyPart, Level};
+pub(super) use self::automation::{RuleChange, RunningAutomation};
+pub(super) use self::editing::Edits;
+pub(super) use self::legacy::WireRequest;
+pub(super) use self::stored::{IgnoredAutomation, StoredAutomations};
+use crate::controller::common::{Cause, Deadlines, Demand};
+use crate::controller::conditions::{Readings, WallClock};
+use crate::controller::driver::DriverState;
+use crate::{Combine, DeviceName, KeyPart, Level, Trust};
+
+/// How long a value rule can be overruled. Without this limit, a heater that was switched on in a
+/// warm room would stay on, because its rule would never change.
+pub(crate) const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct RuleSet {
+pub(crate) struct RuleSet {
     /// The automations that are valid and not paused, by their key.
-    pub(super) members: BTreeMap<KeyPart, RunningAutomation>,
+    members: BTreeMap<KeyPart, RunningAutomation>,
     /// A rule is paused or invalid. Under `all`, it counts as "off".
-    pub(super) has_inactive: bool,
+    has_inactive: bool,
     /// The longest `min-off` of the thresholds, even of those that are paused.
-    pub(super) min_off: Duration,
+    min_off: Duration,
     /// The rule whose "on" lasts until the output's `min-on` has passed, and its demand.
-    pub(super) lingering: Option<(KeyPart, Demand)>,
-    /// Since the last poll, rules were removed or paused, and nothing else was edited.
-    pub(super) is_withdrawn: bool,
+    lingering: Option<(KeyPart, Demand)>,
     /// `is_waiting` is set only because of `min-off`.
-    pub(super) awaits_min_off: bool,
-    pub(super) combine: Combine,
+    awaits_min_off: bool,
+    combine: Combine,
     /// `None`: no rule has an opinion.
-    pub(super) result: Option<Demand>,
+    result: Option<Demand>,
     /// The rule that the result comes from. `None` after the end of a timer or of that rule.
-    pub(super) source: Option<KeyPart>,
+    source: Option<KeyPart>,
     /// The result is "on", but its rules may not switch the output on yet.
-    pub(super) is_waiting: bool,
-    /// When thresholds take over again.
-    pub(super) takeover_at: Option<Duration>,
-    /// Rules or the mode have changed since the last poll.
-    pub(super) is_edited: bool,
+    is_waiting: bool,
+    /// When value rules take over again.
+    takeover_at: Option<Duration>,
+    edits: Edits,
 }
 
 impl RuleSet {
     /// Brings the result up to date. `current` is the level that the output has without rules.
     /// `is_ignored` selects the changes that the output will not act on.
-    pub(super) fn merge(
+    pub(crate) fn merge(
         &mut self,
         now: Duration,
         changes: &[RuleChange],
@@ -54,15 +71,8 @@ impl RuleSet {
         match self.combine {
             _ if !self.has_rules() => self.set_result(None),
             Combine::Latest => self.merge_latest(now, changes, current, is_ignored),
-            Combine::All if self.has_inactive => {
-                self.set_result(Some(Demand::off(Cause::AutomationEnded)));
-            }
-            Combine::All => {
-                // A rule without a level sorts first, and counts as "off".
-                let lowest = self.rules().map(|(_, rule)| rule.level()).min().flatten();
-                self.follow_level(now, lowest);
-            }
-            Combine::Any => match self.rules().filter_map(|(_, rule)| rule.level()).max() {
+            Combine::All => self.merge_all(now),
+            Combine::Any => match self.iter().filter_map(|(_, rule)| rule.level()).max() {
                 Some(highest) => self.follow_level(now, Some(highest)),
                 None => self.set_result(None),
             },
@@ -77,7 +87,7 @@ impl RuleSet {
         self.follow_or_off(now, part, Cause::AutomationEnded);
     }
 
-    pub(super) fn follow_or_off(&mut self, now: Duration, part: Option<KeyPart>, cause: Cause) {
+    fn follow_or_off(&mut self, now: Duration, part: Option<KeyPart>, cause: Cause) {
         match part {
             Some(part) => self.follow(now, part),
             None => self.set_result(Some(Demand::off(cause))),
@@ -85,7 +95,7 @@ impl RuleSet {
     }
 
     /// Makes the level of this rule the result.
-    pub(super) fn follow(&mut self, now: Duration, part: KeyPart) {
+    fn follow(&mut self, now: Duration, part: KeyPart) {
         let rule = &self.members[&part];
         let level = rule.level().unwrap_or(Level::OFF);
 
@@ -95,126 +105,51 @@ impl RuleSet {
     }
 
     /// Sets a result that comes from no rule.
-    pub(super) fn set_result(&mut self, result: Option<Demand>) {
+    fn set_result(&mut self, result: Option<Demand>) {
         self.result = result;
         self.source = None;
         self.takeover_at = None;
     }
 
-    /// Decides whether a result of "on" must wait. `min_off` is the setting of the output.
-    pub(super) fn update_waiting(
-        &mut self,
-        min_off: Duration,
-        driver: &DriverState,
-        timer: &mut Deadlines,
-    ) {
-        self.is_waiting = false;
-        self.awaits_min_off = false;
-        if !self.wants_on() || driver.may_be_on() || self.source.is_none() {
-            return;
-        }
-
-        let is_ready = match self.combine {
-            Combine::Any => self.supporters().any(RunningAutomation::may_switch_on),
-            Combine::All | Combine::Latest => {
-                self.supporters().all(RunningAutomation::may_switch_on)
-            }
-        };
-        let may_start_at =
-            driver.switched_at(timer.now) + min_off.max(self.min_off_of_thresholds());
-        self.awaits_min_off = is_ready && !timer.is_due(may_start_at);
-        self.is_waiting = !is_ready || self.awaits_min_off;
-    }
-
-    /// A threshold's `min-off` binds all rules, except under `latest`, where each rule acts alone.
-    fn min_off_of_thresholds(&self) -> Duration {
-        match self.source_rule().map(|rule| &rule.runner) {
-            _ if !self.is_latest() => self.min_off,
-            Some(Runner::Polled(runner)) => runner.rule().min_off,
-            _ => Duration::ZERO,
-        }
-    }
-
-    /// The rule that continues after a restart that has ended `on for`, even if it is a plain wire.
-    /// A threshold decides in its place.
-    pub(super) fn source_after_restart(&self) -> Option<KeyPart> {
-        self.source.clone().filter(|_| !self.has_threshold())
-    }
-
-    /// Ends the wait for the output's `min_on`. A rule that was withdrawn or has lost an input does
-    /// not wait.
-    pub(super) fn update_lingering(
-        &mut self,
-        min_on: Duration,
-        driver: &DriverState,
-        timer: &mut Deadlines,
-    ) {
-        let Some((part, _)) = &self.lingering else { return };
-        let is_sound = self.members.get(part).is_some_and(|rule| rule.trust.is_known());
-        let is_needed = is_sound && !self.wants_on() && driver.may_be_on();
-        if !is_needed || timer.is_due(driver.switched_at(timer.now) + min_on) {
-            self.lingering = None;
-        }
-    }
-
-    /// The minimum time that keeps the output from the level of this rule, if any.
-    pub(super) fn delay_of(&self, part: &KeyPart) -> Option<Note> {
-        if self.lingering.as_ref().is_some_and(|(lingering, _)| lingering == part) {
-            return Some(Note::MinOn);
-        }
-        self.awaits_min_off.then_some(Note::MinOff)
-    }
-
     /// See `Control::provisional`.
-    pub(super) fn is_provisional(&self) -> bool {
-        !self.wants_on() && self.rules().any(|(_, rule)| rule.gates.is_provisional())
+    pub(crate) fn is_provisional(&self) -> bool {
+        !self.wants_on() && self.iter().any(|(_, rule)| rule.gates().is_provisional())
     }
 
-    /// Switches the result off because Solder stops.
-    pub(super) fn interrupt(&mut self) {
-        let source = self.source_after_restart();
-        for (part, member) in &mut self.members {
-            member.interrupt(source.as_ref() == Some(part));
-        }
-        if self.result.is_some() {
-            self.set_result(Some(Demand::off(Cause::Shutdown)));
-        }
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
+        self.members.iter().flat_map(|(part, member)| member.definition().inputs(part))
     }
 
-    pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        self.members.iter().flat_map(|(part, member)| member.definition.inputs(part))
-    }
-
-    pub(super) fn rules(&self) -> impl Iterator<Item = (&KeyPart, &RunningAutomation)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&KeyPart, &RunningAutomation)> {
         self.members.iter().filter(|(_, member)| member.is_rule())
     }
 
-    pub(super) fn has_rules(&self) -> bool {
-        self.rules().next().is_some()
+    pub(crate) fn has_rules(&self) -> bool {
+        self.iter().next().is_some()
     }
 
-    pub(super) fn has_threshold(&self) -> bool {
-        self.members.values().any(RunningAutomation::is_threshold)
+    pub(crate) fn has_value_rule(&self) -> bool {
+        self.members.values().any(RunningAutomation::is_value_rule)
     }
 
-    pub(super) fn has_window(&self) -> bool {
-        self.members.values().any(|member| member.gates.has_window())
+    pub(crate) fn has_window(&self) -> bool {
+        self.members.values().any(|member| member.gates().has_window())
     }
 
-    pub(super) fn is_latest(&self) -> bool {
+    pub(crate) fn is_latest(&self) -> bool {
         self.combine == Combine::Latest
     }
 
-    pub(super) fn level(&self) -> Option<Level> {
+    pub(crate) fn level(&self) -> Option<Level> {
         self.result.as_ref().map(|result| result.level)
     }
 
-    pub(super) fn wants_on(&self) -> bool {
+    pub(crate) fn wants_on(&self) -> bool {
         self.level().is_some_and(Level::is_on)
     }
 
     /// The rules' row of the priority table.
-    pub(super) fn opinion(&self) -> Option<(Level, &Cause)> {
+    pub(crate) fn opinion(&self) -> Option<(Level, &Cause)> {
         if let Some((_, demand)) = self.lingering.as_ref().filter(|_| !self.wants_on()) {
             return Some((demand.level, &demand.cause));
         }
@@ -223,35 +158,28 @@ impl RuleSet {
         Some((if self.is_waiting { Level::OFF } else { result.level }, &result.cause))
     }
 
-    pub(super) fn source_rule(&self) -> Option<&RunningAutomation> {
+    pub(crate) fn source_rule(&self) -> Option<&RunningAutomation> {
         self.members.get(self.source.as_ref()?).filter(|member| member.is_rule())
     }
 
     /// The rules that a result of "on" comes from.
-    pub(super) fn supporters(&self) -> impl Iterator<Item = &RunningAutomation> {
-        self.rules()
+    pub(crate) fn supporters(&self) -> impl Iterator<Item = &RunningAutomation> {
+        self.iter()
             .filter(|(part, rule)| {
                 if self.is_latest() { self.source.as_ref() == Some(part) } else { rule.wants_on() }
             })
             .map(|(_, rule)| rule)
     }
 
-    pub(super) fn set_overridden(&mut self, is_overridden: bool) {
+    pub(crate) fn set_overridden(&mut self, is_overridden: bool) {
         for member in self.members.values_mut() {
             member.set_overridden(is_overridden);
         }
     }
 
-    /// A command has started, which the first level of a wire must not undo.
-    pub(super) fn override_unread_wires(&mut self) {
-        for member in self.members.values_mut().filter(|member| member.wire().is_some()) {
-            member.set_overridden(true);
-        }
-    }
-
-    /// An override has ended, so the first level of a threshold or a schedule counts again. That of
+    /// An override has ended, so the first level of a rule counts again. That of
     /// a wire counts only if `includes_wires`.
-    pub(super) fn end_override_of_unread(&mut self, includes_wires: bool) {
+    pub(crate) fn end_override_of_unread(&mut self, includes_wires: bool) {
         for member in self.members.values_mut() {
             if includes_wires || member.wire().is_none() {
                 member.set_overridden(false);
@@ -260,14 +188,78 @@ impl RuleSet {
     }
 
     /// The last rule in key order that matches.
-    pub(super) fn find(&self, matches: impl Fn(&RunningAutomation) -> bool) -> Option<KeyPart> {
-        self.rules().filter(|(_, rule)| matches(rule)).last().map(|(part, _)| part.clone())
+    pub(crate) fn find(&self, matches: impl Fn(&RunningAutomation) -> bool) -> Option<KeyPart> {
+        self.iter().filter(|(_, rule)| matches(rule)).last().map(|(part, _)| part.clone())
     }
 
-    /// Tells whether a threshold wants "on" because of its `if-unknown`.
-    pub(super) fn has_fallback_on(&self) -> bool {
+    /// Tells whether a value rule wants "on" because of its `if-unknown`.
+    pub(crate) fn has_fallback_on(&self) -> bool {
         self.members
             .values()
-            .any(|rule| rule.is_threshold() && rule.is_falling_back() && rule.wants_on())
+            .any(|rule| rule.is_value_rule() && rule.is_falling_back() && rule.wants_on())
+    }
+
+    pub(crate) fn result(&self) -> Option<&Demand> {
+        self.result.as_ref()
+    }
+
+    pub(crate) fn source(&self) -> Option<&KeyPart> {
+        self.source.as_ref()
+    }
+
+    /// The automation that runs from this key.
+    pub(crate) fn get(&self, part: &KeyPart) -> Option<&RunningAutomation> {
+        self.members.get(part)
+    }
+
+    /// Tells whether there are neither rules nor buttons.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(crate) fn mark_cycles(&mut self, dependents: &BTreeSet<DeviceName>) {
+        for member in self.members.values_mut() {
+            member.mark_cycles(dependents);
+        }
+    }
+
+    /// Returns the cause of the pulse, if this change may pulse a momentary output.
+    pub(crate) fn claim_pulse(
+        &mut self,
+        now: Duration,
+        change: &RuleChange,
+        clock: &WallClock,
+    ) -> Option<Cause> {
+        let rule = self.members.get_mut(&change.part)?;
+        rule.claim_pulse(now, change.origin, clock).then(|| rule.cause(&change.part))
+    }
+
+    /// Evaluates all automations, and returns their changes in the order in which to merge them.
+    pub(crate) fn poll(
+        &mut self,
+        inputs: &Readings,
+        driver: &DriverState,
+        timer: &mut Deadlines,
+    ) -> Vec<RuleChange> {
+        let mut changes = Vec::new();
+        for (part, member) in &mut self.members {
+            member.poll(part, inputs, driver, timer, &mut changes);
+        }
+
+        // Among simultaneous changes, other rules beat wires, and then the last key wins.
+        changes.sort_by_key(|change| self.members[&change.part].wire().is_none());
+        changes
+    }
+
+    /// The trust in the rules' result.
+    pub(crate) fn trust(&self) -> Trust {
+        Trust::of_terms(self.iter().map(|(_, rule)| {
+            let is_decisive = match self.combine {
+                Combine::Any => rule.wants_on(),
+                Combine::All => !rule.wants_on(),
+                Combine::Latest => false,
+            };
+            (rule.trust(), is_decisive)
+        }))
     }
 }

@@ -4,13 +4,10 @@
 
 use std::time::Duration;
 
-use super::driver::DriverState;
-use super::gates::{Gates, Truth};
-use super::observation::Origin;
-use super::readings::{AutomationInputs, WallClock};
-use super::saved::SavedState;
-use super::status::Note;
-use super::timer::Deadlines;
+use crate::controller::common::{Deadlines, Note, Origin};
+use crate::controller::conditions::{Gates, Readings, Truth, WallClock};
+use crate::controller::driver::DriverState;
+use crate::controller::saved::SavedState;
 use crate::{Comparison, Days, IfUnknown, Level, Rule, TimeOfDay, Window};
 
 /// Windows repeat weekly, so a pulse for a window that ends later than this had a wrong clock.
@@ -22,12 +19,12 @@ const ONE_DAY: Window =
 
 /// The result of a rule's last poll, for the report.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// `None`: the inputs have not been read yet.
-    pub(super) wants: Option<Level>,
+    pub(crate) wants: Option<Level>,
     /// See `AutomationStatus::until`.
-    pub(super) until: String,
-    pub(super) note: Option<Note>,
+    pub(crate) until: String,
+    pub(crate) note: Option<Note>,
 }
 
 /// The form from which a rule was translated. Older versions read the saved state and the reports
@@ -48,17 +45,17 @@ pub(super) struct RuleRunner {
     /// The Unix time at which the window of the last pulse ends.
     pulsed_until_s: Option<i64>,
     /// The level that the runner last reported.
-    pub(super) last_level: Option<Level>,
+    last_level: Option<Level>,
     /// The next level counts as a change, even if it equals `last_level`.
-    pub(super) must_report: bool,
+    must_report: bool,
     /// The inputs were known at the last poll.
-    pub(super) was_known: bool,
+    was_known: bool,
     /// A client has just requested this rule, so its next change does not count as catching up.
     is_requested: bool,
     /// A command has succeeded since the last poll. It is newer than any change that the next poll
     /// finds.
-    pub(super) is_overridden: bool,
-    pub(super) progress: Progress,
+    is_overridden: bool,
+    progress: Progress,
 }
 
 impl RuleRunner {
@@ -82,7 +79,7 @@ impl RuleRunner {
     }
 
     /// Tells whether the rule regulates a value, as a thermostat does.
-    pub(super) fn is_threshold(&self) -> bool {
+    pub(super) fn is_value_rule(&self) -> bool {
         self.kind != RuleKind::Schedule
             && self.rule.gates.iter().any(|gate| gate.comparison().is_some())
     }
@@ -104,7 +101,7 @@ impl RuleRunner {
 
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
     ///
-    /// A threshold's first level is always a change, because the board cannot tell how old an
+    /// A value rule's first level is always a change, because the board cannot tell how old an
     /// override is.
     pub(super) fn restore(
         &mut self,
@@ -120,7 +117,7 @@ impl RuleRunner {
         if self.kind == RuleKind::Threshold {
             gates.set_first_hysteresis(level == Some(Level::ON));
         }
-        if resumes && !self.is_threshold() {
+        if resumes && !self.is_value_rule() {
             self.last_level = level.map(|level| if saved.timed { Level::OFF } else { level });
             self.next_change_s = saved.until.filter(|_| self.kind == RuleKind::Schedule);
         }
@@ -135,8 +132,8 @@ impl RuleRunner {
         }
     }
 
-    /// Records a pulse of a momentary output. Returns false if the clock alone triggers the rule, and
-    /// the open window has had its pulse already.
+    /// Records a pulse of a momentary output. Returns false if the clock alone triggers the rule,
+    /// and the open window has had its pulse already.
     pub(super) fn claim_pulse(&mut self, now: Duration, clock: &WallClock) -> bool {
         let Some(windows) = self.pulse_windows() else { return true };
         let Some((calendar, now_s)) = clock.calendar().zip(clock.unix_s(now)) else { return false };
@@ -162,7 +159,7 @@ impl RuleRunner {
     pub(super) fn poll(
         &mut self,
         gates: &Gates,
-        inputs: &AutomationInputs,
+        inputs: &Readings,
         driver: &DriverState,
         timer: &mut Deadlines,
     ) -> Option<(Level, Origin)> {
@@ -176,8 +173,8 @@ impl RuleRunner {
         if gates.truth() == Truth::Unread && !is_going_off {
             return None;
         }
-        self.follow_windows(gates, &inputs.clock, timer.now);
-        self.update_progress(level, gates, &inputs.clock);
+        self.follow_windows(gates, inputs.clock(), timer.now());
+        self.update_progress(level, gates, inputs.clock());
 
         // A failed sensor and `while` do not wait for `min-on`.
         let is_known = truth != Truth::Unknown;
@@ -252,20 +249,52 @@ impl RuleRunner {
         timer: &mut Deadlines,
     ) -> bool {
         let minimum = if wants_on { self.rule.min_off } else { self.rule.min_on };
-        driver.may_be_on() != wants_on && !timer.is_due(driver.switched_at(timer.now) + minimum)
+        driver.may_be_on() != wants_on && !timer.is_due(driver.switched_at(timer.now()) + minimum)
     }
 
     /// A new rule and an unknown input give a fallback. Any other change is timely if the
     /// previous poll knew the inputs too, and no reading was late.
-    fn origin(&self, is_known: bool, inputs: &AutomationInputs) -> Origin {
+    fn origin(&self, is_known: bool, inputs: &Readings) -> Origin {
         if self.is_overridden {
             Origin::Superseded
         } else if self.is_requested || !is_known {
             Origin::Fallback
-        } else if self.was_known && !inputs.is_late {
+        } else if self.was_known && !inputs.is_late() {
             Origin::Timely
         } else {
             Origin::CatchUp
         }
+    }
+
+    pub(super) fn last_level(&self) -> Option<Level> {
+        self.last_level
+    }
+
+    pub(super) fn was_known(&self) -> bool {
+        self.was_known
+    }
+
+    pub(super) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Records whether a command is newer than what the runner has yet to find out.
+    pub(super) fn set_overridden(&mut self, is_overridden: bool) {
+        self.is_overridden = is_overridden;
+    }
+
+    /// The output has gone off, so the next "on" is a change.
+    pub(super) fn interrupt(&mut self) {
+        self.last_level = Some(Level::OFF);
+    }
+
+    /// Lets the next poll report the level, even if it is the same.
+    pub(super) fn repeat_level(&mut self) {
+        self.must_report = true;
+    }
+
+    /// The conditions have changed at an unknown time, so the next level is catching up.
+    pub(super) fn mark_late(&mut self) {
+        self.was_known = false;
     }
 }

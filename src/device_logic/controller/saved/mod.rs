@@ -1,13 +1,18 @@
 //! The format of the state that survives a restart, in the key `saved` and in the state files.
 //!
-//! `resume` converts an output to and from this state, and `persistence` decides when it is
-//! written.
+//! `output::resume` converts an output to and from this state, and `storage` decides when it is
+//! written. `guard` has the format of the guard file.
+
+mod guard;
+mod stamp;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::guard_file::OffOverride;
+pub use self::guard::{Guard, Guards, NewerRules, OffOverride};
+pub(super) use self::guard::{NO_VERSION, UNREADABLE_LIMIT};
+pub(super) use self::stamp::Stamp;
 use crate::report::is_zero;
 use crate::{Level, Number};
 
@@ -87,12 +92,12 @@ impl SavedState {
     }
 
     /// What the rule with this `KeyPart::automation_id` wanted last.
-    pub(super) fn rule_level(&self, id: &str) -> Option<Level> {
+    pub(crate) fn rule_level(&self, id: &str) -> Option<Level> {
         let dimmed = self.dimmed.get(id).copied().map(Level::from_millionths);
         dimmed.or(self.wires.get(id).copied().map(Level::from))
     }
 
-    pub(super) fn set_rule_level(&mut self, id: &str, level: Level) {
+    pub(crate) fn set_rule_level(&mut self, id: &str, level: Level) {
         self.wires.insert(id.to_owned(), level.is_on());
         if level.is_on() && level != Level::ON {
             self.dimmed.insert(id.to_owned(), level.as_millionths());
@@ -100,7 +105,7 @@ impl SavedState {
     }
 
     /// Keeps the state of rules that this board's own store lacks, until the cluster has been read.
-    pub(super) fn keep_unloaded_rules(&mut self, previous: &SavedState, is_untouched: bool) {
+    pub(crate) fn keep_unloaded_rules(&mut self, previous: &SavedState, is_untouched: bool) {
         if self.wires.is_empty() {
             self.gates.extend(previous.gates.iter().cloned());
         }
@@ -115,7 +120,7 @@ impl SavedState {
     }
 
     /// Compares two states. The countdown of `off for` is no reason to write.
-    pub(super) fn is_same_as(&self, other: &SavedState) -> bool {
+    pub(crate) fn is_same_as(&self, other: &SavedState) -> bool {
         match (&self.off, &other.off) {
             (Some(off), Some(other_off)) if off.until_s == other_off.until_s => {
                 SavedState { off: other.off.clone(), ..self.clone() } == *other

@@ -1,7 +1,7 @@
 //! Chooses the state from which an output is restored, in three steps:
 //!
 //! 1. `stored_state` reads it from the output's keys.
-//! 2. `newest_state` compares that with the local state files.
+//! 2. `or_newer` compares that with the local state files.
 //! 3. `with_pending_command` applies a command that has arrived since.
 //!
 //! These keys of an output matter here:
@@ -19,15 +19,15 @@
 
 use std::collections::BTreeMap;
 
-use super::Controller;
-use super::cause::StoredCause;
-use super::keys::DeviceKeys;
-use super::saved::SavedState;
+use crate::controller::cluster::{DeviceKeys, KeyCache};
+use crate::controller::common::StoredCause;
+use crate::controller::device::Device;
+use crate::controller::saved::{SavedState, Stamp};
 use crate::{Action, KeyPart, Level, Report};
 
 /// A state that an output could be restored from.
-pub(super) struct Candidate {
-    pub(super) state: SavedState,
+pub(crate) struct Candidate {
+    state: SavedState,
     /// The state was not saved, but derived from other keys. It does not record which commands
     /// have been executed.
     is_inferred: bool,
@@ -36,34 +36,64 @@ pub(super) struct Candidate {
 impl Candidate {
     /// An inferred state has no stored version. It counts as newer if the board has nothing beyond
     /// the version in the keys, and if it was not inferred from a command that has yet to run.
-    pub(super) fn is_newer_than(&self, current: &SavedState, keys: &DeviceKeys) -> bool {
+    pub(crate) fn is_newer_than(&self, current: &SavedState, keys: &DeviceKeys) -> bool {
         if self.is_inferred {
             self.state.version == current.version && !keys.has_new_command()
         } else {
             self.state.version > current.version
         }
     }
+
+    pub(crate) fn state(&self) -> &SavedState {
+        &self.state
+    }
+
+    pub(crate) fn into_state(self) -> SavedState {
+        self.state
+    }
+
+    /// Returns the state with the higher version: the file's or the keys'. The keys win a tie.
+    pub(crate) fn or_newer(
+        self,
+        file: Option<SavedState>,
+        keys: &DeviceKeys,
+        stamp: &Stamp,
+    ) -> Candidate {
+        let Some(mut file) = file else { return self };
+
+        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
+        // keys, unless `set` holds a new command that the file has not seen.
+        if file.version == 0 && !has_unseen_command(keys, &file) {
+            file.version = stamp.next_epoch(self.state.version);
+        }
+
+        if file.version > self.state.version {
+            Candidate { state: file, is_inferred: false }
+        } else {
+            self
+        }
+    }
 }
 
-impl Controller {
+impl Device {
     /// The state of an output according to its keys. Without a usable `saved`, it is inferred.
-    pub(super) fn stored_state(&self, name: &str) -> Candidate {
-        let keys = self.keys.device(name);
+    pub(crate) fn stored_state(&self, cache: &KeyCache) -> Candidate {
+        let keys = cache.device(&self.name.name);
 
         // If the board's last device list shows early 0.2.0 or older, which neither claims commands
         // nor updates `saved`, then `saved` may be stale.
-        let is_saved_current = self.keys.board_list().is_none_or(|list| list.claims_commands());
-        if is_saved_current && let Some(saved) = &keys.saved {
+        let is_saved_current = cache.board_list().is_none_or(|list| list.claims_commands());
+        if is_saved_current && let Some(saved) = keys.saved() {
             let state = SavedState { claimed: None, ..saved.clone() };
             return Candidate { state, is_inferred: false };
         }
 
-        let initial = self.output(name).map_or(Level::OFF, |output| output.rules.initial);
+        let initial = self.output().map_or(Level::OFF, |output| output.settings().initial);
         let level = infer_level(keys).unwrap_or(initial);
 
         // If a wire switched the output last, this level is also what that wire wanted last.
         let mut wires = BTreeMap::new();
-        if let Some(StoredCause::Wire(id)) = &keys.cause
+        if let Some(StoredCause::Wire(id)) = keys.cause()
             && !keys.has_new_command()
         {
             wires.insert(id.clone(), level.is_on());
@@ -78,46 +108,27 @@ impl Controller {
         Candidate { state, is_inferred: true }
     }
 
-    /// Returns the state with the higher version: the file's or the keys'. The keys win a tie.
-    pub(super) fn newest_state(
-        &self,
-        name: &str,
-        stored: Candidate,
-        file: Option<SavedState>,
-    ) -> Candidate {
-        let Some(mut file) = file else { return stored };
-
-        // A file of early 0.2.0 has no version to compare. It gets a version above that of the
-        // keys, unless `set` holds a new command that the file has not seen.
-        if file.version == 0 && !has_unseen_command(self.keys.device(name), &file) {
-            file.version = self.persistence.next_epoch(stored.state.version);
-        }
-
-        if file.version > stored.state.version {
-            Candidate { state: file, is_inferred: false }
-        } else {
-            stored
-        }
-    }
-
-    /// Lets a pending command for a plain level replace the restored level, if the output's rules
+    /// Lets a pending command for a plain level replace the restored level, if its settings
     /// let it resume a level after a restart. Other commands wait for the cluster, because most
-    /// must be claimed first (see `mailbox`).
-    pub(super) fn with_pending_command(&self, name: &str, candidate: Candidate) -> SavedState {
+    /// must be claimed first (see `remote_commands`).
+    pub(crate) fn with_pending_command(
+        &self,
+        candidate: Candidate,
+        keys: &DeviceKeys,
+    ) -> SavedState {
         let Candidate { mut state, is_inferred } = candidate;
 
         // A command on a lease does not count, because its client may have given up long ago.
-        let keys = self.keys.device(name);
         if !has_unseen_command(keys, &state) || keys.is_leased() {
             return state;
         }
 
         let set_revision = keys.revision(KeyPart::Set).0;
-        let valid_action =
-            keys.action().filter(|action| self.devices[name].interpret(*action).is_ok());
+        let valid_action = keys.action().filter(|action| self.interpret(*action).is_ok());
         if let Some(Action::Level(level)) = valid_action
-            && !self.is_guarded(name)
-            && self.resumes_level(name)
+            && self
+                .output()
+                .is_some_and(|output| !output.is_guarded() && output.settings().resumes_level())
         {
             state.millionths = level.as_millionths();
             state.timed = false;
@@ -142,7 +153,7 @@ fn has_unseen_command(keys: &DeviceKeys, state: &SavedState) -> bool {
 /// Infers an output's level from the command in `set`, where all but a plain level count as
 /// "off". If that command is on a lease or invalid, the last report decides.
 fn infer_level(keys: &DeviceKeys) -> Option<Level> {
-    if !keys.rows.contains_key(&KeyPart::Set) {
+    if !keys.has(KeyPart::Set) {
         return None;
     }
 
@@ -155,7 +166,7 @@ fn infer_level(keys: &DeviceKeys) -> Option<Level> {
         };
     }
 
-    let info = keys.rows.get(&KeyPart::Info)?;
+    let info = keys.row(KeyPart::Info)?;
     let report = Report::parse(&info.value)?;
     Level::parse(&report.state)
 }

@@ -10,41 +10,42 @@
 
 use std::time::Duration;
 
-use super::Controller;
-use super::saved::SavedState;
+use crate::controller::cluster::{DeviceKeys, KeyCache};
+use crate::controller::device::Device;
+use crate::controller::saved::{SavedState, Stamp};
 use crate::{KeyPart, Level};
 
-impl Controller {
-    /// Returns whether state with this stamp was saved from this board's current data directory.
-    pub(super) fn is_own_stamp(&self, incarnation: &str) -> bool {
-        incarnation == self.config.list.incarnation
-            || (incarnation.is_empty() && !self.config.has_always_stamped)
-    }
-
+impl Device {
     /// Returns the safe level of an output that has safety settings and inherited keys.
-    pub(super) fn safe_level_if_inherited(&self, name: &str) -> Option<Level> {
-        let rules = &self.output(name)?.rules;
-        if !rules.has_safety_settings() {
+    pub(crate) fn safe_level_if_inherited(&self, cache: &KeyCache, stamp: &Stamp) -> Option<Level> {
+        let settings = self.output()?.settings();
+        if !settings.has_safety_settings() {
             return None;
         }
 
-        let keys = self.keys.device(name);
-        let stamp = match &keys.saved {
+        let keys = cache.device(&self.name.name);
+        let incarnation = match keys.saved() {
             Some(saved) => saved.incarnation.clone(),
             // A renamed output has only its command, and so has an output of an older version.
-            None if keys.rows.contains_key(&KeyPart::Set) => {
-                self.keys.board_list().unwrap_or_default().incarnation
-            }
+            None if keys.has(KeyPart::Set) => cache.board_list().unwrap_or_default().incarnation,
             None => return None,
         };
 
-        if self.is_own_stamp(&stamp) { None } else { Some(rules.safe_level()) }
+        if stamp.is_own(&incarnation) { None } else { Some(settings.safe_level()) }
     }
 
-    /// Starts an output at its `safe` level instead of the `inherited` state. Its wires and
-    /// automations discard their saved state, and act on their current inputs.
-    pub(super) fn restore_safe_level(&mut self, name: &str, safe: Level, inherited: &SavedState) {
-        if self.link.has_synced && inherited.level() != safe {
+    /// Starts an output at its `safe` level instead of the `inherited` state. Its automations
+    /// discard their saved state, and act on their current inputs.
+    pub(crate) fn restore_safe_level(
+        &mut self,
+        safe: Level,
+        inherited: &SavedState,
+        keys: &DeviceKeys,
+        stamp: &Stamp,
+        has_synced: bool,
+    ) {
+        if has_synced && inherited.level() != safe {
+            let name = &self.name.name;
             log::warn!(
                 "device {name} starts {safe} instead of {}, because it has safety settings and its \
                  saved level comes from a backup or an earlier installation",
@@ -59,18 +60,17 @@ impl Controller {
             version: inherited.version,
             ..SavedState::default()
         };
-        self.restore(name, saved);
+        self.restore(saved, keys, stamp);
 
         // `run-at-startup = false` assumes a level that is not known here. A momentary output is
         // the exception, because it rests at "off" and an extra run could trigger it.
-        let Some(output) = self.output_mut(name) else { return };
-        if output.rules.pulse.is_some() {
-            if !self.link.has_synced {
-                self.skip_startup_run(Duration::ZERO, name);
+        let Some(output) = &mut self.output else { return };
+        if output.settings().pulse.is_some() {
+            if !has_synced {
+                self.skip_startup_run(Duration::ZERO);
             }
-        } else if output.is_idle {
-            output.is_idle = false;
-            output.driver.confirmed = None;
+        } else {
+            output.end_idle();
         }
     }
 }

@@ -3,21 +3,20 @@
 //! There are three additions:
 //!
 //! - A *hold wire* keeps the output on for a time after a press. Its end waits for other holds.
-//! - After a hold, the output stays on only if a threshold or the schedule wants that.
+//! - After a hold, the output stays on only if a rule other than a wire wants that.
 //! - If the source is paused or removed, another rule may replace it.
 //!
-//! `takeover` returns the result to the thresholds after an hour.
+//! `takeover` returns the result to the value rules after an hour.
 
 use std::time::Duration;
 
-use super::cause::Cause;
-use super::decision::Demand;
-use super::rule::{RuleChange, Runner, RunningAutomation};
-use super::rule_set::RuleSet;
+use crate::controller::common::{Cause, Demand};
+use crate::controller::rules::RuleSet;
+use crate::controller::rules::automation::{RuleChange, RunningAutomation};
 use crate::{KeyPart, Level};
 
 impl RuleSet {
-    pub(super) fn merge_latest(
+    pub(crate) fn merge_latest(
         &mut self,
         now: Duration,
         changes: &[RuleChange],
@@ -48,7 +47,7 @@ impl RuleSet {
     /// the `current` level. A restored "on" comes from a plain wire or a command, because other
     /// rules end their "on" when Solder stops.
     fn infer_source(&self, current: Level) -> Option<KeyPart> {
-        let known = self.rules().filter(|(_, rule)| rule.level().is_some());
+        let known = self.iter().filter(|(_, rule)| rule.level().is_some());
         let (part, _) = known.max_by_key(|(_, rule)| {
             (current.is_on() && !rule.needs_process(), rule.level() == Some(current))
         })?;
@@ -72,19 +71,19 @@ impl RuleSet {
         }
     }
 
-    pub(super) fn ends_hold(&self, change: &RuleChange) -> bool {
+    pub(crate) fn ends_hold(&self, change: &RuleChange) -> bool {
         self.is_latest()
             && !change.level.is_on()
             && self.members[&change.part].hold_time().is_some()
     }
 
     /// A hold wire that wants the output on.
-    pub(super) fn active_hold(&self) -> Option<KeyPart> {
+    pub(crate) fn active_hold(&self) -> Option<KeyPart> {
         self.find(|rule| rule.hold_time().is_some() && rule.wants_on())
     }
 
-    /// With `latest`, goes off unless a threshold or the schedule wants "on".
-    pub(super) fn end_timer(&mut self, now: Duration, cause: Cause) {
+    /// With `latest`, goes off unless a rule other than a wire wants "on".
+    fn end_timer(&mut self, now: Duration, cause: Cause) {
         if self.is_latest() && self.result.is_some() {
             let part = self.find(|rule| rule.wire().is_none() && rule.wants_on());
             self.follow_or_off(now, part, cause);
@@ -92,23 +91,21 @@ impl RuleSet {
     }
 
     /// At the end of `on for`, a rule that had the output on continues.
-    pub(super) fn end_timed_command(&mut self, now: Duration) {
+    pub(crate) fn end_timed_command(&mut self, now: Duration) {
         if !self.source_rule().is_some_and(RunningAutomation::wants_on) {
             self.end_timer(now, Cause::Deadline);
         }
     }
 
-    /// Lets the threshold or schedule that has the result report its level again in the next poll.
-    pub(super) fn repeat_source(&mut self) {
-        if let Some(rule) = self.source.as_ref().and_then(|part| self.members.get_mut(part))
-            && let Runner::Polled(runner) = &mut rule.runner
-        {
-            runner.must_report = true;
+    /// Lets the source report its level again in the next poll, unless it is a wire.
+    pub(crate) fn repeat_source(&mut self) {
+        if let Some(rule) = self.source.as_ref().and_then(|part| self.members.get_mut(part)) {
+            rule.repeat_level();
         }
     }
 
     /// For the command `auto`: removes the traces of earlier commands from the result.
-    pub(super) fn reassert(&mut self, now: Duration) {
+    pub(crate) fn reassert(&mut self, now: Duration) {
         self.set_overridden(false);
         if self.is_latest()
             && self.source.is_none()

@@ -20,10 +20,9 @@
 
 use std::time::Duration;
 
-use super::gates::Truth;
-use super::observation::{Observation, Origin, Timing};
-use super::saved::SavedState;
-use super::timer::Deadlines;
+use crate::controller::common::{Deadlines, Observation, Origin, Timing};
+use crate::controller::conditions::Truth;
+use crate::controller::saved::SavedState;
 use crate::{Gesture, IfUnknown, Level, Trigger, Wire};
 
 /// The argument of `apply_trigger` and `request_level` for a change that no new press has caused.
@@ -31,7 +30,7 @@ const NO_NEW_PRESS: bool = false;
 
 /// What a wire asks its output to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WireRequest {
+pub(crate) enum WireRequest {
     /// The level of a follow or hold wire has changed.
     Level(Level, Origin),
     Set(Level, Origin),
@@ -43,23 +42,23 @@ type Change = (Level, Origin);
 
 /// The running state of one wire.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WireRunner {
-    pub(super) wire: Wire,
+pub(crate) struct WireRunner {
+    wire: Wire,
     /// What the wire wanted last. This is saved, so that a change during an outage is noticed.
     /// Toggle and set wires have no value.
-    pub(super) last_level: Option<Level>,
+    last_level: Option<Level>,
     /// What a follow wire would want without its gate.
     ungated_level: Option<Level>,
     gate: Truth,
     /// A command is newer than the wire, and no value was saved. The first value is therefore not a
     /// change.
-    pub(super) is_overridden: bool,
+    is_overridden: bool,
     /// The wire was edited, so its next level counts as a change.
     must_report: bool,
     /// `last_level` is from before the restart, and must not switch the output on.
-    pub(super) awaits_input: bool,
-    pub(super) follows_output: bool,
-    pub(super) is_input_unknown: bool,
+    awaits_input: bool,
+    follows_output: bool,
+    is_input_unknown: bool,
     last_observation: Option<Observation>,
     /// The level of the input, after inverting and debouncing. Above "off", it is pressed.
     input: Level,
@@ -69,22 +68,22 @@ pub(super) struct WireRunner {
 }
 
 impl WireRunner {
-    pub(super) fn new(wire: Wire, gate: Truth) -> WireRunner {
+    pub(crate) fn new(wire: Wire, gate: Truth) -> WireRunner {
         WireRunner { wire, gate, ..WireRunner::default() }
     }
 
     /// Tells whether the wire wants a level, instead of giving commands.
-    pub(super) fn is_rule(&self) -> bool {
+    pub(crate) fn is_rule(&self) -> bool {
         matches!(self.wire.trigger, Trigger::Follow | Trigger::Hold(_))
     }
 
     /// Tells whether the input alone keeps the wire off, whatever its conditions are.
-    pub(super) fn is_released(&self) -> bool {
+    pub(crate) fn is_released(&self) -> bool {
         !self.input.is_on() && self.release_at.is_none()
     }
 
     /// Applies an edit of the wire or its conditions. An edit is no press, so the wire catches up.
-    pub(super) fn edit(&mut self, wire: Wire) {
+    pub(crate) fn edit(&mut self, wire: Wire) {
         self.gate = Truth::Unread;
         if self.wire == wire {
             return;
@@ -109,19 +108,19 @@ impl WireRunner {
     }
 
     /// The input has another name, so its counters cannot be compared with earlier values.
-    pub(super) fn forget_presses(&mut self) {
+    pub(crate) fn forget_presses(&mut self) {
         self.last_observation = None;
     }
 
     /// Lets the next poll end a hold time that is running.
-    pub(super) fn end_hold_time(&mut self, now: Duration) {
+    pub(crate) fn end_hold_time(&mut self, now: Duration) {
         if self.release_at.is_some() {
             self.release_at = Some(now);
         }
     }
 
     /// Continues from the state before a restart. `resumes`: the output resumes its level.
-    pub(super) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
+    pub(crate) fn restore(&mut self, id: &str, saved: &SavedState, resumes: bool) {
         self.last_level = match self.wire.trigger {
             // The hold time did not survive the restart.
             Trigger::Hold(_) if !resumes || saved.timed => Some(Level::OFF),
@@ -135,7 +134,7 @@ impl WireRunner {
     }
 
     /// Takes the current result of the conditions. `is_late`: it has changed at an unknown time.
-    pub(super) fn set_gate(&mut self, now: Duration, gate: Truth, is_late: bool) -> Option<Change> {
+    pub(crate) fn set_gate(&mut self, now: Duration, gate: Truth, is_late: bool) -> Option<Change> {
         let previous = std::mem::replace(&mut self.gate, gate);
         let origin = match (previous, gate) {
             _ if previous == gate => return None,
@@ -154,7 +153,7 @@ impl WireRunner {
     /// Takes the new state of the input, or `None` if it is unknown. `gate` may have changed
     /// together with the input, so it must not be applied to the previous state. The next call of
     /// `set_gate` acts on that change.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         now: Duration,
         current: Option<Observation>,
@@ -254,7 +253,7 @@ impl WireRunner {
 
     /// Acts on a change that the debounce time has hidden, and ends a hold time. Call this until it
     /// returns `None`.
-    pub(super) fn poll(&mut self, timer: &mut Deadlines) -> Option<Change> {
+    pub(crate) fn poll(&mut self, timer: &mut Deadlines) -> Option<Change> {
         if let Some(change) = self.poll_debounce(timer) {
             return Some(change);
         }
@@ -277,12 +276,12 @@ impl WireRunner {
         }
 
         if self.is_rule() {
-            let until = timer.now + self.wire.debounce;
+            let until = timer.now() + self.wire.debounce;
             self.debounce_until = Some(until);
             timer.wake_at(until);
         }
         let is_new_press = input.is_on();
-        self.apply_trigger(timer.now, input, is_new_press, self.live_origin())
+        self.apply_trigger(timer.now(), input, is_new_press, self.live_origin())
     }
 
     /// Tells whether a follow wire goes off although its input is unknown, and it has no
@@ -401,5 +400,39 @@ impl WireRunner {
         let is_overridden = self.is_overridden && previous.is_none() && origin == Origin::CatchUp;
 
         (is_new_press || (has_changed && !is_overridden)).then_some((level, origin))
+    }
+
+    pub(crate) fn last_level(&self) -> Option<Level> {
+        self.last_level
+    }
+
+    pub(crate) fn awaits_input(&self) -> bool {
+        self.awaits_input
+    }
+
+    pub(crate) fn follows_output(&self) -> bool {
+        self.follows_output
+    }
+
+    pub(crate) fn is_input_unknown(&self) -> bool {
+        self.is_input_unknown
+    }
+
+    pub(crate) fn trigger(&self) -> Trigger {
+        self.wire.trigger
+    }
+
+    pub(crate) fn if_unknown(&self) -> Option<IfUnknown> {
+        self.wire.if_unknown
+    }
+
+    /// Records whether a command is newer than what the runner has yet to find out.
+    pub(crate) fn set_overridden(&mut self, is_overridden: bool) {
+        self.is_overridden = is_overridden;
+    }
+
+    /// The output has gone off, so the next "on" is a change.
+    pub(crate) fn interrupt(&mut self) {
+        self.last_level = Some(Level::OFF);
     }
 }

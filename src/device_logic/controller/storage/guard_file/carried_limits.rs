@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use solder_base::types::{LeaseId, TxnOp};
 
-use super::Controller;
-use super::guard_file::Guard;
-use super::guards::{NO_VERSION, UNREADABLE_LIMIT};
-use super::keys::DeviceKeys;
-use super::timer::Deadlines;
+use super::GuardFile;
+use crate::controller::cluster::{DeviceKeys, KeyCache};
+use crate::controller::common::Deadlines;
+use crate::controller::saved::{Guard, NO_VERSION, UNREADABLE_LIMIT};
 use crate::{DeviceName, KeyPart, Limit, rename_in_conditions, txn};
 
 /// With the reports in the same transaction, this stays below `limits::TXN_OPS_MAX`.
@@ -50,7 +49,7 @@ impl Guard {
     /// Compares a carried limit with its key, and stops carrying it once the cluster has it.
     pub(super) fn reconcile_carried_limit(&mut self, keys: &DeviceKeys, has_synced: bool) {
         let Some(carried) = self.limit.as_mut().filter(|_| self.is_limit_carried) else { return };
-        let Some(row) = keys.rows.get(&KeyPart::Limit) else { return };
+        let Some(row) = keys.row(KeyPart::Limit) else { return };
         let stored = String::from_utf8_lossy(&row.value);
 
         // A backup keeps its revisions, so an older form of the limit has a lower revision. A
@@ -80,21 +79,25 @@ fn with_conditions_of(stored: &str, carried: &str) -> Option<String> {
     Some(limit.to_string())
 }
 
-impl Controller {
+impl GuardFile {
     /// Writes the next batch of carried limits to their keys, unless those change in the meantime.
-    pub(super) fn carried_limit_ops(&mut self, timer: &mut Deadlines) -> Vec<TxnOp> {
-        let carried = self.guards.wanted.iter().filter(|(_, guard)| guard.is_limit_carried);
+    pub(crate) fn carried_limit_ops(
+        &mut self,
+        keys: &KeyCache,
+        timer: &mut Deadlines,
+    ) -> Vec<TxnOp> {
+        let carried = self.wanted.iter().filter(|(_, guard)| guard.is_limit_carried);
         let batch: Vec<_> = carried.take(TXN_LIMITS_MAX).collect();
-        if batch.is_empty() || !timer.is_due(self.guards.write_back_at) {
+        if batch.is_empty() || !timer.is_due(self.write_back_at) {
             return Vec::new();
         }
-        self.guards.write_back_at = timer.now + RETRY_INTERVAL;
+        self.write_back_at = timer.now() + RETRY_INTERVAL;
 
         let mut ops = Vec::new();
         for (name, guard) in batch {
             let Some(limit) = guard.limit.clone() else { continue };
-            let key = DeviceName::new(&self.config.board, name).key(&KeyPart::Limit);
-            let revision = self.keys.device(name).revision(KeyPart::Limit);
+            let key = DeviceName::new(&self.board, name).key(&KeyPart::Limit);
+            let revision = keys.device(name).revision(KeyPart::Limit);
 
             let put = txn::put(key.clone(), limit.into_bytes(), LeaseId::NONE);
             ops.push(TxnOp::Txn(Box::new(txn::if_unchanged(key, revision, vec![put]))));

@@ -5,17 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use super::Controller;
+use super::GuardFile;
+use crate::controller::device::Devices;
+use crate::controller::interface::BoardView;
+use crate::controller::saved::NewerRules;
 use crate::{
     Automation, BoardList, Combine, DeviceName, Feature, Gate, KeyPart, KeyRow, Limit, Report,
 };
 
 /// The `BoardList::PROTOCOL` of 0.2.0, the oldest version that can open this version's data.
 const OLDEST_PROTOCOL: u64 = 2;
-const V0_3_PROTOCOL: u64 = 4;
 
-/// A description of each rule, for the operator.
-pub type NewerRules = BTreeSet<String>;
+const V0_3_PROTOCOL: u64 = 4;
 
 /// Returns the rules that version 0.2.0 would ignore. `rows` are the keys of one output.
 pub fn newer_rules<'a>(
@@ -96,31 +97,36 @@ pub fn outputs_in(rows: &[KeyRow]) -> BTreeSet<DeviceName> {
     outputs
 }
 
-impl Controller {
+impl GuardFile {
     /// Copies an output's newer rules to its guard.
-    pub(super) fn record_newer_rules(&mut self, name: &str) {
-        let rows = &self.keys.device(name).rows;
+    pub(super) fn record_newer_rules(&mut self, name: &str, devices: &Devices, board: BoardView) {
+        let rows = board.keys.device(name).rows();
         let is_output = |input: &&DeviceName| {
-            if input.board == self.config.board {
-                self.output(&input.name).is_some()
+            if input.board == board.config.board {
+                devices.output(&input.name).is_some()
             } else {
-                self.guards.known_outputs.contains(input)
+                self.known_outputs.contains(input)
             }
         };
         let outputs = rows.keys().filter_map(KeyPart::input).filter(is_output).cloned().collect();
 
         let rules = newer_rules(rows.values(), &outputs);
-        if rules.is_empty() && !self.guards.wanted.contains_key(name) {
+        if rules.is_empty() && !self.wanted.contains_key(name) {
             return;
         }
 
         // Until the board has reached the cluster, its own store may lack a rule.
-        let guard = self.guards.entry(name);
-        if self.link.has_synced {
+        let guard = self.entry(name);
+        if board.link.has_synced() {
             guard.newer_rules.clear();
             guard.v0_4_rules.clear();
         }
         guard.newer_rules.extend(rules);
         guard.v0_4_rules.extend(v0_4_rules(rows.values()));
+    }
+
+    /// Remembers which devices in a snapshot of the keys are outputs.
+    pub(crate) fn learn_outputs(&mut self, rows: &[KeyRow]) {
+        self.known_outputs = outputs_in(rows);
     }
 }

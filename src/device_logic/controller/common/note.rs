@@ -1,0 +1,41 @@
+//! The notes with which a report explains a rule or a condition.
+
+use std::time::Duration;
+
+use solder_base::input::write_duration;
+
+use super::cause::Cause;
+use crate::{DeviceName, Level, Window};
+
+/// Why a rule or a condition does not want "on", or why its output has another level.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub(crate) enum Note {
+    #[display("{_0} is unknown")]
+    UnknownInput(DeviceName),
+    #[display("{_0} is out of date")]
+    StaleInput(DeviceName),
+    #[display("{device} is {level}")]
+    GateClosed { device: DeviceName, level: Level },
+    #[display("{_0} is too high")]
+    TooHigh(DeviceName),
+    #[display("{_0} is too low")]
+    TooLow(DeviceName),
+    #[display("the time is outside {_0}")]
+    OutsideWindow(Window),
+    #[display("'{test}' has not been true for {} yet", write_duration(*time))]
+    NotLongEnough { test: String, time: Duration },
+    #[display("waiting for min-on")]
+    MinOn,
+    #[display("waiting for min-off")]
+    MinOff,
+    #[display("the board's clock is not synchronized")]
+    NoClock,
+    #[display("the board has no `location` for sunrise and sunset")]
+    NoLocation,
+    #[display("no window opens within a year, because each would end before it starts")]
+    NeverOpens,
+    #[display("the output's safety settings keep it off until a command or the next change")]
+    NoCatchUp,
+    #[display("overridden by {}", _0.name())]
+    Overridden(Cause),
+}

@@ -1,0 +1,111 @@
+//! Keeps a device's [`SavedState`] current, and continues from it after a restart.
+//!
+//! A *decision* is a change of what an output should do, such as a command. Each gives the state a
+//! new version.
+
+mod candidate;
+mod inherited;
+mod off_record;
+
+use std::time::Duration;
+
+use solder_base::types::Revision;
+
+pub(super) use self::off_record::OffRecord;
+pub(crate) use self::off_record::OffUpdate;
+use super::Device;
+use crate::controller::cluster::DeviceKeys;
+use crate::controller::common::Urgency;
+use crate::controller::saved::{SavedState, Stamp};
+use crate::{KeyPart, Level};
+
+/// How long a local command or a reload waits for a file to be synced.
+pub(crate) const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Device {
+    pub(crate) fn saved(&self) -> &SavedState {
+        &self.saved
+    }
+
+    /// Makes the version of its state at least this high.
+    pub(crate) fn raise_version(&mut self, version: u64) {
+        self.saved.version = self.saved.version.max(version);
+    }
+
+    /// Gives the state of an output a new version if it has changed. `has_synced`: the board has
+    /// read its keys from the cluster since it started. Returns whether the state has changed.
+    pub(crate) fn update_saved(&mut self, now: Duration, stamp: &Stamp, has_synced: bool) -> bool {
+        let Some(output) = &self.output else { return false };
+        let is_first_decision = self.saved_decisions == 0 && output.decisions() > 0;
+        let is_decision = self.saved_decisions != output.decisions();
+        self.saved_decisions = output.decisions();
+
+        let mut saved = SavedState {
+            seen: self.mailbox.completed().0,
+            version: self.saved.version,
+            incarnation: stamp.incarnation().to_owned(),
+            ..output.to_saved(now)
+        };
+        if !has_synced {
+            // A reload is no command, so it does not overrule what the rules wanted.
+            let is_only_reloaded = output.is_only_reloaded() && saved.level() == self.saved.level();
+            saved.keep_unloaded_rules(&self.saved, output.decisions() == 0 || is_only_reloaded);
+        }
+        if !is_decision && saved.is_same_as(&self.saved) {
+            return false;
+        }
+
+        // Without a decision, the state only follows from what was restored. A newer version in the
+        // cluster should then win.
+        if has_synced || is_decision {
+            saved.version = saved.version.saturating_add(1);
+        }
+        if is_first_decision && !has_synced {
+            saved.version = stamp.next_epoch(saved.version);
+        }
+
+        self.saved = saved;
+        self.mark_changed(Urgency::Control);
+        true
+    }
+
+    /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
+    pub(crate) fn restore(&mut self, saved: SavedState, keys: &DeviceKeys, stamp: &Stamp) {
+        let Some(output) = &mut self.output else { return };
+
+        let by = switched_by(keys, saved.level());
+        output.restore(&saved, by);
+
+        self.mailbox.resume_from(Revision(saved.seen));
+        self.saved = SavedState { incarnation: stamp.incarnation().to_owned(), ..saved };
+    }
+
+    /// Applies `run-at-startup = false`: hardware that is assumed to have its level is not driven.
+    pub(crate) fn skip_startup_run(&mut self, now: Duration) {
+        let Some(output) = &mut self.output else { return };
+        let Some(level) = output.assume_level(now, &self.saved) else { return };
+
+        let by = output.cause().name();
+        self.set_level(now, level, &by);
+    }
+
+    /// The board has reached the cluster. From now on, its state outranks `highest_version`, the
+    /// highest in the files and in the cluster.
+    pub(crate) fn end_startup(&mut self, highest_version: u64) {
+        self.saved.version = highest_version.saturating_add(1);
+        if let Some(output) = &mut self.output {
+            output.end_startup();
+        }
+    }
+}
+
+/// Names what switched the output to `level`. The keys show that only if `set` holds this level.
+fn switched_by(keys: &DeviceKeys, level: Level) -> Option<String> {
+    if keys.text(KeyPart::Set) != Some(level.to_string()) {
+        None
+    } else if keys.has_new_command() {
+        Some(keys.client())
+    } else {
+        keys.text(KeyPart::Reason)
+    }
+}

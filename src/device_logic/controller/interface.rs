@@ -1,0 +1,105 @@
+//! What the controller is given, and the work that it returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use solder_base::types::{Bugs, LeaseId, ReservePurpose, TxnRequest};
+
+use super::cluster::{ClusterLink, GracePeriods, KeyCache, ReportCheck};
+use super::device::DeviceSpec;
+use super::driver::LeftOnOutputs;
+use super::output::{RestartCounts, Restarts};
+use super::saved::{Guards, SavedOutputs};
+use crate::{BoardList, Control, DeviceName, InvalidCommand, Level, LineMode, Outcome};
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub board: String,
+    /// Grows with each start of the board.
+    pub start_number: u64,
+    /// No older version has used this data directory, so state without a stamp is inherited.
+    pub has_always_stamped: bool,
+    /// The parts of `devices/<board>` that the controller does not derive from its devices.
+    pub list: BoardList,
+    pub devices: BTreeMap<String, DeviceSpec>,
+    /// A command may turn any unused line into a device.
+    pub allows_free_lines: bool,
+    pub report_bytes_per_day: u64,
+    pub lease_ttl: Duration,
+    pub grace: GracePeriods,
+    /// The content of the guard file. `None`: the file is damaged.
+    pub guards: Option<Guards>,
+    /// The outputs whose programs had not confirmed "off" when the previous process ended.
+    pub left_on: BTreeSet<String>,
+    pub restarts: Restarts,
+    pub bugs: Bugs,
+}
+
+impl Config {
+    /// Checks that commands may use this line, and that no configured device uses it.
+    pub(super) fn check_free_line(&self, name: &str) -> Result<(), InvalidCommand> {
+        if !self.allows_free_lines {
+            return Err(InvalidCommand::FreeLinesDisabled);
+        }
+        let Some(line) = self.list.lines.iter().find(|line| line.name == name) else {
+            return Err(InvalidCommand::NoSuchDevice);
+        };
+
+        for (device, spec) in &self.devices {
+            if spec.line == name || spec.line == line.address {
+                let owner = DeviceName::new(&self.board, device);
+                return Err(InvalidCommand::LineInUse { owner });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Work for the caller. Each variant names the method of `Controller` that takes its result.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {
+    /// Set an output, after opening its line if necessary: `driven`.
+    Drive(String, Level),
+    /// Open the line of an input: `opened`.
+    OpenInput(String),
+    /// Read a sensor: `measured`.
+    Measure(String),
+    /// Press or release a simulated input: `press_simulated`.
+    SimulatePress(String, Level),
+    /// A free line is now an input or an output.
+    Configure(String, LineMode),
+    /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then
+    /// `keys_changed`.
+    Sync,
+    /// Renew this lease, or grant one: `leased`.
+    Lease(Option<LeaseId>),
+    /// Let another board's controller run `confirm_reports`: `reports_checked`.
+    CheckReports(ReportCheck),
+    /// Propose a transaction that reports these devices: `written`. If the store is full, it may
+    /// use the given reserve.
+    Write { request: TxnRequest, devices: Vec<String>, reserve: Option<ReservePurpose> },
+    /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a
+    /// power cut, as `left_on` must: `saved`.
+    Save { all: SavedOutputs, durable: Option<SavedOutputs>, left_on: LeftOnOutputs },
+    /// Replace the guard file, so that it survives a power cut: `guards_saved`.
+    SaveGuards(Guards),
+    /// Replace the counts of restarts, so that they survive a power cut: `restarts_saved`.
+    SaveRestarts(RestartCounts),
+    /// Answer the local command with this ID.
+    Reply {
+        id: u64,
+        outcome: Outcome,
+        state: String,
+        control: Option<Control>,
+        is_replicated: bool,
+    },
+}
+
+/// What storage and publishing read of the rest of the controller.
+#[derive(Clone, Copy)]
+pub(super) struct BoardView<'a> {
+    pub(super) config: &'a Config,
+    pub(super) keys: &'a KeyCache,
+    pub(super) link: &'a ClusterLink,
+    pub(super) is_stopping: bool,
+}

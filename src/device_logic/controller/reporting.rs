@@ -1,0 +1,176 @@
+//! Passes the state of devices on: to clients, to the files and to the cluster. The queries here
+//! use only memory, for requests that must not depend on the store.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use solder_base::types::{Bytes, Error, LeaseId};
+
+use super::Controller;
+use super::cluster::ConfirmedReports;
+use super::common::{Deadlines, Urgency};
+use super::interface::BoardView;
+use super::output::Waiter;
+use super::publishing::board_list;
+use super::storage::unsaved_reply;
+use crate::{DeviceRegistry, EffectError, KeyPart, KeyRow, Report};
+
+impl Controller {
+    /// The second half of a poll, once all levels are decided.
+    pub(super) fn save_and_publish(&mut self, timer: &mut Deadlines) {
+        if self.link.has_synced() {
+            self.guards.prune(&self.devices, &self.keys);
+        }
+        self.state_files.poll_left_on(&mut self.devices, timer);
+        self.collect_results(timer);
+
+        let Controller {
+            config, keys, link, devices, state_files, guards, publisher, effects, ..
+        } = self;
+        let board = BoardView { config, keys, link, is_stopping: self.is_stopping };
+        effects.extend(self.replies.poll(devices, state_files, board, timer));
+        self.retired.poll(devices, state_files, guards, timer);
+
+        effects.extend(guards.poll(timer));
+        effects.extend(
+            state_files.poll(devices, board, timer, |timer| publisher.may_write_file(timer)),
+        );
+        effects.extend(publisher.poll_lease(devices, board, timer));
+        effects.extend(publisher.poll_write(devices, guards, board, timer));
+    }
+
+    /// Takes the results of all outputs. A local command that has not succeeded is answered
+    /// immediately.
+    fn collect_results(&mut self, timer: &mut Deadlines) {
+        let now = timer.now();
+        for (name, device) in self.devices.iter_mut() {
+            device.update_output_status(now);
+            device.update_control(self.readings.clock(), self.guards.durable_limit(name));
+            self.state_files.update(now, device, self.link.has_synced());
+            self.guards.record_off(device, timer);
+
+            let results = device.take_results(self.guards.has_failed(), timer);
+            if results.is_empty() {
+                continue;
+            }
+
+            // The saved state includes the remote results, and the local results need its version.
+            let mut local_results = Vec::new();
+            for (waiter, outcome) in results {
+                match waiter {
+                    Waiter::Local(id) => local_results.push((id, outcome)),
+                    Waiter::Pin(id) => self.effects.push(unsaved_reply(device, id, outcome)),
+                    Waiter::Remote(revision) => device.record_outcome(revision, outcome),
+                }
+            }
+            self.state_files.update(now, device, self.link.has_synced());
+
+            for (id, outcome) in local_results {
+                device.set_error(&outcome);
+                device.mark_changed(Urgency::Immediate);
+
+                self.effects.extend(self.replies.answer(now, id, device, outcome));
+            }
+        }
+    }
+
+    /// [`Effect::Save`](super::Effect::Save) has finished. An error refers to the durable file.
+    pub fn saved(&mut self, now: Duration, result: Result<(), EffectError>) {
+        self.state_files.saved(now, result);
+    }
+
+    /// The result of [`Effect::SaveGuards`](super::Effect::SaveGuards).
+    pub fn guards_saved(&mut self, now: Duration, result: Result<(), EffectError>) {
+        self.guards.saved(now, result);
+    }
+
+    /// The result of [`Effect::SaveRestarts`](super::Effect::SaveRestarts).
+    pub fn restarts_saved(&mut self, result: Result<(), EffectError>) {
+        self.restart_record.saved(result, &mut self.devices, &self.config.restarts);
+    }
+
+    /// The result of [`Effect::Write`](super::Effect::Write).
+    pub fn written(&mut self, now: Duration, names: &[String], result: Result<(), Error>) {
+        self.publisher.written(now, names, result, &mut self.devices);
+    }
+
+    /// The result of [`Effect::Lease`](super::Effect::Lease).
+    pub fn leased(&mut self, now: Duration, result: Result<LeaseId, Error>) {
+        self.publisher.leased(now, result, &mut self.devices);
+    }
+
+    /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports
+    /// are wrong.
+    pub fn set_clock(&mut self, zero_s: Option<i64>) {
+        self.publisher.set_clock(zero_s, &mut self.devices);
+    }
+
+    /// Responds to another board's check of these devices.
+    pub fn confirm_reports(&self, now: Duration, names: &[String]) -> ConfirmedReports {
+        let is_cut_off = self.freshness.is_cut_off(now, &self.link);
+
+        let mut revisions = BTreeMap::new();
+        for name in names {
+            if !is_cut_off
+                && let Some(device) = self.devices.get(name)
+                && let Some(revision) =
+                    device.revision_if_true(&self.keys, &self.link, self.config.bugs)
+            {
+                revisions.insert(name.clone(), revision);
+            }
+        }
+
+        ConfirmedReports {
+            start: self.config.start_number,
+            now_ms: now.as_millis() as u64,
+            revisions,
+        }
+    }
+
+    /// The current state of all devices, whether the cluster has it or not.
+    pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
+        let clock = self.publisher.clock();
+        self.devices
+            .iter()
+            .map(|(name, device)| (name.clone(), device.report(now, clock)))
+            .collect()
+    }
+
+    /// Tells whether `reports` has changed since the last call.
+    pub fn take_changed(&mut self) -> bool {
+        let has_changed_device = self.devices.take_changed();
+        mem::take(&mut self.is_changed) || has_changed_device
+    }
+
+    /// The key and the mod revision of each limit that the guard file has from this store.
+    pub fn limit_revisions(&self) -> impl Iterator<Item = (Bytes, i64)> {
+        self.guards.limit_revisions()
+    }
+
+    /// The keys that hold the automations of this board's outputs, and how they combine.
+    pub fn rule_rows(&self) -> impl Iterator<Item = &KeyRow> {
+        let rows = self.devices.iter().flat_map(|(name, _)| self.keys.device(name).rows());
+        rows.filter(|(part, _)| part.is_automation() || **part == KeyPart::Combine)
+            .map(|(_, row)| row)
+    }
+
+    /// Returns a registry of only this board. It has the rules and limits that the controller has
+    /// read, but no labels.
+    pub fn own_registry(&self, now: Duration) -> DeviceRegistry {
+        let board = &self.config.board;
+        let mut registry = DeviceRegistry::new(Some(board));
+        registry.apply_list(board, Some(board_list(&self.config, &self.devices)));
+
+        for row in self.keys.iter().flat_map(|(_, keys)| keys.rows().values()) {
+            registry.apply(row);
+        }
+        registry.set_local_reports(self.reports(now));
+        registry
+    }
+
+    /// The bytes that reports have written to the WAL since the start.
+    pub fn written_bytes(&self) -> u64 {
+        self.publisher.written_bytes()
+    }
+}

@@ -1,0 +1,56 @@
+//! The format of the guard file. A *guard* is what must hold an output off from the first moment
+//! after a power cut. `storage::guard_file` writes and applies it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The guard is missing, has recorded no version yet, or comes from another data directory.
+pub(crate) const NO_VERSION: u64 = 0;
+
+/// Stands for a limit that is lost or cannot be relied on. It does not parse, so it is tripped.
+pub(crate) const UNREADABLE_LIMIT: &str = "";
+
+/// A saved `off for` or `off keep`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct OffOverride {
+    /// `None` for `off keep`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remaining_ms: Option<u64>,
+    /// The Unix time of its end, if the clock was trusted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until_s: Option<i64>,
+    pub by: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Guard {
+    /// The value of the key `limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    pub limit_revision: i64,
+    /// The limit comes from another data directory, and the cluster may not have it yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_limit_carried: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off: Option<OffOverride>,
+    /// The output's `SavedState::version` when `off` was set or cleared.
+    pub version: u64,
+    /// The ID of the data directory. Revisions and versions from another are meaningless.
+    pub incarnation: String,
+    /// The name by which the limit refers to this board. It is empty before version 0.4.0.
+    pub board: String,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub newer_rules: NewerRules,
+    /// Those of `newer_rules` that version 0.3.0 lacks too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub v0_4_rules: NewerRules,
+}
+
+/// By output name.
+pub type Guards = BTreeMap<String, Guard>;
+
+/// A description of each rule, for the operator.
+pub type NewerRules = BTreeSet<String>;

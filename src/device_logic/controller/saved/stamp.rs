@@ -1,0 +1,54 @@
+//! Stamps a saved state with its data directory and a version, so that its copies can be compared.
+
+use super::SavedState;
+
+/// The upper half of a version is an epoch. See [`Stamp::next_epoch`].
+const EPOCH_BITS: u32 = 32;
+
+/// Keeps versions within the signed integers of TOML.
+const EPOCH_MAX: u64 = 1 << 30;
+
+/// Identifies this start of the board and its data directory.
+#[derive(Clone, Default)]
+pub(crate) struct Stamp {
+    start_number: u64,
+    incarnation: String,
+    /// See `Config::has_always_stamped`.
+    has_always_stamped: bool,
+}
+
+impl Stamp {
+    pub(crate) fn new(start_number: u64, incarnation: &str, has_always_stamped: bool) -> Stamp {
+        Stamp { start_number, incarnation: incarnation.to_owned(), has_always_stamped }
+    }
+
+    pub(crate) fn incarnation(&self) -> &str {
+        &self.incarnation
+    }
+
+    /// Returns the first version of a later epoch than that of `version`. The epoch is at least the
+    /// number of times that the board has started.
+    ///
+    /// A decision made before the board has reached the cluster must outrank all versions of
+    /// earlier starts, even those that this board's store lacks.
+    pub(crate) fn next_epoch(&self, version: u64) -> u64 {
+        let epoch = version >> EPOCH_BITS;
+        let next = (epoch + 1).max(self.start_number).min(EPOCH_MAX);
+        next << EPOCH_BITS
+    }
+
+    /// Returns whether state with this stamp was saved from this board's current data directory.
+    pub(crate) fn is_own(&self, incarnation: &str) -> bool {
+        incarnation == self.incarnation || (incarnation.is_empty() && !self.has_always_stamped)
+    }
+
+    /// Stamps a state, and gives it the next version or the first version of a new epoch.
+    pub(crate) fn renew(&self, saved: &mut SavedState, starts_epoch: bool) {
+        saved.version = if starts_epoch {
+            self.next_epoch(saved.version)
+        } else {
+            saved.version.saturating_add(1)
+        };
+        saved.incarnation.clone_from(&self.incarnation);
+    }
+}
