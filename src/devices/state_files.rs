@@ -1,4 +1,4 @@
-//! The two files that hold the state of outputs. `solder_device_logic::controller::saved`
+//! The two files that hold the state of outputs. `solder_device_logic::controller::storage`
 //! explains when they are written.
 //!
 //! `devices.toml` in the data directory is synced. It exists only while the board has state that
