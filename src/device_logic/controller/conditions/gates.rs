@@ -148,6 +148,16 @@ impl Gates {
             && closed.all(|state| state.was_true && state.history.may_have_missed_start())
     }
 
+    /// The Unix time at which a window will change the result, if no device changes.
+    pub(crate) fn next_window_change_s(&self) -> Option<i64> {
+        let mut obstacles = self.states.iter().filter(|state| state.truth != Truth::True);
+        match (obstacles.next(), obstacles.next()) {
+            (None, _) => self.states.iter().filter_map(|state| state.plan.next_change_s()).min(),
+            (Some(only), None) => only.plan.next_change_s(),
+            (Some(_), Some(_)) => None,
+        }
+    }
+
     /// The gate that keeps the result from being true, and why.
     pub(crate) fn obstacle(&self) -> Option<(&Gate, &Note)> {
         let state = self.states.iter().min_by_key(|state| (state.truth, state.note.is_none()))?;

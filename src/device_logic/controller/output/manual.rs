@@ -18,7 +18,7 @@ use solder_base::types::Bug;
 use super::Output;
 use crate::controller::common::{Cause, Deadlines, Demand};
 use crate::controller::conditions::WallClock;
-use crate::controller::rules::OVERRIDE_MAX;
+use crate::controller::rules::{OVERRIDE_MAX, RuleSet};
 use crate::controller::saved::OffOverride;
 use crate::{Action, Failure, Level};
 
@@ -31,7 +31,7 @@ pub(super) struct Override {
     action: Action,
     cause: Cause,
     since: Duration,
-    /// The Unix time at which `off for` ends.
+    /// The Unix time at which `off for` ends, or at which a window ends a plain override.
     until_s: Option<i64>,
     /// `until_s` is from before a restart, and has not been compared with a trusted clock yet.
     awaits_clock: bool,
@@ -81,6 +81,17 @@ impl Override {
         self.until_s = clock.unix_s(self.since + *time + ROUND_UP);
     }
 
+    /// Keeps the Unix time of the end of a plain override current. Returns true if that time passed
+    /// while Solder was not running, so that nothing saw the rules change.
+    fn follow_windows(&mut self, rules: &RuleSet, clock: &WallClock, now: Duration) -> bool {
+        if !self.is_plain() || clock.calendar().is_none() {
+            return false;
+        }
+
+        let planned = std::mem::replace(&mut self.until_s, rules.next_window_change_s());
+        std::mem::take(&mut self.awaits_clock) && planned.is_some() && planned <= clock.unix_s(now)
+    }
+
     pub(super) fn action(&self) -> Action {
         self.action
     }
@@ -119,6 +130,17 @@ impl Manual {
     pub(super) fn hold_base(&mut self, now: Duration) {
         let action = Action::Level(self.base.level);
         self.current.get_or_insert(Override::new(now, action, self.base.cause.clone()));
+    }
+
+    /// Like `hold_base`, for an override from before the restart.
+    pub(super) fn restore_plain(&mut self, until_s: Option<i64>) {
+        let plain =
+            Override::new(Duration::ZERO, Action::Level(self.base.level), self.base.cause.clone());
+        self.current.get_or_insert(Override { until_s, awaits_clock: true, ..plain });
+    }
+
+    pub(super) fn plain_until_s(&self) -> Option<i64> {
+        self.current.as_ref().filter(|current| current.is_plain())?.until_s
     }
 
     /// The lasting override, with the time that it has left at `now`.
@@ -293,7 +315,8 @@ impl Output {
         let Some(current) = &mut self.manual.current else { return };
         current.follow_clock(clock);
 
-        let is_due = self.override_deadline().is_some_and(|at| timer.is_due(at));
+        let is_outdated = current.follow_windows(&self.rules, clock, timer.now());
+        let is_due = is_outdated || self.override_deadline().is_some_and(|at| timer.is_due(at));
         let expired = self.manual.current.take_if(|_| is_due);
         let Some(expired) = expired else { return };
 

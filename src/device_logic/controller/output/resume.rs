@@ -64,6 +64,7 @@ impl Output {
             source: self.rules.source().filter(|_| !timed).map(KeyPart::automation_id),
             outlasts_source: self.level_outlasts_source(),
             overridden: off.is_none() && override_level == Some(level),
+            overridden_until: self.manual.plain_until_s(),
         });
 
         let millionths = level.as_millionths();
@@ -127,15 +128,16 @@ impl Output {
         // A value rule ends an override of unknown age. With `latest`, its first reading does that.
         let has_ended = self.rules.has_value_rule() && !self.rules.is_latest();
         if saved.overridden && !has_ended && self.manual.base().level == saved_level {
-            self.manual.hold_base(Duration::ZERO);
+            self.manual.restore_plain(saved.overridden_until);
         }
     }
 
-    /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether
+    /// Tells whether a restored "on" must wait for the clock check. Windows decide whether
     /// that level still applies.
     pub(crate) fn awaits_clock(&self, clock: &WallClock) -> bool {
+        let ends_by_window = self.manual.plain_until_s().is_some() && self.rules.has_window();
         matches!(clock, WallClock::Unchecked)
-            && self.rules.get(&KeyPart::Schedule).is_some()
+            && (ends_by_window || self.rules.get(&KeyPart::Schedule).is_some())
             && self.is_untouched()
             && self.wanted().is_on()
     }

@@ -116,6 +116,21 @@ impl RuleSet {
         !self.wants_on() && self.iter().any(|(_, rule)| rule.gates().is_provisional())
     }
 
+    /// The Unix time at which the first named rule will start, or at which all rules that want "on"
+    /// now will have ended. `None` if the windows of named rules do not decide that.
+    pub(crate) fn next_window_change_s(&self) -> Option<i64> {
+        let change_s = |(part, rule): (&KeyPart, &RunningAutomation)| {
+            part.rule_name().and(rule.gates().next_window_change_s())
+        };
+        if !self.wants_on() {
+            return self.iter().filter_map(change_s).min();
+        }
+
+        let ends: Option<Vec<i64>> =
+            self.iter().filter(|(_, rule)| rule.wants_on()).map(change_s).collect();
+        ends?.into_iter().max()
+    }
+
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
         self.members.iter().flat_map(|(part, member)| member.definition().inputs(part))
     }

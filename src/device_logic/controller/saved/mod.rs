@@ -81,6 +81,9 @@ pub struct SavedRules {
     /// The output's saved level comes from a command, and lasts until the rules change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overridden: bool,
+    /// Since 0.4.0: the Unix time at which a window of a named rule will end that override.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overridden_until: Option<i64>,
 }
 
 /// By device name.
