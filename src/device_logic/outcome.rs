@@ -122,7 +122,7 @@ pub enum InvalidCommand {
     IsMomentary,
     #[error("it takes a number from {min} to {max}, not {value}")]
     OutOfRange { value: Number, min: Number, max: Number },
-    #[error("it is a virtual number. Set it to a value from {min} to {max}, without a unit")]
+    #[error("it is a virtual number. Set it to a value from {min} to {max}")]
     NeedsNumber { min: Number, max: Number },
     #[error("it is not a virtual number. An output takes on, off or a percentage such as 40%")]
     NotANumber,

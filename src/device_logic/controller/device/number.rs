@@ -46,7 +46,9 @@ impl NumberState {
 
     /// Checks the command in the key `set`.
     pub(crate) fn interpret(&self, keys: &DeviceKeys) -> Result<Number, InvalidCommand> {
-        let value = keys.number().ok_or_else(|| self.needs_number())?;
+        let text = keys.text(KeyPart::Set).unwrap_or_default();
+        let value =
+            Number::parse_with_unit(&text, &self.spec.unit).ok_or_else(|| self.needs_number())?;
         self.spec.range.check(value)?;
         Ok(value)
     }
@@ -74,11 +76,7 @@ impl Device {
         let candidates = [Some(self.saved.clone()), earlier, keys.saved().cloned()];
         let newest =
             candidates.into_iter().flatten().max_by_key(|saved| saved.version).unwrap_or_default();
-        // A renamed set point has only the key `set`.
-        let shown = keys.number().filter(|_| !keys.has_new_command());
-        let moved =
-            shown.filter(|&value| keys.saved().is_none() && number.spec.range.check(value).is_ok());
-        let value = newest.value.or(moved).filter(|_| self.is_set_point());
+        let value = newest.value.filter(|_| self.is_set_point());
         self.saved = SavedState {
             value,
             version: newest.version,
@@ -88,6 +86,8 @@ impl Device {
         };
         self.mailbox.skip_to(Revision(newest.seen));
 
+        // The key `reason` names the client only while `set` shows this value.
+        let shown = keys.number().filter(|_| !keys.has_new_command());
         let by = keys.text(KeyPart::Reason).filter(|_| value.is_some() && value == shown);
         match value.or(number.spec.initial).filter(|_| self.is_set_point()) {
             Some(value) if number.spec.range.check(value).is_ok() => {

@@ -10,7 +10,8 @@ use crate::controller::device::Devices;
 use crate::controller::interface::BoardView;
 use crate::controller::saved::NewerRules;
 use crate::{
-    Automation, BoardList, Combine, DeviceName, Feature, Gate, KeyPart, KeyRow, Limit, Report,
+    Automation, BoardList, Combine, DeviceName, DeviceState, Feature, Gate, KeyPart, KeyRow, Limit,
+    Report,
 };
 
 /// The `BoardList::PROTOCOL` of 0.2.0, the oldest version that can open this version's data.
@@ -27,8 +28,31 @@ pub fn newer_rules<'a>(
 }
 
 /// Returns the rules that version 0.3.0 would ignore, and a limit that it could not read.
-pub fn v0_4_rules<'a>(rows: impl IntoIterator<Item = &'a KeyRow>) -> NewerRules {
-    rules_beyond(V0_3_PROTOCOL, rows, &BTreeSet::new())
+pub fn v0_4_rules<'a>(rows: impl Iterator<Item = &'a KeyRow> + Clone) -> NewerRules {
+    let mut rules = rules_beyond(V0_3_PROTOCOL, rows.clone(), &BTreeSet::new());
+    if is_held_off_by_pause(rows) {
+        rules.insert("a paused rule under `combine all`, which must be resumed".to_owned());
+    }
+    rules
+}
+
+/// Version 0.3.0 skips a paused rule under `all`, so the other rules would switch the output on.
+fn is_held_off_by_pause<'a>(rows: impl Iterator<Item = &'a KeyRow>) -> bool {
+    let mut state = DeviceState::default();
+    for row in rows {
+        if let Some((_, part)) = DeviceName::from_key(&row.key) {
+            state.set_key(&part, Some(String::from_utf8_lossy(&row.value).into_owned()));
+        }
+    }
+    if state.mode() != Combine::All {
+        return false;
+    }
+
+    let automations =
+        state.automation_keys().flat_map(|(part, text)| Automation::parse(&part, text));
+    let pauses: Vec<bool> =
+        automations.filter(|it| !it.is_button()).map(|it| it.is_paused).collect();
+    pauses.contains(&true) && pauses.contains(&false)
 }
 
 fn rules_beyond<'a>(
@@ -65,6 +89,11 @@ fn features_of(part: &KeyPart, text: &str, outputs: &BTreeSet<DeviceName>) -> Ve
     if *part == KeyPart::Limit {
         let gates = Limit::parse(text).map(|limit| limit.gates).unwrap_or_default();
         return gates.iter().filter_map(Gate::feature).collect();
+    }
+
+    // Older versions can neither list nor resume a named rule, so it counts even if it is paused.
+    if part.rule_name().is_some() {
+        return vec![Feature::NamedRules];
     }
 
     // No version runs an invalid or paused rule.
