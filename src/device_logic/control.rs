@@ -67,6 +67,12 @@ pub struct Opinion {
     pub level: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The client or the rule that `reason` names. Only the output's own board has this and `note`.
+    #[serde(skip_serializing)]
+    pub by: String,
+    /// Why that rule wants "off", or why it has to wait.
+    #[serde(skip_serializing)]
+    pub note: String,
     /// The event that ends the opinion, as a phrase that follows "until": `the next command`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub until: String,

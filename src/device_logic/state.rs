@@ -246,13 +246,6 @@ impl DeviceState {
 
     /// Sets or deletes an automation, the limit or the mode, in order to preview an edit.
     pub fn set_key(&mut self, part: &KeyPart, value: Option<String>) {
-        let set_entry = |entries: &mut BTreeMap<String, String>, name, value| {
-            match value {
-                Some(value) => entries.insert(name, value),
-                None => entries.remove(&name),
-            };
-        };
-
         match part {
             KeyPart::Rule(name) => set_entry(&mut self.rules, name.clone(), value),
             KeyPart::Wire(input) => set_entry(&mut self.wires, input.to_string(), value),
@@ -310,6 +303,14 @@ impl DeviceState {
             _ => None,
         })
     }
+}
+
+/// Stores a value, or removes the entry if there is none.
+pub(super) fn set_entry(map: &mut BTreeMap<String, String>, name: String, value: Option<String>) {
+    match value {
+        Some(value) => map.insert(name, value),
+        None => map.remove(&name),
+    };
 }
 
 #[cfg(test)]

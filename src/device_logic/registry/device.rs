@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use solder_base::types::Revision;
 
+use crate::state::set_entry;
 use crate::{KeyPart, Label, Report, StoredCommand};
 
 #[derive(Clone, Debug, Default)]
@@ -48,8 +49,10 @@ impl DeviceEntry {
             KeyPart::Schedule => self.schedule = text.map(String::from),
             KeyPart::Combine => self.combine = text.map(String::from),
             KeyPart::Limit => self.limit = text.map(String::from),
-            KeyPart::Wire(input) => set_entry(&mut self.wires, input.to_string(), text.as_deref()),
-            KeyPart::Rule(name) => set_entry(&mut self.rules, name, text.as_deref()),
+            KeyPart::Wire(input) => {
+                set_entry(&mut self.wires, input.to_string(), text.map(String::from))
+            }
+            KeyPart::Rule(name) => set_entry(&mut self.rules, name, text.map(String::from)),
             KeyPart::State | KeyPart::Press | KeyPart::Saved => {}
         }
     }
@@ -91,11 +94,4 @@ impl DeviceEntry {
         }
         self.report = report;
     }
-}
-
-fn set_entry(map: &mut BTreeMap<String, String>, name: String, value: Option<&str>) {
-    match value {
-        Some(value) => map.insert(name, value.to_owned()),
-        None => map.remove(&name),
-    };
 }

@@ -171,7 +171,7 @@ mod tests {
             Some(true) => (wants, "rules", "rule morning"),
             _ => ("off", "limit", "a limit"),
         };
-        let rules = json!({"priority": "rules", "level": wants, "reason": "rule morning"});
+        let rules = json!({"priority": "rules", "level": wants, "by": "rule morning"});
         let report = json!({
             "direction": "output", "state": level, "by": by, "cause": by,
             "progress": {"rule morning": {"wants": wants}},

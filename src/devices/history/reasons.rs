@@ -17,7 +17,9 @@ pub(super) fn change(report: &Report) -> StateChange {
     let control = report.control.as_ref().filter(|_| report.cause == report.by);
     let detail = match control.map(|control| (control.decided_by, control)) {
         Some((Priority::Limit, control)) => unmet_conditions(control).unwrap_or_default(),
-        Some((Priority::Rules, control)) => leading_rule(control).note.to_owned(),
+        Some((Priority::Rules, control)) => {
+            control.row(Priority::Rules).map(|row| row.note.clone()).unwrap_or_default()
+        }
         _ => String::new(),
     };
     StateChange { detail, ..StateChange::new(&report.state, &report.by) }
@@ -26,7 +28,8 @@ pub(super) fn change(report: &Report) -> StateChange {
 /// Returns the rules that want the output on, named like causes.
 pub(super) fn wanting_rules(report: &Report) -> BTreeSet<String> {
     let Some(control) = &report.control else { return BTreeSet::new() };
-    let leader = leading_rule(control).name;
+    // The *leader* is the rule from which the combined level comes.
+    let leader = control.row(Priority::Rules).map_or("", |row| &row.by);
 
     let mut rules = BTreeSet::new();
     for (id, _) in report.progress.iter().filter(|(_, status)| is_on(&status.wants)) {
@@ -58,17 +61,15 @@ pub(super) fn obstacle(report: &Report) -> Option<Obstacle> {
         return None;
     }
 
-    let reason = &control.row(control.decided_by)?.reason;
+    let row = control.row(control.decided_by)?;
     let (by, detail, may_be_transient) = match control.decided_by {
         Priority::Limit => {
             let is_false = control.limits.iter().any(|gate| gate.holds == Some(false));
-            ("a limit", unmet_conditions(control).unwrap_or_else(|| reason.clone()), !is_false)
+            ("a limit", unmet_conditions(control).unwrap_or_else(|| row.reason.clone()), !is_false)
         }
-        Priority::Override => {
-            (reason.strip_prefix("set by ").unwrap_or(reason), "manual override".to_owned(), false)
-        }
-        Priority::Safety => ("a safety setting", reason.clone(), control.blocked.is_none()),
-        Priority::Rules => ("a delay", leading_rule(control).note.to_owned(), true),
+        Priority::Override => (row.by.as_str(), "manual override".to_owned(), false),
+        Priority::Safety => ("a safety setting", row.reason.clone(), control.blocked.is_none()),
+        Priority::Rules => ("a delay", row.note.clone(), true),
         Priority::Command => return None,
     };
     Some(Obstacle { by: by.to_owned(), detail, may_be_transient })
@@ -86,19 +87,6 @@ fn unmet_conditions(control: &Control) -> Option<String> {
         Some(conditions) => Some(format!("needs {conditions}")),
         None => list(None).map(|conditions| format!("needs {conditions}, which is unknown")),
     }
-}
-
-/// The rule from which the combined level of an output's rules comes.
-struct LeadingRule<'a> {
-    name: &'a str,
-    /// Why it wants "off", or why it has to wait. It may be empty.
-    note: &'a str,
-}
-
-fn leading_rule(control: &Control) -> LeadingRule<'_> {
-    let reason = control.row(Priority::Rules).map_or("", |row| &row.reason);
-    let (name, note) = reason.split_once(": ").unwrap_or((reason, ""));
-    LeadingRule { name, note }
 }
 
 pub(super) fn is_on(state: &str) -> bool {

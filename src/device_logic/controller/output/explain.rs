@@ -145,8 +145,9 @@ impl Output {
     }
 
     fn override_row(&self, clock: &WallClock) -> Option<Opinion> {
-        let row = |level, cause: &Cause| {
-            opinion(Priority::Override, level, format!("set by {}", cause.name()))
+        let row = |level, cause: &Cause| Opinion {
+            by: cause.name(),
+            ..opinion(Priority::Override, level, format!("set by {}", cause.name()))
         };
         if let Some((level, cause)) = self.attempted() {
             return Some(row(level, cause));
@@ -215,15 +216,20 @@ impl Output {
 
         let mut row = opinion(Priority::Rules, level, cause.name());
         if rules.is_lingering() {
-            row.reason = format!("{}: {}", row.reason, Note::MinOn);
+            row.note = Note::MinOn.to_string();
         } else if let Some((part, rule)) = rules.source().zip(rules.source_rule()) {
             let progress = rule.progress(part);
 
             if let Some(note) = progress.note.or(rules.delay_of(part)) {
-                row.reason = format!("{}: {note}", row.reason);
+                row.note = note.to_string();
             } else if !rule.is_value_rule() && rules.iter().count() == 1 {
                 row.until_time = progress.until;
             }
+        }
+
+        row.by = cause.name();
+        if !row.note.is_empty() {
+            row.reason = format!("{}: {}", row.by, row.note);
         }
         Some(row)
     }
@@ -240,9 +246,9 @@ impl Output {
             let Some(wants) = progress.wants else { continue };
 
             let differs = rule.level() == Some(wants) && wants.is_on() != is_on;
-            // Named rules do not override each other.
+            // Under `any`, rules do not override each other.
             let is_by_rules = *cause == rule.cause(part)
-                || (part.rule_name().is_some() && decision.priority == Priority::Rules);
+                || (self.rules.is_any() && decision.priority == Priority::Rules);
             let note = if !differs || self.is_momentary() {
                 progress.note
             } else if is_by_rules {

@@ -155,6 +155,10 @@ impl RuleSet {
         self.combine == Combine::Latest
     }
 
+    pub(crate) fn is_any(&self) -> bool {
+        self.combine == Combine::Any
+    }
+
     pub(crate) fn level(&self) -> Option<Level> {
         self.result.as_ref().map(|result| result.level)
     }

@@ -22,12 +22,8 @@ mod stored_keys;
 use solder_base::input;
 use solder_devices::validate_name;
 
+use super::quote;
 use crate::{CliError, CliResult};
-
-/// Quotes an argument of a suggested command.
-fn quote(word: &str) -> String {
-    shlex::try_quote(word).unwrap_or_default().into_owned()
-}
 
 /// Writes a device's name as a key of the config file.
 fn toml_key(name: &str) -> String {
