@@ -23,7 +23,7 @@ use super::manual::Override;
 use crate::controller::common::{Cause, Deadlines, Demand, Origin};
 use crate::controller::conditions::{Readings, WallClock};
 use crate::controller::rules::{Edits, RuleChange};
-use crate::{Action, KeyPart, Level, Priority};
+use crate::{Action, Level};
 
 impl Output {
     pub(super) fn poll_rules(&mut self, inputs: &Readings, timer: &mut Deadlines) {
@@ -46,7 +46,7 @@ impl Output {
         let was_on = self.is_meant_to_be_on();
         let previous = self.rules.level();
         let Edits { is_edited, is_withdrawn } = self.rules.take_edits();
-        let running = if self.settings.min_on.is_zero() { None } else { self.rule_in_control() };
+        let running = if self.settings.min_on.is_zero() { None } else { self.running_demand() };
         self.merge_changes(now, &mut changes);
 
         let has_new_level = self.rules.level() != previous;
@@ -66,11 +66,11 @@ impl Output {
             self.stay_off_after_withdrawal(now);
             return;
         }
-        if let Some((part, demand)) = running
+        if let Some(demand) = running
             && !self.rules.wants_on()
-            && !changes.is_empty()
+            && let Some(stop) = changes.iter().rfind(|change| !change.level.is_on())
         {
-            self.rules.linger(part, demand);
+            self.rules.linger(stop.part.clone(), demand);
         }
 
         if previous.is_none() && !is_event && self.rules.is_latest() {
@@ -93,15 +93,11 @@ impl Output {
         }
     }
 
-    /// The rule that keeps the output on now, and its demand.
-    fn rule_in_control(&self) -> Option<(KeyPart, Demand)> {
-        let intent = self.intent();
-        let is_by_rules =
-            intent.priority == Priority::Rules && intent.level.is_on() && self.rules.wants_on();
-        if !is_by_rules {
-            return None;
-        }
-        self.rules.source().cloned().zip(self.rules.result().cloned())
+    /// The rules' demand, if they want "on" and get it. An `on for` may be running too, which ends
+    /// when they change to "off".
+    fn running_demand(&self) -> Option<Demand> {
+        let is_running = self.intent().level.is_on() && self.rules.wants_on();
+        self.rules.result().filter(|_| is_running).cloned()
     }
 
     /// Removing or pausing a rule never switches an output on. If the other rules would do that,

@@ -68,7 +68,7 @@ impl RuleSet {
         self.awaits_min_off.then_some(Note::MinOff)
     }
 
-    /// Keeps the demand of this rule until the output's `min-on` has passed.
+    /// Keeps `demand` until the output's `min-on` has passed, although this rule wants "off".
     pub(crate) fn linger(&mut self, part: KeyPart, demand: Demand) {
         self.lingering = Some((part, demand));
     }

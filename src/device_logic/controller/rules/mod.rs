@@ -42,7 +42,7 @@ pub(crate) struct RuleSet {
     has_inactive: bool,
     /// The longest `min-off` of the thresholds, even of those that are paused.
     min_off: Duration,
-    /// The rule whose "on" lasts until the output's `min-on` has passed, and its demand.
+    /// The rule whose "off" waits for the output's `min-on`, and the demand that lasts until then.
     lingering: Option<(KeyPart, Demand)>,
     /// `is_waiting` is set only because of `min-off`.
     awaits_min_off: bool,
