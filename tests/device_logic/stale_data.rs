@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The checks compare the driver calls with the real position of the float switch. Each step from
-//! one board to another may add one grace period.
+//! one board to another may add one grace period. Odd seeds use named rules instead of wires.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -37,11 +37,20 @@ pub(crate) struct Chain {
     output_board: BoardId,
     /// How often a change passes from one board to another on its way to the outputs.
     hops: u32,
+    link: Link,
+}
+
+/// How each output follows its input.
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Wire,
+    NamedRule,
 }
 
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+    let link = if seed.is_multiple_of(2) { Link::Wire } else { Link::NamedRule };
     World::new(seed, bugs).run(|world| {
-        let chain = world.add_chain();
+        let chain = world.add_chain(link);
         for board_id in world.board_ids() {
             world.schedule(Duration::ZERO, move |world| world.start_process(board_id));
         }
@@ -62,7 +71,7 @@ fn simulate(seed: u64, bugs: Bugs) -> RunResult {
 }
 
 impl World {
-    fn add_chain(&mut self) -> Chain {
+    fn add_chain(&mut self, link: Link) -> Chain {
         self.boards.resize_with(3, SimBoard::default);
         self.boards[0].inputs.insert("float", SimInput::default());
 
@@ -71,28 +80,34 @@ impl World {
         for name in ["first", "second", "third"].into_iter().take(self.rng.usize(0..=3)) {
             let board_id = self.random_board();
             let switch = SimOutput { is_virtual: true, ..SimOutput::default() };
-            self.add_follower(board_id, name, switch, &end);
+            self.add_follower(board_id, name, switch, &end, link);
             route.push(board_id);
             end = format!("b{board_id}/{name}");
         }
 
         let output_board = self.random_board();
         route.push(output_board);
-        self.add_outputs(output_board, &end);
+        self.add_outputs(output_board, &end, link);
 
         let hops = route.windows(2).filter(|step| step[0] != step[1]).count() as u32;
-        *self.chain.insert(Chain { output_board, hops })
+        *self.chain.insert(Chain { output_board, hops, link })
     }
 
-    fn add_outputs(&mut self, board_id: BoardId, end: &str) {
+    fn add_outputs(&mut self, board_id: BoardId, end: &str, link: Link) {
         let pulse = OutputRules { pulse: Some(millis(500)), ..OutputRules::default() };
-        self.add_follower(board_id, "opener", SimOutput::new(pulse), end);
-        self.add_follower(board_id, "fan", SimOutput::default(), end);
+        self.add_follower(board_id, "opener", SimOutput::new(pulse), end, link);
+        self.add_follower(board_id, "fan", SimOutput::default(), end, link);
 
         let limit_key = format!("devices/b{board_id}/drain/limit");
         self.store.write(vec![put_op(&limit_key, &format!("while {end} off"))]);
         self.boards[board_id].inputs.insert("demand", SimInput::default());
-        self.add_follower(board_id, "drain", SimOutput::default(), &format!("b{board_id}/demand"));
+        self.add_follower(
+            board_id,
+            "drain",
+            SimOutput::default(),
+            &format!("b{board_id}/demand"),
+            link,
+        );
 
         // The boards have had these keys for a long time, so no power cut takes them back.
         for _ in 0..60 {
@@ -109,10 +124,17 @@ impl World {
         name: &'static str,
         output: SimOutput,
         input: &str,
+        link: Link,
     ) {
         self.boards[board_id].outputs.insert(name, output);
-        let key = format!("devices/b{board_id}/{name}/wire/{input}");
-        self.store.write(vec![put_op(&key, "follow")]);
+        let prefix = format!("devices/b{board_id}/{name}");
+        let op = match link {
+            Link::Wire => put_op(&format!("{prefix}/wire/{input}"), "follow"),
+            Link::NamedRule => {
+                put_op(&format!("{prefix}/rule/follow"), &format!("on while {input} on"))
+            }
+        };
+        self.store.write(vec![op]);
     }
 
     fn float(&self) -> &SimInput {
@@ -132,12 +154,13 @@ impl World {
         name: &str,
         level: Level,
     ) {
-        let Some(Chain { hops, .. }) = self.chain else { return };
+        let Some(Chain { hops, link, .. }) = self.chain else { return };
 
         // A plain wire's output restores its level at startup. A failed call may leave it on.
         let board = &self.boards[board_id];
         let output = &board.outputs[name];
         let may_restore = name == "fan"
+            && link == Link::Wire
             && board.last_exit.is_some()
             && self.now == board.running_process().started_at;
         if !level.is_on() || output.on_since.is_some() || output.is_virtual || may_restore {
@@ -163,7 +186,7 @@ impl World {
 
     /// Runs whenever time advances.
     pub(crate) fn check_limit_trips(&mut self) {
-        let Some(Chain { output_board, hops }) = self.chain else { return };
+        let Some(Chain { output_board, hops, .. }) = self.chain else { return };
 
         let board = &self.boards[output_board];
         let is_running = board.process.is_some()

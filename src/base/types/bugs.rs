@@ -115,6 +115,22 @@ pub enum Bug {
     OldPressCounts,
     /// device: the fallback level of a virtual switch counts as known.
     VirtualSwitchAlwaysKnown,
+    /// device: `for` continues to count after its device was unknown.
+    ForSurvivesUnknown,
+    /// device: a condition with `within` stays true forever.
+    WithinNeverEnds,
+    /// device: a comparison with a virtual number has no hysteresis.
+    GapIgnored,
+    /// device: a virtual number keeps its value after its `max-age`.
+    ReadingNeverExpires,
+    /// device: rules switch an output off before its `min-on` has passed.
+    MinOnIgnored,
+    /// device: rules switch an output on before its `min-off` has passed.
+    MinOffIgnored,
+    /// device: with `combine all`, a paused rule does not count.
+    AllSkipsPausedRule,
+    /// device: removing a rule lets the other rules switch the output on.
+    WithdrawalSwitchesOn,
 }
 
 /// The bugs that are switched on: none, except in tests.

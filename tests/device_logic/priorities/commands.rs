@@ -34,11 +34,14 @@ pub(crate) struct Candidate {
     /// `None` for a button press, and for the state before the first command.
     pub(crate) id: Option<CommandId>,
     pub(crate) action: Action,
-    sent_at: Duration,
+    pub(crate) sent_at: Duration,
     /// The command cannot have started after this time. `None` while it may still start.
     pub(crate) settled_at: Option<Duration>,
     /// Whether the command still determines the level, if it is the last one.
     pub(crate) is_active: Fact,
+    /// After this command, a rule was removed or paused while the output was off. The output stays
+    /// off until the rules change.
+    pub(crate) is_off_after_withdrawal: Fact,
 }
 
 impl Commands {
@@ -50,6 +53,7 @@ impl Commands {
             sent_at: Duration::ZERO,
             settled_at: Some(Duration::ZERO),
             is_active: No,
+            is_off_after_withdrawal: No,
         };
         Commands { candidates: vec![auto] }
     }
@@ -69,6 +73,7 @@ impl Commands {
             sent_at: now,
             settled_at: None,
             is_active,
+            is_off_after_withdrawal: No,
         });
     }
 
@@ -82,6 +87,7 @@ impl Commands {
                 sent_at: now,
                 settled_at: Some(now),
                 is_active: Maybe,
+                is_off_after_withdrawal: No,
             });
         }
     }
@@ -143,12 +149,24 @@ impl Candidate {
         self.is_active = self.is_active.and(!has_ended);
     }
 
+    /// Applies the removal or pause of a rule. `was_off` is whether the rules wanted "off" before.
+    pub(crate) fn withdraw_rule(&mut self, was_off: Fact) {
+        // The end of an active command may still switch the output on.
+        let is_over = self.is_active == No && !self.is_pending();
+        let stays_off = if is_over { was_off } else { was_off.at_most_maybe() };
+        self.is_off_after_withdrawal = self.is_off_after_withdrawal.or(stays_off);
+    }
+
     pub(crate) fn update(
         &mut self,
         now: Duration,
         rules_level: Option<Fact>,
         have_rules_changed: Fact,
     ) {
+        let may_want_on = rules_level.is_some_and(|level| level != No);
+        self.is_off_after_withdrawal =
+            self.is_off_after_withdrawal.and(may_want_on).and(!have_rules_changed);
+
         match self.action {
             // A plain command lasts until the rules change.
             Action::Level(_) => {

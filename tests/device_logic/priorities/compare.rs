@@ -22,7 +22,7 @@ pub(crate) const SWITCH_ON_DELAY_MAX: Duration = secs(1);
 
 impl World {
     /// Runs just before each driver call. Checks that the boiler is not switched on, even briefly,
-    /// while the model requires "off".
+    /// while the model requires "off". Also checks that it is not switched off during its `min-on`.
     pub(crate) fn compare_drive_with_model(&mut self, board_id: BoardId, name: &str, level: Level) {
         if !self.has_model() || name != BOILER {
             return;
@@ -34,10 +34,15 @@ impl World {
         let prediction = observer.predict();
         observer.view.drive_started(&observer.model.safety, level);
 
-        if level.is_on() && prediction.is_on == No && !self.is_down_or_stopping(board_id) {
-            let invariant = Invariant::ModelRequiresOff(prediction.reason);
-            self.report_boiler_violation(board_id, invariant, "is driven on");
+        if self.is_down_or_stopping(board_id) {
+            return;
         }
+        let invariant = match (level.is_on(), prediction.is_on, prediction.reason) {
+            (true, No, reason) => Invariant::ModelRequiresOff(reason),
+            (false, Yes, Row::MinOn) => Invariant::ModelRequiresOn(Row::MinOn),
+            _ => return,
+        };
+        self.report_boiler_violation(board_id, invariant, &format!("is driven {level}"));
     }
 
     /// Runs after each event, and once a second. Returns the prediction if it requires a level, and

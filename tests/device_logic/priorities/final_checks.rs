@@ -8,7 +8,7 @@
 //! Two checks concern the boiler's *limit*: a setting such as `b0/float on`, which keeps the boiler
 //! off unless that condition is known to be true.
 
-use super::settings::{BOILER, MANUAL_OUTPUT, SENSOR};
+use super::settings::{BOILER, MANUAL_OUTPUT, PROBE, SENSOR, SET_POINT};
 use super::view::{Reading, View};
 use crate::sim::invariants::Invariant;
 use crate::sim::{BoardId, World};
@@ -45,11 +45,12 @@ impl World {
                 // which a failed or unfinished driver call may already have switched.
                 BOILER | MANUAL_OUTPUT => continue,
                 SENSOR => Reading::of_sensor(source_board.temperature),
+                SET_POINT | PROBE => self.received_by(source.board).reading(source),
                 input => Reading::Level(source_board.inputs[input].is_on),
             };
 
             // `Ambiguous` means that the test cannot tell which value the board has.
-            if reading != actual && reading != Reading::Ambiguous {
+            if reading != actual && ![reading, actual].contains(&Reading::Ambiguous) {
                 let details = format!("reads {source} as {reading:?}, but it is {actual:?}");
                 self.report_boiler_violation(board_id, Invariant::ReadingsConverge, &details);
             }

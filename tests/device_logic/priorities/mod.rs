@@ -9,16 +9,19 @@
 //! |---|---|
 //! | [`settings`], [`workload`] | Generate the settings, and change them during a run |
 //! | [`observation`], [`timeouts`], [`observer`], [`view`] | Record what each board knows |
-//! | [`model`], [`rules`], [`conditions`], [`commands`] | Derive the boiler's level from that |
+//! | [`model`], [`rules`], [`conditions`], [`timers`], [`commands`] | Derive the boiler's level |
 //! | [`compare`], [`final_checks`] | Check the hardware against the model |
+//! | [`coverage`] | Count which conditions have decided a level |
 //!
-//! A *rule* switches an output by an input (a *wire*), a sensor (a *threshold*) or the time of day
-//! (a *schedule*). A *limit* keeps an output off unless its condition is known to be true. A
+//! A *named rule* wants an output on while all of its conditions are true. The older forms of a
+//! rule switch it by an input (a *wire*), a sensor (a *threshold*) or the time of day (a
+//! *schedule*). A *limit* keeps an output off unless its conditions are known to be true. A
 //! *sample* is a comparison that the simulator makes once a second.
 
 mod commands;
 mod compare;
 mod conditions;
+mod coverage;
 mod final_checks;
 mod logic;
 mod model;
@@ -27,6 +30,7 @@ mod observer;
 mod rules;
 mod settings;
 mod timeouts;
+mod timers;
 mod view;
 mod workload;
 
@@ -36,10 +40,12 @@ use std::time::Duration;
 use solder_base::types::{Bug, Bugs};
 use test_support::random;
 
+use self::coverage::Feature;
 use self::logic::Yes;
 pub(crate) use self::model::Row;
 pub(crate) use self::observation::Observation;
-pub(crate) use self::observer::Observer;
+pub(crate) use self::observer::{FIRST_NUMBER_COMMAND_ID, Observer};
+use self::settings::Forms;
 use crate::sim::cluster::NO_RESERVE;
 use crate::sim::invariants::Invariant;
 use crate::sim::runner::{assert_bugs_are_found, assert_coverage, run_seeds};
@@ -56,13 +62,16 @@ const RUN_TIME: Duration = secs(90);
 /// The highest row that applies decides the level. `Rest` is the pause after the maximum on time,
 /// and `LastingOff` is the command `off for` or `off keep`. `AnyRule`, `AllRules` and `LatestRule`
 /// stand for the three modes in which several rules combine: `any`, `all` and `latest`.
-const REQUIRED_ROWS: [Row; 10] = [
+const REQUIRED_ROWS: [Row; 13] = [
     Row::Rest,
     Row::Limit,
     Row::LastingOff,
     Row::Failsafe,
     Row::Command,
-    Row::LongestOnOrMinOff,
+    Row::LongestOn,
+    Row::MinOn,
+    Row::MinOff,
+    Row::Withdrawal,
     Row::AnyRule,
     Row::AllRules,
     Row::LatestRule,
@@ -71,7 +80,10 @@ const REQUIRED_ROWS: [Row; 10] = [
 
 /// The situations that the seeds must reach. An *explained block* is a boiler that is off although
 /// the model wants "on", and whose report says that it is blocked.
-const REQUIRED_EVENTS: [&str; 9] = [
+const REQUIRED_EVENTS: [&str; 12] = [
+    "named rule",
+    "named rule among older forms",
+    "paused under `all`",
     "explained blocks",
     "required in a full store",
     "required without a quorum",
@@ -84,8 +96,17 @@ const REQUIRED_EVENTS: [&str; 9] = [
 ];
 
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
+    let forms = match seed % 4 {
+        0 => Forms::Older,
+        1 => Forms::Named,
+        _ => Forms::Mixed,
+    };
+    simulate_forms(forms, seed, bugs)
+}
+
+fn simulate_forms(forms: Forms, seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
-        world.schedule_boiler_workload();
+        world.schedule_boiler_workload(forms);
         world.expire_leases_every_second();
         world.schedule(millis(500), sample_every_second);
 
@@ -109,7 +130,10 @@ fn sample_every_second(world: &mut World) {
         world.record_coverage("samples");
 
         let Some(required) = world.compare_level_with_model(board_id) else { continue };
-        world.record_coverage(required.reason.name());
+        let Observer { model, view, .. } = &world.observers[board_id];
+        for name in model.coverage(view, required) {
+            world.record_coverage(name);
+        }
         world.record_coverage(if required.is_on == Yes { "required on" } else { "required off" });
         if world.check_space(NO_RESERVE).is_err() {
             world.record_coverage("required in a full store");
@@ -128,9 +152,11 @@ fn hardware_matches_the_model() {
     let counts = run_seeds(seeds, simulate);
 
     if seed_count >= COVERAGE_SEEDS_MIN {
-        // Each row and each event must occur at least once in 50 seeds, on average.
+        // Each row, event and feature must occur at least once in 50 seeds, on average.
         assert_coverage(&counts, &REQUIRED_ROWS.map(Row::name), seed_count / 50);
         assert_coverage(&counts, &REQUIRED_EVENTS, seed_count / 50);
+        assert_coverage(&counts, &Feature::ALL.map(Feature::name_in_rule), seed_count / 50);
+        assert_coverage(&counts, &Feature::ALL.map(Feature::name_in_limit), seed_count / 50);
         assert_model_is_strict(&counts);
     }
 }
@@ -158,6 +184,14 @@ fn finds_every_deliberate_bug() {
         (Bug::WithdrawnRuleStaysOn, Invariant::ModelRequiresOff(Row::NoRules)),
         (Bug::RestSkipped, Invariant::ModelRequiresOff(Row::Rest)),
         (Bug::BlockedSilently, Invariant::BlockIsReported),
+        (Bug::ForSurvivesUnknown, Invariant::ModelRequiresOff(Row::AnyRule)),
+        (Bug::WithinNeverEnds, Invariant::ModelRequiresOff(Row::Limit)),
+        (Bug::GapIgnored, Invariant::ModelRequiresOn(Row::AnyRule)),
+        (Bug::ReadingNeverExpires, Invariant::ModelRequiresOff(Row::AnyRule)),
+        (Bug::MinOnIgnored, Invariant::ModelRequiresOn(Row::MinOn)),
+        (Bug::MinOffIgnored, Invariant::ModelRequiresOff(Row::MinOff)),
+        (Bug::AllSkipsPausedRule, Invariant::ModelRequiresOff(Row::AllRules)),
+        (Bug::WithdrawalSwitchesOn, Invariant::ModelRequiresOff(Row::Withdrawal)),
     ];
     assert_bugs_are_found(&cases, simulate);
 }
@@ -166,7 +200,7 @@ fn finds_every_deliberate_bug() {
 
 #[track_caller]
 fn assert_seed_passes(seed: u64) {
-    assert_eq!(simulate(seed, Bugs::default()).err(), None, "seed {seed}");
+    assert_eq!(simulate_forms(Forms::Older, seed, Bugs::default()).err(), None, "seed {seed}");
 }
 
 /// A late command suppresses a wire, and one snapshot of the store directly follows another.

@@ -40,6 +40,7 @@ impl World {
         self.update_view_time(board_id);
         self.expire_remote_readings(board_id);
         self.expire_sensor_reading(board_id);
+        self.observers[board_id].expire_probe();
         self.update_driver_busy_time(board_id);
         self.update_interlock(board_id);
 
@@ -90,7 +91,7 @@ impl World {
         }
     }
 
-    /// A rule's minimum on or off time counts from the boiler's last switch. While its driver is
+    /// A minimum on or off time counts from the boiler's last switch. While its driver is
     /// busy or failing, that switch may still be ahead.
     fn update_driver_busy_time(&mut self, board_id: BoardId) {
         let is_busy = self.is_boiler_driver_busy(board_id);

@@ -12,7 +12,8 @@ use std::time::Duration;
 use solder_device_logic::{Level, OutputRules};
 
 use super::logic::{Fact, Maybe, No, Yes};
-use super::settings::{CombineMode, Rule, RuleKind, Setting, Source};
+use super::settings::{CombineMode, Rule, Setting, Source};
+use crate::sim::BoardId;
 
 /// What a board knows about a device or its clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -35,6 +36,18 @@ impl Reading {
     pub(crate) fn of_sensor(value: Option<u8>) -> Reading {
         value.map_or(Reading::Unknown, |value| Reading::Number(value.into()))
     }
+
+    pub(crate) fn is_known(self) -> Fact {
+        match self {
+            Reading::Unread | Reading::Unknown => No,
+            Reading::Ambiguous | Reading::Fetching => Maybe,
+            Reading::Level(_) | Reading::Number(_) => Yes,
+        }
+    }
+
+    pub(crate) fn is_unread(self) -> bool {
+        matches!(self, Reading::Unread | Reading::Fetching)
+    }
 }
 
 /// The pause that an output must take after its `longest-on` time has expired, or after a start.
@@ -48,7 +61,9 @@ pub(crate) struct Rest {
 
 #[derive(Debug, Default)]
 pub(crate) struct View {
+    pub(crate) board_id: BoardId,
     pub(crate) now: Duration,
+    pub(crate) started_at: Duration,
     /// The seconds since noon.
     pub(crate) clock: Reading,
     /// The wall clock has jumped in this run, so a restart may misjudge the rest of an `off for`.
@@ -88,8 +103,10 @@ pub(crate) struct View {
     pub(crate) driver_busy_at: Duration,
     /// When the boiler's driver first finished an "on". `longest-on` counts from this time.
     pub(crate) on_since: Option<Duration>,
-    /// When the boiler went from on to off. A threshold's minimum off time counts from this time.
+    /// When the boiler went from on to off, or the process started. `min-off` counts from this time.
     pub(crate) off_since: Option<Duration>,
+    /// The level of the boiler. It is `Maybe` while a driver call runs, and after a failed call.
+    pub(crate) is_on: Fact,
     /// The controller may not count `longest-on` as expired when its time comes, because an "off"
     /// was already on its way, or because the "on" has failed.
     pub(crate) is_longest_on_in_doubt: bool,
@@ -119,15 +136,6 @@ impl View {
         }
     }
 
-    /// Returns whether a rule reads a device that has no trusted value. Such a rule may keep the
-    /// boiler on, but need not switch it on.
-    pub(crate) fn has_untrusted_rule_input(&self) -> bool {
-        let rules = self.settings.iter().filter(|setting| matches!(setting, Setting::Rule(_)));
-        let mut readings = rules.flat_map(Setting::sources).map(|source| self.reading(source));
-        let has_no_value = |reading| !matches!(reading, Reading::Level(_) | Reading::Number(_));
-        has_no_value(self.clock) || readings.any(has_no_value)
-    }
-
     /// Stores a reading, and records if it may have changed the input of a wire.
     pub(crate) fn set_reading(&mut self, source: Source, reading: Reading) {
         let old_reading = self.readings.insert(source, reading);
@@ -139,10 +147,11 @@ impl View {
     fn record_change(&mut self, source: Source) {
         for setting in &self.settings {
             if let Setting::Rule(rule) = setting
-                && rule.trigger.source() == Some(source)
+                && rule.is_wire()
+                && rule.trigger.subject() == Some(source)
             {
-                self.has_wire_input_changed |= !matches!(rule.kind, RuleKind::Threshold { .. });
-                self.has_button_changed |= matches!(rule.kind, RuleKind::Button(_));
+                self.has_wire_input_changed = true;
+                self.has_button_changed |= rule.is_button();
             }
         }
     }
@@ -164,7 +173,14 @@ impl View {
                 return *mode;
             }
         }
-        CombineMode::default()
+        let has_named_rule = self.settings.iter().filter_map(Setting::rule).any(Rule::is_named);
+        if has_named_rule { CombineMode::Any } else { CombineMode::Latest }
+    }
+
+    pub(crate) fn has_paused_rule(&self) -> bool {
+        self.settings
+            .iter()
+            .any(|setting| matches!(setting, Setting::Paused(rule) if !rule.is_button()))
     }
 
     /// Returns the active rules. A button wire is not among them, because it gives commands.
@@ -172,7 +188,7 @@ impl View {
         let mut rules = Vec::new();
         for setting in &self.settings {
             if let Setting::Rule(rule) = setting
-                && !matches!(rule.kind, RuleKind::Button(_))
+                && !rule.is_button()
             {
                 rules.push(rule);
             }
@@ -203,6 +219,7 @@ impl View {
 
     /// Records the start of a call to the boiler's driver.
     pub(crate) fn drive_started(&mut self, safety: &OutputRules, level: Level) {
+        self.is_on = Maybe;
         if level.is_on() {
             self.off_since = None;
         } else if self.has_exceeded_longest_on(safety) == No {
@@ -217,6 +234,7 @@ impl View {
     /// successful "off" ends the on time.
     pub(crate) fn drive_finished(&mut self, safety: &OutputRules, level: Level, is_ok: bool) {
         self.driver_busy_at = self.now;
+        self.is_on = if is_ok { level.is_on().into() } else { Maybe };
         if level.is_on() {
             self.on_since.get_or_insert(self.now);
             self.is_longest_on_in_doubt = !is_ok;

@@ -9,13 +9,13 @@
 use std::time::Duration;
 
 use solder_base::types::TxnOp;
-use solder_device_logic::{Action, Level, OutputRules};
+use solder_device_logic::{Action, Level, Number, OutputRules};
 
 use super::observation::Observation;
-use super::observer::Observer;
+use super::observer::{Observer, number_specs};
 use super::settings::{
-    BOILER, COLD, INPUTS, INTERLOCK_PARTNER, MANUAL_OUTPUT, MILD, Rule, SENSOR, Setting, WARM,
-    other_board, random_safety_settings,
+    BOILER, COLD, Forms, INPUTS, INTERLOCK_PARTNER, MANUAL_OUTPUT, MILD, PROBE, Rule, SENSOR,
+    SET_POINT, Setting, WARM, other_board, random_safety_settings,
 };
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
 use crate::sim::clients::Delivery;
@@ -29,13 +29,13 @@ use crate::time::{millis, secs};
 const ACTIVE_TIME: Duration = secs(75);
 
 impl World {
-    pub(crate) fn schedule_boiler_workload(&mut self) {
-        self.add_boiler_board();
-        self.add_boiler_board();
+    pub(crate) fn schedule_boiler_workload(&mut self, forms: Forms) {
+        self.add_boiler_board(forms);
+        self.add_boiler_board(forms);
         for board_id in self.board_ids() {
-            self.put_initial_settings(board_id);
+            self.put_initial_settings(board_id, forms);
             self.schedule(Duration::ZERO, move |world| world.start_process(board_id));
-            self.schedule_activity(board_id);
+            self.schedule_activity(board_id, forms);
         }
 
         // With half of all kinds of faults in every seed, few commands would get an outcome.
@@ -47,14 +47,17 @@ impl World {
         }
     }
 
-    fn add_boiler_board(&mut self) {
+    fn add_boiler_board(&mut self, forms: Forms) {
         // These are the boiler's settings from the config file, such as its longest time on and its
         // interlock. They never change during a run.
-        let safety = random_safety_settings(&mut self.rng);
+        let safety = random_safety_settings(forms, &mut self.rng);
         let mut board = SimBoard::default();
         board.inputs.extend(INPUTS.map(|name| (name, SimInput::default())));
         board.sensor_read_times.insert(SENSOR, Duration::ZERO);
         board.temperature = Some(pick(&mut self.rng, &[COLD, WARM]));
+        if forms != Forms::Older {
+            board.numbers.extend(number_specs());
+        }
 
         // An external program, which takes time, may switch the boiler instead of a GPIO line.
         let is_program = one_in(&mut self.rng, 4);
@@ -72,17 +75,17 @@ impl World {
         self.boards.push(board);
     }
 
-    fn put_initial_settings(&mut self, board_id: BoardId) {
+    fn put_initial_settings(&mut self, board_id: BoardId, forms: Forms) {
         let rng = &mut self.rng;
         let mut settings = Vec::new();
         let rule_count = pick(rng, &[0, 1, 1, 2, 2, 2, 3, 4]);
         for _ in 0..rule_count {
-            settings.push(Setting::Rule(Rule::random(board_id, rng)));
+            settings.push(Setting::Rule(Rule::random(board_id, forms, rng)));
         }
         if one_in(rng, 3) {
-            settings.push(Setting::random_limit(board_id, rng));
+            settings.push(Setting::random_limit(board_id, forms, rng));
         }
-        if !one_in(rng, 3) {
+        if forms != Forms::Named && !one_in(rng, 3) {
             settings.push(Setting::random_combine(rng));
         }
 
@@ -91,7 +94,7 @@ impl World {
         }
     }
 
-    fn schedule_activity(&mut self, board_id: BoardId) {
+    fn schedule_activity(&mut self, board_id: BoardId, forms: Forms) {
         for input in INPUTS {
             self.schedule_repeatedly(ACTIVE_TIME, secs(12), move |world| {
                 world.flip_input(board_id, input);
@@ -103,6 +106,13 @@ impl World {
             let values = [failed_read, cold, cold, cold, mild, mild, warm, warm];
             world.boards[board_id].temperature = pick(&mut world.rng, &values);
         });
+        if forms != Forms::Older {
+            for (name, interval) in [(SET_POINT, secs(15)), (PROBE, secs(6))] {
+                self.schedule_repeatedly(ACTIVE_TIME, interval, move |world| {
+                    world.set_random_number(board_id, name);
+                });
+            }
+        }
 
         let command_interval = pick(&mut self.rng, &[secs(5), secs(12), secs(40)]);
         self.schedule_repeatedly(ACTIVE_TIME, command_interval, move |world| {
@@ -110,7 +120,20 @@ impl World {
         });
         let edit_interval = pick(&mut self.rng, &[secs(10), secs(30), secs(100)]);
         self.schedule_repeatedly(ACTIVE_TIME, edit_interval, move |world| {
-            world.edit_random_setting(board_id);
+            world.edit_random_setting(board_id, forms);
+        });
+    }
+
+    fn set_random_number(&mut self, board_id: BoardId, name: &'static str) {
+        if self.is_down_or_stopping(board_id) {
+            return;
+        }
+
+        let value = self.rng.u8(COLD..=WARM);
+        self.trace(|| format!("b{board_id}/{name} is set to {value}"));
+        let id = self.observers[board_id].set_number(self.now, name, value);
+        self.with_controller(board_id, |controller, now| {
+            controller.set_number(now, name, Number(value.into()), "a client", id).unwrap();
         });
     }
 
@@ -137,7 +160,7 @@ impl World {
     }
 
     /// Deletes, pauses or resumes an existing setting, or puts a new setting.
-    fn edit_random_setting(&mut self, board_id: BoardId) {
+    fn edit_random_setting(&mut self, board_id: BoardId, forms: Forms) {
         // `view.settings` are the settings that the board has received so far. Of eight draws,
         // three delete a setting, and one pauses a rule. A draw that does not fit the chosen
         // setting falls through to a later arm.
@@ -146,9 +169,9 @@ impl World {
             (0..=2, Some(setting)) => return self.try_write(delete_op(&setting.key(board_id))),
             (3, Some(Setting::Rule(rule))) => Setting::Paused(rule),
             (_, Some(Setting::Paused(rule))) => Setting::Rule(rule),
-            (4, _) => Setting::random_limit(board_id, &mut self.rng),
-            (5, _) => Setting::random_combine(&mut self.rng),
-            _ => Setting::Rule(Rule::random(board_id, &mut self.rng)),
+            (4, _) => Setting::random_limit(board_id, forms, &mut self.rng),
+            (5, _) if forms != Forms::Named => Setting::random_combine(&mut self.rng),
+            _ => Setting::Rule(Rule::random(board_id, forms, &mut self.rng)),
         };
         self.put_setting(board_id, setting);
 

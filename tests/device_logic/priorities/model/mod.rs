@@ -3,7 +3,8 @@
 //! This file says how commands and *rules* affect each other, and what an edit or a restart does to
 //! them. A rule switches the output by an input (a *wire*), a sensor (a *threshold*) or a schedule.
 //! In the combine mode `latest`, the rule that has changed last decides. [`safety`] tracks the
-//! safety settings, and [`table`] derives the level from all of this state.
+//! safety settings, and [`minimum_times`] tracks `min-on` and `min-off`. [`table`] derives the
+//! level from all of this state.
 //!
 //! Commands are a plain `on` or `off`, which lasts until the rules change, a timed `on for`, and
 //! `auto`, which returns control to the rules. A *failsafe* forces a level while the board has no
@@ -13,6 +14,7 @@
 //! on a race. `Maybe` never fails a test, so the model uses it wherever it is not exact.
 //! `at_most_maybe` turns `Yes` into `Maybe`.
 
+mod minimum_times;
 mod safety;
 mod table;
 
@@ -20,6 +22,7 @@ use std::time::Duration;
 
 use solder_device_logic::{Action, Level, OutputRules};
 
+use self::minimum_times::min_off;
 pub(crate) use self::table::{Prediction, Row};
 use super::commands::Commands;
 use super::conditions::ConditionState;
@@ -27,6 +30,16 @@ use super::logic::{Fact, Maybe, No, Yes};
 use super::rules::Rules;
 use super::settings::{CombineMode, Rule, RuleKind};
 use super::view::View;
+
+/// A change of the rules or of their combine mode.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Edit {
+    /// Rules were only removed or paused. That never switches the output on.
+    Withdrawal,
+    /// The board receives several edits together, which may add up to a withdrawal.
+    PartOfBatch,
+    Other,
+}
 
 #[derive(Debug)]
 pub(crate) struct Model {
@@ -49,6 +62,10 @@ pub(crate) struct Model {
     /// A *leftover* level is one that no rule wants, but that an edit or a command has left behind.
     /// If there may ever have been one, a restart may restore it.
     has_had_leftover_level: bool,
+    /// A withdrawal may have kept the output off, so a restart may restore that "off".
+    has_had_withdrawal: bool,
+    /// The longest `min-off` of the output and its thresholds.
+    min_off: Duration,
 }
 
 impl Model {
@@ -65,6 +82,8 @@ impl Model {
             level_without_rules: No,
             failsafe_postponed_at: Duration::ZERO,
             has_had_leftover_level: false,
+            has_had_withdrawal: false,
+            min_off: Duration::ZERO,
         }
     }
 
@@ -116,6 +135,7 @@ impl Model {
         self.level_without_rules = self.level_without_rules.and(!limit_cancels_on);
         let cancels_on = limit_cancels_on.or(other_safety_cancels_on);
         self.update_commands(view, have_rules_changed, cancels_on);
+        self.update_min_on(view, cancels_on);
     }
 
     /// Returns whether the rules have changed in a way that ends a plain `on` or `off` command.
@@ -151,11 +171,14 @@ impl Model {
                     self.level_without_rules = Maybe;
                     self.has_had_leftover_level = true;
                 }
-                // In the mode `latest`, only thresholds and schedules take over from `on for`.
-                Action::Timed(Level::ON, _) if self.rules.mode == CombineMode::Latest => {
+                // In the mode `latest`, a rule that has the output on continues after `on for`.
+                // Otherwise, any threshold or schedule may take over.
+                Action::Timed(Level::ON, _)
+                    if self.rules.mode == CombineMode::Latest && self.rules.iter().count() != 1 =>
+                {
                     self.has_had_leftover_level = true;
                     let may_have_just_ended = was_active != No && command.is_active != Yes;
-                    if may_have_just_ended {
+                    if may_have_just_ended && self.rules.level != Yes {
                         self.rules.level = Maybe;
                         self.rules.may_have_leftover_level = true;
                     }
@@ -166,7 +189,7 @@ impl Model {
     }
 
     /// Loads the view's rules and combine mode after an edit.
-    pub(crate) fn edit_rules(&mut self, view: &View) {
+    pub(crate) fn edit_rules(&mut self, view: &View, edit: Edit) {
         if self.has_lost_plain_wire(view) {
             self.level_without_rules = Maybe;
         }
@@ -176,19 +199,42 @@ impl Model {
             !self.rules.is_empty() || self.level_without_rules != No;
         self.has_had_leftover_level |= self.rules.may_have_leftover_level;
         self.is_off_since_longest_on = false;
-        self.rules.replace(view);
+        self.rules.end_min_on_if(Maybe);
+        self.min_off = min_off(&self.safety, view);
 
-        // An edit may or may not end a command that contradicts the rules.
-        let rules_level = Some(Maybe);
-        let have_rules_changed = Maybe;
+        let old_level = self.rules.level;
+        if edit == Edit::Withdrawal {
+            self.rules.withdraw(view);
+        } else {
+            self.rules.replace(view);
+        }
+        self.apply_edit_to_commands(view, edit, old_level);
+    }
+
+    fn apply_edit_to_commands(&mut self, view: &View, edit: Edit, old_level: Fact) {
+        // An edit that changes the level may or may not end a command that contradicts the rules.
+        let new_level = self.rules_level().unwrap_or(Maybe);
+        let have_rules_changed = old_level.differs_from(new_level).at_most_maybe();
+
+        let stays_off = match edit {
+            // In the mode `any`, fewer rules cannot want more.
+            _ if self.rules.mode == CombineMode::Any => No,
+            Edit::Withdrawal => !old_level,
+            Edit::PartOfBatch => Maybe,
+            Edit::Other => No,
+        };
+        self.has_had_withdrawal |= stays_off.and(new_level) != No;
+
         for command in &mut self.commands.candidates {
-            command.update(view.now, rules_level, have_rules_changed);
+            command.update(view.now, Some(new_level), have_rules_changed);
+            command.withdraw_rule(stays_off);
         }
     }
 
     pub(crate) fn restart(&mut self, view: &View) {
         self.has_had_leftover_level |= self.has_lost_plain_wire(view);
         self.rules.restart(view);
+        self.min_off = min_off(&self.safety, view);
         self.rules.may_have_leftover_level = self.has_had_leftover_level;
         if self.has_had_leftover_level || (self.rules.is_empty() && view.has_had_rules) {
             self.level_without_rules = Maybe;
@@ -205,6 +251,7 @@ impl Model {
         for command in &mut self.commands.candidates {
             let may_resume = resumes_on || !command.is_on();
             command.restart(view, may_resume);
+            command.is_off_after_withdrawal = if self.has_had_withdrawal { Maybe } else { No };
         }
     }
 

@@ -23,7 +23,7 @@ impl Model {
         self.limit.clear();
         if let Some(Setting::Limit(conditions)) = view.limit() {
             for &condition in conditions {
-                self.limit.push(ConditionState::new(condition, result_between_bounds));
+                self.limit.push(ConditionState::new(condition, result_between_bounds, view));
             }
         }
     }

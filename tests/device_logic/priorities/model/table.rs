@@ -6,8 +6,10 @@
 
 use super::Model;
 use crate::priorities::commands::Candidate;
+use crate::priorities::conditions::ConditionState;
+use crate::priorities::coverage::{Feature, deciding};
 use crate::priorities::logic::{Fact, Maybe, No, Yes};
-use crate::priorities::settings::{CombineMode, MINIMUM_TIME};
+use crate::priorities::settings::CombineMode;
 use crate::priorities::view::View;
 
 /// The rows of the priority table, from the highest priority to the lowest.
@@ -26,8 +28,14 @@ pub(crate) enum Row {
     Command,
     /// The board has restored an "on" from a replica that is out of date.
     StaleReplica,
-    /// The maximum on time has expired, or a minimum off time has not.
-    LongestOnOrMinOff,
+    /// The maximum on time has expired.
+    LongestOn,
+    /// The rules want "off", but the output has not been on for its `min-on`.
+    MinOn,
+    /// The output has not been off for its `min-off`.
+    MinOff,
+    /// A rule was removed or paused while the output was off.
+    Withdrawal,
     /// A rule may want "on" only because of an old value.
     UntrustedInput,
     /// The automation rules, in each of the three modes in which several of them combine.
@@ -48,7 +56,10 @@ impl Row {
             Row::Failsafe => "row: failsafe",
             Row::Command => "row: command",
             Row::StaleReplica => "row: stale replica",
-            Row::LongestOnOrMinOff => "row: longest-on or min-off",
+            Row::LongestOn => "row: longest-on",
+            Row::MinOn => "row: min-on",
+            Row::MinOff => "row: min-off",
+            Row::Withdrawal => "row: withdrawal",
             Row::UntrustedInput => "row: untrusted input",
             Row::AnyRule => "row: any rule",
             Row::AllRules => "row: all rules",
@@ -100,13 +111,12 @@ impl Model {
         prediction
     }
 
-    fn table(&self, view: &View, command: &Candidate) -> [RowState; 11] {
+    fn table(&self, view: &View, command: &Candidate) -> [RowState; 14] {
         let is_lasting_off = command.is_active.and(command.is_lasting_off());
         let is_failsafe_on = self.safety.failsafe.is_some_and(|failsafe| failsafe.level.is_on());
         // A board learns that its replica was out of date from its first snapshot of the store.
         let is_stale = if view.has_restored_outdated_on && !view.has_snapshot { Maybe } else { No };
-        let must_wait = self.is_off_since_longest_on || self.awaits_min_off(view);
-        let may_distrust = if view.has_untrusted_rule_input() { Maybe } else { No };
+        let may_distrust = if self.rules.may_rely_on_untrusted_input() { Maybe } else { No };
         let has_rules = self.rules_level().is_some();
         let rules_row = match self.rules.mode {
             CombineMode::Any => Row::AnyRule,
@@ -130,15 +140,33 @@ impl Model {
                 is_on: command.is_on().into(),
             },
             RowState { row: Row::StaleReplica, applies: is_stale, is_on: Yes },
-            RowState { row: Row::LongestOnOrMinOff, applies: must_wait.into(), is_on: No },
+            RowState {
+                row: Row::LongestOn,
+                applies: self.is_off_since_longest_on.into(),
+                is_on: No,
+            },
+            RowState { row: Row::MinOn, applies: self.awaits_min_on(view, command), is_on: Yes },
+            RowState { row: Row::MinOff, applies: self.awaits_min_off(view, command), is_on: No },
+            RowState { row: Row::Withdrawal, applies: command.is_off_after_withdrawal, is_on: No },
             RowState { row: Row::UntrustedInput, applies: may_distrust, is_on: No },
             RowState { row: rules_row, applies: has_rules.into(), is_on: self.rules.level },
             RowState { row: Row::NoRules, applies: Yes, is_on: self.level_without_rules },
         ]
     }
 
-    fn awaits_min_off(&self, view: &View) -> bool {
-        self.rules.is_one_threshold_with_minimum()
-            && view.off_since.is_some_and(|since| view.now < since + MINIMUM_TIME)
+    /// Returns the names of the counts for what has decided a level that the model requires.
+    pub(crate) fn coverage(&self, view: &View, required: Prediction) -> Vec<&'static str> {
+        let mut names = vec![required.reason.name()];
+        if matches!(required.reason, Row::AnyRule | Row::AllRules) {
+            names.extend(self.rules.coverage(view));
+        }
+
+        let is_held_off = required.reason == Row::Limit && self.rules_level() == Some(Yes);
+        if is_held_off || required.is_on == Yes {
+            for condition in deciding(&self.limit, Yes, ConditionState::is_true) {
+                names.extend(condition.features(view).into_iter().map(Feature::name_in_limit));
+            }
+        }
+        names
     }
 }

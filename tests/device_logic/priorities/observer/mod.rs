@@ -6,6 +6,7 @@
 //! settings ([`setting_keys`]), and the [`reports`] that carry the state of the other board's
 //! devices.
 
+mod numbers;
 mod reports;
 mod setting_keys;
 
@@ -16,6 +17,8 @@ use solder_base::types::Bytes;
 use solder_device_logic::controller::is_relevant;
 use solder_device_logic::{KeyRow, OutputRules};
 
+use self::numbers::Numbers;
+pub(crate) use self::numbers::{FIRST_NUMBER_COMMAND_ID, number_specs};
 use self::reports::{Batch, RemoteDevice, remote_devices};
 use super::logic::{Fact, Maybe, No, Yes};
 use super::model::{Model, Prediction};
@@ -25,7 +28,6 @@ use crate::sim::BoardId;
 use crate::sim::board::SimBoard;
 
 pub(crate) struct Observer {
-    board_id: BoardId,
     pub(crate) view: View,
     pub(crate) model: Model,
 
@@ -37,6 +39,7 @@ pub(crate) struct Observer {
     remotes: BTreeMap<Bytes, RemoteDevice>,
     /// The store has a NOSPACE or CORRUPT alarm, and rejects writes.
     has_alarm: bool,
+    numbers: Numbers,
 
     pub(crate) sensor_read_at: Duration,
     /// Until when the boiler may be kept off by an output with which it may never be on together.
@@ -50,13 +53,13 @@ pub(crate) struct Observer {
 impl Observer {
     pub(crate) fn new(board_id: BoardId, safety: OutputRules) -> Observer {
         Observer {
-            board_id,
-            view: View::default(),
+            view: View { board_id, ..View::default() },
             model: Model::new(safety),
             written_settings: BTreeMap::new(),
             setting_rows: BTreeMap::new(),
             remotes: remote_devices(board_id),
             has_alarm: false,
+            numbers: Numbers::default(),
             sensor_read_at: Duration::ZERO,
             may_be_interlocked_until: Duration::ZERO,
             failing_outputs: BTreeSet::new(),
@@ -75,7 +78,7 @@ impl Observer {
     }
 
     pub(crate) fn set_local_reading(&mut self, name: &'static str, reading: Reading) {
-        self.view.set_reading(Source { board: self.board_id, name }, reading);
+        self.view.set_reading(Source { board: self.view.board_id, name }, reading);
     }
 
     pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
@@ -109,29 +112,34 @@ impl Observer {
         // A new process has no readings, no quorum and no snapshot. Only the three flags about
         // earlier events carry over, because those events affect what the board may have saved.
         self.view = View {
+            board_id: self.view.board_id,
             now,
+            started_at: now,
             settings: self.current_settings(),
             is_limit_in_doubt: self.view.is_limit_in_doubt || !is_limit_certain,
             has_clock_jumped: self.view.has_clock_jumped,
             has_had_rules: self.view.has_had_rules,
             quorum_changed_at: now,
             driver_busy_at: now,
+            off_since: Some(now),
+            is_on: Maybe,
             rest: Rest { is_due: self.rests_after_start(board, rows), ends_at: None },
             ..View::default()
         };
         self.view.has_had_rules |= !self.view.rules().is_empty();
 
         self.has_alarm = false;
-        self.remotes = remote_devices(self.board_id);
+        self.remotes = remote_devices(self.view.board_id);
         self.sensor_read_at = now;
         self.mismatch_since = None;
+        self.restart_numbers(board);
         self.model.restart(&self.view);
     }
 
     /// A *rest* is a pause that an output must take after its `longest-on` time has expired.
     /// An output with a rest time rests after a start, unless nothing shows that it has run before.
     fn rests_after_start(&self, board: &SimBoard, rows: &[KeyRow]) -> Fact {
-        let saved_key = format!("devices/b{}/{BOILER}/saved", self.board_id);
+        let saved_key = format!("devices/b{}/{BOILER}/saved", self.view.board_id);
         let has_saved_state = rows.iter().any(|row| row.key[..] == *saved_key.as_bytes());
         match self.model.safety.rest {
             Some(_) if has_saved_state => Yes,
@@ -142,8 +150,9 @@ impl Observer {
 
     pub(crate) fn snapshot_received(&mut self, rows: &[KeyRow]) {
         self.replace_setting_rows(rows);
-        self.apply_settings();
+        self.apply_settings(1);
         self.view.has_snapshot = true;
+        self.restore_set_point();
 
         self.mark_missing_reports_unknown(rows);
         self.apply_reports(rows, Batch::OnlyReports);
@@ -151,17 +160,18 @@ impl Observer {
 
     /// Returns whether the board needs any of these changes. Skipping the others saves time.
     pub(crate) fn needs_any(&self, rows: &[KeyRow]) -> bool {
-        let board_name = format!("b{}", self.board_id);
+        let board_name = format!("b{}", self.view.board_id);
         rows.iter().any(|row| self.reading_for(row).is_some() || is_relevant(&board_name, &row.key))
     }
 
     /// Applies a batch of watch events.
     pub(crate) fn keys_changed(&mut self, rows: &[KeyRow]) {
-        let mut batch = Batch::OnlyReports;
+        let edit_count =
+            rows.iter().filter(|row| self.written_settings.contains_key(&row.key)).count();
+        let batch = if edit_count == 0 { Batch::OnlyReports } else { Batch::AlsoSettings };
         for row in rows {
             if self.store_if_setting(row) {
-                self.apply_settings();
-                batch = Batch::AlsoSettings;
+                self.apply_settings(edit_count);
             }
         }
 

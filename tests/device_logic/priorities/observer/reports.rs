@@ -14,7 +14,8 @@ use solder_device_logic::{KeyRow, Report};
 
 use super::Observer;
 use crate::priorities::settings::{
-    BOILER, INPUTS, MANUAL_OUTPUT, Rule, RuleKind, SENSOR, Setting, Source, other_board,
+    BOILER, INPUTS, MANUAL_OUTPUT, PROBE, Rule, RuleKind, SENSOR, SET_POINT, Setting, Source,
+    other_board,
 };
 use crate::priorities::view::Reading;
 use crate::sim::BoardId;
@@ -49,7 +50,7 @@ struct ReportUpdate {
 /// Returns the devices of the other board, by the key of their report.
 pub(super) fn remote_devices(board_id: BoardId) -> BTreeMap<Bytes, RemoteDevice> {
     let mut remotes = BTreeMap::new();
-    for name in INPUTS.into_iter().chain([SENSOR, MANUAL_OUTPUT, BOILER]) {
+    for name in INPUTS.into_iter().chain([SENSOR, SET_POINT, PROBE, MANUAL_OUTPUT, BOILER]) {
         let source = Source { board: other_board(board_id), name };
         let key = Bytes::from(format!("devices/{source}/info").as_str());
         remotes.insert(key, RemoteDevice { source, revision: 0, confirmed_at: None, presses: 0 });
@@ -113,7 +114,7 @@ impl Observer {
         let needed = self.needed_remote_sources();
         self.view
             .readings
-            .retain(|source, _| source.board == self.board_id || needed.contains(source));
+            .retain(|source, _| source.board == self.view.board_id || needed.contains(source));
         for source in needed {
             self.view.readings.entry(source).or_insert(Reading::Fetching);
         }
@@ -124,8 +125,8 @@ impl Observer {
             if let Setting::Rule(rule) = setting
                 && matches!(rule.kind, RuleKind::Follow | RuleKind::Hold)
                 && !old_rules.contains(rule)
-                && let Some(source) = rule.trigger.source()
-                && source.board != self.board_id
+                && let Some(source) = rule.trigger.subject()
+                && source.board != self.view.board_id
             {
                 self.view.readings.insert(source, Reading::Fetching);
             }
@@ -134,7 +135,7 @@ impl Observer {
 
     fn needed_remote_sources(&self) -> Vec<Source> {
         let sources = self.view.settings.iter().flat_map(Setting::sources);
-        sources.filter(|source| source.board != self.board_id).collect()
+        sources.filter(|source| source.board != self.view.board_id).collect()
     }
 
     /// If the row is the report of a needed remote device, returns that device's current reading.

@@ -12,6 +12,7 @@ use solder_device_logic::KeyRow;
 
 use super::Observer;
 use crate::priorities::logic::Maybe;
+use crate::priorities::model::Edit;
 use crate::priorities::settings::{BOILER, Rule, Setting, limit_key};
 use crate::sim::board::SimBoard;
 
@@ -48,12 +49,14 @@ impl Observer {
         rows.map(|row| self.written_settings[&row.key][&row.value].clone()).collect()
     }
 
-    /// Copies the current settings to the view, and tells the model what has changed.
-    pub(super) fn apply_settings(&mut self) {
+    /// Copies the current settings to the view, and tells the model what has changed. `edit_count`
+    /// is the number of edits that the board receives together.
+    pub(super) fn apply_settings(&mut self, edit_count: usize) {
         let old_limit = self.view.limit().cloned();
         let old_mode = self.view.combine_mode();
         let old_rules: Vec<Rule> = self.view.rules().into_iter().cloned().collect();
-        self.view.settings = self.current_settings();
+        let new_settings = self.current_settings();
+        let old_settings = mem::replace(&mut self.view.settings, new_settings);
 
         let was_limit_in_doubt = mem::take(&mut self.view.is_limit_in_doubt);
         if was_limit_in_doubt || self.view.limit() != old_limit.as_ref() {
@@ -62,10 +65,16 @@ impl Observer {
             self.model.load_limit(&self.view, Maybe);
         }
 
-        let have_rules_changed = !self.view.rules().into_iter().eq(&old_rules);
-        if have_rules_changed || self.view.combine_mode() != old_mode {
+        let is_new_mode = self.view.combine_mode() != old_mode;
+        let edit = if is_new_mode {
+            Some(Edit::Other)
+        } else {
+            find_edit(&old_settings, &self.view.settings)
+        };
+        if let Some(edit) = edit {
             self.view.has_had_rules = true;
-            self.model.edit_rules(&self.view);
+            self.model
+                .edit_rules(&self.view, if edit_count > 1 { Edit::PartOfBatch } else { edit });
         }
         self.fetch_needed_devices(&old_rules);
     }
@@ -77,7 +86,7 @@ impl Observer {
     /// older limit. The model therefore keeps the last limit that the board has seen. That limit is
     /// certain if the replica has it or a newer one, or if it reached the file before the exit.
     pub(super) fn restore_setting_rows(&mut self, board: &SimBoard, rows: &[KeyRow]) -> bool {
-        let limit_key = Bytes::from(limit_key(self.board_id).as_str());
+        let limit_key = Bytes::from(limit_key(self.view.board_id).as_str());
         let last_seen_limit = self.setting_rows.remove(&limit_key);
         self.replace_setting_rows(rows);
 
@@ -96,4 +105,15 @@ impl Observer {
         self.setting_rows.insert(limit_key, seen);
         is_saved
     }
+}
+
+/// Returns `None` if the rules are unchanged.
+fn find_edit(old: &[Setting], new: &[Setting]) -> Option<Edit> {
+    let is_rule = |setting: &&Setting| setting.rule().is_some();
+    if old.iter().filter(is_rule).eq(new.iter().filter(is_rule)) {
+        return None;
+    }
+
+    let is_added = |setting| matches!(setting, &Setting::Rule(_)) && !old.contains(setting);
+    Some(if new.iter().any(is_added) { Edit::Other } else { Edit::Withdrawal })
 }
