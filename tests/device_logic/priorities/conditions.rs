@@ -67,9 +67,16 @@ impl ConditionState {
         }
 
         let is_test_true = is_known.and(self.last_test);
+        let blip = view.blip.filter(|&source| self.condition.subject() == Some(source));
+        // The report of a remote blip may be too old to count for `within`.
+        let has_local_blip = blip.is_some_and(|source| source.board == view.board_id);
         let result = match &mut self.timer {
-            Some(TimerState::For(delay)) => delay.update(view.now, is_test_true),
-            Some(TimerState::Within(delay)) => delay.update(view.now, is_test_true),
+            Some(TimerState::For(delay)) => {
+                delay.update(view.now, is_test_true.and(blip.is_none()))
+            }
+            Some(TimerState::Within(delay)) => {
+                delay.update(view.now, is_test_true.or(has_local_blip))
+            }
             None => self.last_test,
         };
 

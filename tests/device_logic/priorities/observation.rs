@@ -11,7 +11,7 @@ use solder_device_logic::controller::{ConfirmedReports, SavedState};
 use solder_device_logic::{KeyRow, Level, Outcome};
 
 use super::observer::Observer;
-use super::settings::{BOILER, INTERLOCK_PARTNER, MANUAL_OUTPUT, SENSOR};
+use super::settings::{BOILER, INTERLOCK_PARTNER, MANUAL_OUTPUT, SENSOR, Source};
 use super::view::Reading;
 use crate::sim::clients::{Command, CommandId};
 use crate::sim::{BoardId, World};
@@ -38,6 +38,8 @@ pub(crate) enum Observation<'a> {
         name: &'static str,
         is_on: bool,
     },
+    /// The input has changed and changed back between two reads.
+    InputBlipped(&'static str),
     /// The sensor's value, or `None` if the read has failed.
     SensorRead(Option<u8>),
     ClockJumped,
@@ -78,6 +80,7 @@ impl World {
             Observation::InputChanged { name, is_on } => {
                 observer.set_local_reading(name, Reading::Level(is_on));
             }
+            Observation::InputBlipped(name) => observer.input_blipped(name),
             Observation::SensorRead(value) => {
                 observer.set_local_reading(SENSOR, Reading::of_sensor(value));
                 observer.sensor_read_at = self.now;
@@ -122,6 +125,17 @@ impl World {
 }
 
 impl Observer {
+    /// Only `for` and `within` must notice a blip, so the input is ambiguous for one update.
+    fn input_blipped(&mut self, name: &'static str) {
+        let source = Source { board: self.view.board_id, name };
+        let reading = self.view.reading(source);
+
+        self.view.blip = Some(source);
+        self.view.set_reading(source, Reading::Ambiguous);
+        self.update_model();
+        self.view.set_reading(source, reading);
+    }
+
     fn driver_finished(&mut self, output: &'static str, level: Level, is_ok: bool) {
         if is_ok {
             self.failing_outputs.remove(output);

@@ -86,6 +86,8 @@ pub(crate) struct View {
     pub(crate) has_wire_input_changed: bool,
     /// The same, for a wire that gives commands (`toggle` or `set`).
     pub(crate) has_button_changed: bool,
+    /// Since that update, this device has changed and changed back, which only its count shows.
+    pub(crate) blip: Option<Source>,
 
     pub(crate) has_quorum: bool,
     /// The failsafe's delay counts from this time, both for its start and for its end.
@@ -159,6 +161,7 @@ impl View {
     pub(crate) fn clear_input_changes(&mut self) {
         self.has_wire_input_changed = false;
         self.has_button_changed = false;
+        self.blip = None;
     }
 
     pub(crate) fn limit(&self) -> Option<&Setting> {

@@ -107,11 +107,7 @@ impl World {
             world.boards[board_id].temperature = pick(&mut world.rng, &values);
         });
         if forms != Forms::Older {
-            for (name, interval) in [(SET_POINT, secs(15)), (PROBE, secs(6))] {
-                self.schedule_repeatedly(ACTIVE_TIME, interval, move |world| {
-                    world.set_random_number(board_id, name);
-                });
-            }
+            self.schedule_numbers_and_blips(board_id);
         }
 
         let command_interval = pick(&mut self.rng, &[secs(5), secs(12), secs(40)]);
@@ -121,6 +117,33 @@ impl World {
         let edit_interval = pick(&mut self.rng, &[secs(10), secs(30), secs(100)]);
         self.schedule_repeatedly(ACTIVE_TIME, edit_interval, move |world| {
             world.edit_random_setting(board_id, forms);
+        });
+    }
+
+    fn schedule_numbers_and_blips(&mut self, board_id: BoardId) {
+        for (name, interval) in [(SET_POINT, secs(15)), (PROBE, secs(6))] {
+            self.schedule_repeatedly(ACTIVE_TIME, interval, move |world| {
+                world.set_random_number(board_id, name);
+            });
+        }
+        self.schedule_repeatedly(ACTIVE_TIME, secs(25), move |world| {
+            world.blip_random_input(board_id)
+        });
+    }
+
+    /// Changes an input and changes it back, so quickly that the board only counts the edges.
+    fn blip_random_input(&mut self, board_id: BoardId) {
+        if self.is_down_or_stopping(board_id) {
+            return;
+        }
+
+        let name = pick(&mut self.rng, &INPUTS);
+        let is_on = self.boards[board_id].inputs[name].is_on;
+        self.trace(|| format!("b{board_id}/{name} blips"));
+        self.notify_model(board_id, Observation::InputBlipped(name));
+        self.with_controller(board_id, |controller, now| {
+            let edge_count = 2;
+            controller.input_changed(now, name, is_on, edge_count);
         });
     }
 

@@ -10,12 +10,16 @@ use solder_device_logic::{Action, OutputRules};
 use super::Model;
 use crate::priorities::commands::Candidate;
 use crate::priorities::logic::{Fact, Maybe, No, Yes};
-use crate::priorities::settings::{MINIMUM_TIME, Rule, Setting};
+use crate::priorities::settings::{CombineMode, MINIMUM_TIME, Rule, Setting};
 use crate::priorities::view::View;
 
-/// A threshold's `min-off` binds all rules of its output, even while the threshold is paused.
+/// A threshold's `min-off` binds all rules of its output, even while the threshold is paused. In
+/// the mode `latest`, it binds only the threshold.
 pub(super) fn min_off(safety: &OutputRules, view: &View) -> Duration {
-    let has_minimum = view.settings.iter().filter_map(Setting::rule).any(Rule::has_minimum);
+    let has_minimum = match view.combine_mode() {
+        CombineMode::Latest => view.rules().into_iter().all(Rule::has_minimum),
+        _ => view.settings.iter().filter_map(Setting::rule).any(Rule::has_minimum),
+    };
     if has_minimum { safety.min_off.max(MINIMUM_TIME) } else { safety.min_off }
 }
 

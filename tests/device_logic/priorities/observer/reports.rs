@@ -43,6 +43,8 @@ struct ReportUpdate {
     reading: Reading,
     /// The device may have had another state since its previous report.
     has_hidden_change: bool,
+    /// The press count shows that it has had another state.
+    has_blip: bool,
     /// The reading or its certainty differs from the view, or there is a hidden change.
     is_change: bool,
 }
@@ -71,9 +73,11 @@ impl Observer {
     /// check what a board does with the others.
     pub(crate) fn find_unconfirmed_readings(&mut self) {
         for remote in self.remotes.values_mut() {
-            let reading = self.view.readings.get(&remote.source);
-            if !matches!(reading, Some(Reading::Level(_) | Reading::Number(_) | Reading::Ambiguous))
-            {
+            let Some(reading) = self.view.readings.get(&remote.source) else {
+                remote.confirmed_at = None;
+                continue;
+            };
+            if !matches!(reading, Reading::Level(_) | Reading::Number(_) | Reading::Ambiguous) {
                 remote.confirmed_at = None;
             }
 
@@ -164,6 +168,11 @@ impl Observer {
             for update in &updates {
                 self.view.set_reading(update.source, Reading::Ambiguous);
             }
+            if let [only] = updates.as_slice()
+                && only.has_blip
+            {
+                self.view.blip = Some(only.source);
+            }
             self.update_model();
         }
         for update in updates {
@@ -193,6 +202,7 @@ impl Observer {
             }
             _ => reading == Reading::Ambiguous,
         };
+        let has_blip = has_hidden_change && report.presses > remote.presses;
         remote.revision = row.rev.main.0;
         remote.presses = report.presses;
 
@@ -203,6 +213,12 @@ impl Observer {
             self.view.uncertain.remove(&remote.source)
         };
         let is_change = reading != old_reading || has_hidden_change || has_certainty_changed;
-        Some(ReportUpdate { source: remote.source, reading, has_hidden_change, is_change })
+        Some(ReportUpdate {
+            source: remote.source,
+            reading,
+            has_hidden_change,
+            has_blip,
+            is_change,
+        })
     }
 }
