@@ -125,7 +125,7 @@ impl Controller {
             keys: KeyCache::default(),
             link: ClusterLink::new(),
             readers: Readers::default(),
-            readings: Readings::default(),
+            readings: Readings::new(config.bugs),
             freshness: Freshness::new(config.grace, config.lease_ttl, config.bugs),
             publisher: ReportPublisher::new(&config),
             state_files: StateFiles::new(stamp.clone(), durable),

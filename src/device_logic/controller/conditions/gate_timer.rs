@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use solder_base::types::{Bug, Bugs};
+
 use super::readings::PressCounts;
 use crate::controller::common::Deadlines;
 use crate::{GateTimer, Trust};
@@ -54,7 +56,12 @@ impl TestHistory {
     }
 
     /// Returns the result of the condition, given that the last sample was known.
-    pub(super) fn apply(&mut self, gate_timer: GateTimer, timer: &mut Deadlines) -> bool {
+    pub(super) fn apply(
+        &mut self,
+        gate_timer: GateTimer,
+        timer: &mut Deadlines,
+        bugs: Bugs,
+    ) -> bool {
         match (gate_timer, self.true_since) {
             (GateTimer::For(_), None) => false,
             (GateTimer::For(time), Some(since)) => {
@@ -67,9 +74,9 @@ impl TestHistory {
                 timer.is_due(since + time)
             }
             (GateTimer::Within(_), Some(_)) => true,
-            (GateTimer::Within(time), None) => {
-                self.last_true_at.is_some_and(|at| !timer.is_due(at + time))
-            }
+            (GateTimer::Within(time), None) => self
+                .last_true_at
+                .is_some_and(|at| !timer.is_due(at + time) || bugs.has(Bug::WithinNeverEnds)),
         }
     }
 

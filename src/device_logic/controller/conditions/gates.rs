@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use solder_base::types::Bug;
+
 use super::gate_timer::{Sample, TestHistory};
 use super::readings::{Reading, Readings};
 use super::window_plan::WindowPlan;
@@ -239,11 +241,13 @@ impl GateState {
         }
 
         let sample = result.as_ref().ok().map(|&is_true| self.sample(is_true, inputs, owner));
-        self.history.record(timer.now(), sample);
+        if sample.is_some() || !inputs.bugs().has(Bug::ForSurvivesUnknown) {
+            self.history.record(timer.now(), sample);
+        }
         if let Some(gate_timer) = self.gate.timer
             && result.is_ok()
         {
-            result = Ok(self.history.apply(gate_timer, timer));
+            result = Ok(self.history.apply(gate_timer, timer, inputs.bugs()));
         }
 
         (self.truth, self.note) = match result {

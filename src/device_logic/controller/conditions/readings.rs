@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use solder_base::types::{Bug, Bugs};
+
 use super::clock::WallClock;
 use super::readers::Readers;
 use crate::controller::common::Timing;
@@ -86,9 +88,18 @@ pub(crate) struct Readings {
     clock: WallClock,
     /// Grows whenever the clock is set, which invalidates times that were computed from it.
     clock_version: u64,
+    bugs: Bugs,
 }
 
 impl Readings {
+    pub(crate) fn new(bugs: Bugs) -> Readings {
+        Readings { bugs, ..Readings::default() }
+    }
+
+    pub(super) fn bugs(&self) -> Bugs {
+        self.bugs
+    }
+
     /// Stores the report of another board's device. `None`: the device is unknown.
     pub(crate) fn record(&mut self, device: &DeviceName, report: Option<&Report>, timing: Timing) {
         let counted = self.presses(device);
@@ -119,7 +130,7 @@ impl Readings {
 
     pub(super) fn gap(&self, device: &DeviceName) -> Option<f64> {
         let Number(gap) = self.values.get(device)?.gap?;
-        Some(gap.max(0.0))
+        Some(if self.bugs.has(Bug::GapIgnored) { 0.0 } else { gap.max(0.0) })
     }
 
     pub(crate) fn set_freshness(&mut self, device: &DeviceName, trust: Trust) {

@@ -120,7 +120,9 @@ fn checked_value(result: Result<f64, EffectError>) -> Result<f64, Fault> {
 impl Devices {
     pub(crate) fn expire_values(&mut self, bugs: Bugs, timer: &mut Deadlines) {
         for device in self.values_mut().filter(|device| device.status.fault.is_none()) {
-            device.expire_number(timer);
+            if !bugs.has(Bug::ReadingNeverExpires) {
+                device.expire_number(timer);
+            }
             let Some(sensor) = &mut device.sensor else { continue };
             if timer.is_due(sensor.expires_at()) && !bugs.has(Bug::SensorNeverExpires) {
                 sensor.published = None;

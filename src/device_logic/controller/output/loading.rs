@@ -41,7 +41,7 @@ impl Output {
         if self.rules.is_latest() && combine != Combine::Latest {
             self.end_plain_on();
         }
-        self.rules.begin_edit(stored, combine, is_requested);
+        self.rules.begin_edit(stored, combine, is_requested, self.bugs);
 
         let definitions = stored.active();
         let mut unread = self.rules.move_renamed(definitions);

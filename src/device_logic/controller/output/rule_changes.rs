@@ -62,6 +62,7 @@ impl Output {
             return;
         }
 
+        let is_withdrawn = is_withdrawn && !self.bugs.has(Bug::WithdrawalSwitchesOn);
         if is_withdrawn && changes.is_empty() && !was_on && self.rules.wants_on() {
             self.stay_off_after_withdrawal(now);
             return;
@@ -238,8 +239,11 @@ impl Output {
         if !self.rules.wants_on() {
             self.safety.unblock();
         }
-        self.rules.update_waiting(self.settings.min_off, &self.driver, timer);
-        self.rules.update_lingering(self.settings.min_on, &self.driver, timer);
+        let unless = |bug, time| if self.bugs.has(bug) { Duration::ZERO } else { time };
+        let min_off = unless(Bug::MinOffIgnored, self.settings.min_off);
+        let min_on = unless(Bug::MinOnIgnored, self.settings.min_on);
+        self.rules.update_waiting(min_off, &self.driver, timer);
+        self.rules.update_lingering(min_on, &self.driver, timer);
     }
 
     /// Lets the value rules take over once the hour and their `min-on` have passed.

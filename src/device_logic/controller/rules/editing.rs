@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use solder_base::types::Revision;
+use solder_base::types::{Bug, Bugs, Revision};
 
 use super::RuleSet;
 use super::automation::RunningAutomation;
@@ -29,8 +29,9 @@ impl RuleSet {
         stored: &StoredAutomations,
         combine: Combine,
         is_requested: bool,
+        bugs: Bugs,
     ) {
-        let has_inactive = stored.has_inactive_rule();
+        let has_inactive = stored.has_inactive_rule() && !bugs.has(Bug::AllSkipsPausedRule);
         self.note_withdrawal(stored.active(), has_inactive, combine);
         self.edits.is_edited |= is_requested;
 
