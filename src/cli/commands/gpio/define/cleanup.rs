@@ -29,16 +29,16 @@ pub(super) fn script(removed: &DeviceName, stored: &StoredKeys) -> Option<String
 
 /// Returns the command that deletes a key.
 fn removal(key: &StoredKey) -> String {
-    let output = quote(&key.output.to_string());
+    let output = quote(&key.output);
     match &key.part {
         KeyPart::Limit => format!("solder gpio limit {output} --remove"),
         KeyPart::Rule(name) if Rule::check_name(name).is_ok() => {
             format!("solder gpio rule {output} {} --remove", quote(name))
         }
         KeyPart::Wire(_) | KeyPart::Schedule => {
-            format!("solder gpio automations remove {} {output}", quote(&key.part.automation_id()))
+            format!("solder gpio automations remove {} {output}", quote(key.part.automation_id()))
         }
-        _ => format!("solder del {}", quote(&key.key())),
+        _ => format!("solder del {}", quote(key.key())),
     }
 }
 
@@ -59,7 +59,7 @@ fn shorten_automation(removed: &DeviceName, key: &StoredKey) -> Vec<String> {
     let mut lines: Vec<String> = dropped.map(|gate| widening_comment(key, &gate)).collect();
 
     // `gpio wire` would reset the rule's other options, and resume a paused rule.
-    lines.push(format!("solder put {} {}", quote(&key.key()), quote(&automation.to_string())));
+    lines.push(format!("solder put {} {}", quote(key.key()), quote(&automation)));
     lines
 }
 
@@ -70,7 +70,7 @@ fn shorten_limit(removed: &DeviceName, key: &StoredKey) -> Vec<String> {
     let mut lines = Vec::new();
     for gate in limit.gates.iter().filter(|gate| gate.reads(removed)) {
         lines.push(widening_comment(key, gate));
-        lines.push(format!("{} --while {}", removal(key), quote(&gate.to_string())));
+        lines.push(format!("{} --while {}", removal(key), quote(gate)));
     }
     lines
 }
