@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The checks compare the driver calls with the real position of the float switch. Each step from
-//! one board to another may add one grace period. Odd seeds use named rules instead of wires.
+//! one board to another may add one grace period.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,6 +27,7 @@ use crate::store::put_op;
 use crate::time::{GRACE, millis, secs};
 
 const SEEDS: Range<u64> = 0..300;
+const NAMED_RULE_SEEDS: Range<u64> = 0..100;
 const PRESS_AGE_MAX: Duration = secs(10);
 
 /// Covers the timeout of a lost request, and the longest pause before a driver is retried.
@@ -48,7 +49,10 @@ enum Link {
 }
 
 fn simulate(seed: u64, bugs: Bugs) -> RunResult {
-    let link = if seed.is_multiple_of(2) { Link::Wire } else { Link::NamedRule };
+    simulate_links(Link::Wire, seed, bugs)
+}
+
+fn simulate_links(link: Link, seed: u64, bugs: Bugs) -> RunResult {
     World::new(seed, bugs).run(|world| {
         let chain = world.add_chain(link);
         for board_id in world.board_ids() {
@@ -229,6 +233,15 @@ fn no_output_is_on_because_of_stale_data() {
         let events =
             ["starts", "pulses", "lost entries", "delayed writes", "clean stops", "power cuts"];
         assert_coverage(&counts, &events, 20);
+    }
+}
+
+#[test]
+fn no_named_rule_acts_on_stale_data() {
+    let seeds = random::seed_range(NAMED_RULE_SEEDS);
+    let counts = run_seeds(seeds.clone(), |seed, bugs| simulate_links(Link::NamedRule, seed, bugs));
+    if seeds == NAMED_RULE_SEEDS {
+        assert_coverage(&counts, &["starts", "pulses"], 20);
     }
 }
 

@@ -17,7 +17,7 @@ use std::{env, thread};
 
 use crate::failure;
 
-/// One bug usually fails many seeds in the same way.
+/// One bug usually fails many seeds in the same way, so further seeds get only one line each.
 const REPORTED_FAILURES_MAX: usize = 10;
 
 /// Returns the number in an environment variable, or `None` if the variable is not set.
@@ -73,8 +73,8 @@ pub fn seeds(thorough: Range<u64>) -> impl Iterator<Item = u64> {
 
 /// Simulates all seeds on all processors, and passes each result to `collect`, in any order.
 ///
-/// A seed that returns an error or panics does not stop the others. The test fails at the end, with
-/// the command that repeats each failed seed.
+/// A seed that returns an error or panics does not stop the others. The test fails at the end, and
+/// prints every failed seed.
 #[track_caller]
 pub fn run_seeds<T>(
     seeds: Range<u64>,
@@ -105,6 +105,12 @@ pub fn run_seeds<T>(
     failures.sort();
     for (seed, reason) in failures.iter().take(REPORTED_FAILURES_MAX) {
         eprintln!("{}\n    {reason}", failure::repeat_command(Some(*seed)));
+    }
+    if failures.len() > REPORTED_FAILURES_MAX {
+        eprintln!("Other failed seeds:");
+        for (seed, reason) in &failures[REPORTED_FAILURES_MAX..] {
+            eprintln!("    {seed}: {}", reason.lines().next().unwrap_or_default());
+        }
     }
     if let Some((first_seed, _)) = failures.first() {
         failure::set_seed(*first_seed);

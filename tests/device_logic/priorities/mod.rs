@@ -229,3 +229,9 @@ fn window_that_has_just_closed_agrees_with_the_model() {
 fn level_of_a_removed_wire_ends_with_the_mode_latest() {
     assert_seed_passes(91_835);
 }
+
+/// One rule has switched the output on. Another rule switches it off because a device is unknown.
+#[test]
+fn unknown_device_of_another_rule_does_not_wait_for_min_on() {
+    assert_eq!(simulate_forms(Forms::Mixed, 3679, Bugs::default()).err(), None);
+}

@@ -14,8 +14,8 @@ use solder_device_logic::{Action, Level, Number, OutputRules};
 use super::observation::Observation;
 use super::observer::{Observer, number_specs};
 use super::settings::{
-    BOILER, COLD, Forms, INPUTS, INTERLOCK_PARTNER, MANUAL_OUTPUT, MILD, PROBE, Rule, SENSOR,
-    SET_POINT, Setting, WARM, other_board, random_safety_settings,
+    BOILER, COLD, CombineMode, Forms, INPUTS, INTERLOCK_PARTNER, MANUAL_OUTPUT, MILD, PROBE, Rule,
+    SENSOR, SET_POINT, Setting, WARM, other_board, random_safety_settings,
 };
 use crate::sim::board::{SimBoard, SimInput, SimOutput};
 use crate::sim::clients::Delivery;
@@ -87,6 +87,12 @@ impl World {
         }
         if forms != Forms::Named && !one_in(rng, 3) {
             settings.push(Setting::random_combine(rng));
+        }
+
+        // Edits alone rarely pause one of several rules in the mode `all`.
+        let is_all = settings.contains(&Setting::Combine(CombineMode::All));
+        if forms == Forms::Mixed && is_all && one_in(rng, 3) {
+            settings.push(Setting::Paused(Rule::random(board_id, forms, rng)));
         }
 
         for setting in settings {

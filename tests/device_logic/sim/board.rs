@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use solder_device_logic::controller::{
-    DeviceSpec, Dimming, Guards, Role, SavedOutputs, SensorSpec,
+    DeviceSpec, Dimming, Guards, NumberSpec, Role, SavedOutputs, SensorSpec,
 };
 use solder_device_logic::{
     Bias, Failsafe, IfUnknown, Interlock, Level, OutputRules, Trigger, Wire,
@@ -50,6 +50,8 @@ pub(crate) struct SimBoard {
     pub(crate) sensor_read_times: BTreeMap<&'static str, Duration>,
     /// What the sensor reads in the `priorities` tests, or `None` if it fails.
     pub(crate) temperature: Option<u8>,
+    /// Only the `priorities` tests have virtual numbers.
+    pub(crate) numbers: BTreeMap<&'static str, NumberSpec>,
 
     /// `None` while Solder is not running.
     pub(crate) process: Option<SimProcess>,
@@ -180,7 +182,8 @@ impl SimBoard {
     pub(crate) fn device_specs(&self) -> BTreeMap<String, DeviceSpec> {
         let mut specs = BTreeMap::new();
         let mut add = |name: &str, role| {
-            let is_virtual = self.outputs.get(name).is_some_and(|output| output.is_virtual);
+            let is_virtual = self.numbers.contains_key(name)
+                || self.outputs.get(name).is_some_and(|output| output.is_virtual);
             let line = if is_virtual { "virtual" } else { name };
             specs.insert(name.to_owned(), DeviceSpec::new(line, role, Dimming::Supported));
         };
@@ -194,6 +197,9 @@ impl SimBoard {
         }
         for name in self.sensor_read_times.keys() {
             add(name, sensor_role());
+        }
+        for (name, spec) in &self.numbers {
+            add(name, Role::Number(spec.clone()));
         }
         if let Some(reloads) = &self.reloads {
             add(reloads.names.counter(), counter_role());

@@ -17,7 +17,7 @@ use solder_device_logic::{EffectError, KeyPart, KeyRow};
 use super::cluster::{NO_RESERVE, REQUEST_TIMEOUT};
 use super::process::LEASE_TTL;
 use super::{BoardId, World, one_in};
-use crate::priorities::Observation;
+use crate::priorities::{FIRST_NUMBER_COMMAND_ID, Observation};
 use crate::time::{millis, secs};
 
 const DISK_LATENCY_MAX: Duration = millis(10);
@@ -45,6 +45,9 @@ impl World {
             Effect::Save { all, durable, .. } => self.save_outputs(board_id, uptime, all, durable),
             Effect::SaveRestarts(_) => self.controller(board_id).restarts_saved(Ok(())),
             Effect::SaveGuards(guards) => self.save_guards(board_id, guards),
+            Effect::Reply { id, outcome, .. } if id >= FIRST_NUMBER_COMMAND_ID => {
+                self.observers[board_id].number_command_finished(id, &outcome);
+            }
             Effect::Reply { id, outcome, is_replicated, .. } => {
                 self.finish_local_command(id as usize, outcome, is_replicated);
             }

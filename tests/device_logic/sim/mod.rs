@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Runs a scenario. A panic counts as a violation, because deliberate bugs can cause panics.
-    pub(crate) fn run(mut self, scenario: fn(&mut World)) -> RunResult {
+    pub(crate) fn run(mut self, scenario: impl FnOnce(&mut World)) -> RunResult {
         if catch_unwind(AssertUnwindSafe(|| scenario(&mut self))).is_err() {
             self.report_violation(Invariant::NoPanic, "the run has panicked".to_owned());
         }
