@@ -230,6 +230,12 @@ fn level_of_a_removed_wire_ends_with_the_mode_latest() {
     assert_seed_passes(91_835);
 }
 
+/// An input's board restarts, and responds to a check before its last report is committed.
+#[test]
+fn report_from_before_a_restart_agrees_with_the_model() {
+    assert_seed_passes(4836);
+}
+
 /// One rule has switched the output on. Another rule switches it off because a device is unknown.
 #[test]
 fn unknown_device_of_another_rule_does_not_wait_for_min_on() {

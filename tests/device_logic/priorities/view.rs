@@ -105,7 +105,7 @@ pub(crate) struct View {
     pub(crate) driver_busy_at: Duration,
     /// When the boiler's driver first finished an "on". `longest-on` counts from this time.
     pub(crate) on_since: Option<Duration>,
-    /// When the boiler went from on to off, or the process started. `min-off` counts from this time.
+    /// When the boiler went from on to off, or the process started. `min-off` counts from then.
     pub(crate) off_since: Option<Duration>,
     /// The level of the boiler. It is `Maybe` while a driver call runs, and after a failed call.
     pub(crate) is_on: Fact,

@@ -35,6 +35,8 @@ pub(super) struct RemoteDevice {
     presses: u64,
     /// When its board last confirmed the report that this board had.
     confirmed_at: Option<Duration>,
+    /// The newest start of its board that has responded to a check.
+    start_number: u64,
 }
 
 /// What one report tells the board.
@@ -55,7 +57,10 @@ pub(super) fn remote_devices(board_id: BoardId) -> BTreeMap<Bytes, RemoteDevice>
     for name in INPUTS.into_iter().chain([SENSOR, SET_POINT, PROBE, MANUAL_OUTPUT, BOILER]) {
         let source = Source { board: other_board(board_id), name };
         let key = Bytes::from(format!("devices/{source}/info").as_str());
-        remotes.insert(key, RemoteDevice { source, revision: 0, confirmed_at: None, presses: 0 });
+        remotes.insert(
+            key,
+            RemoteDevice { source, revision: 0, confirmed_at: None, presses: 0, start_number: 0 },
+        );
     }
     remotes
 }
@@ -63,6 +68,7 @@ pub(super) fn remote_devices(board_id: BoardId) -> BTreeMap<Bytes, RemoteDevice>
 impl Observer {
     pub(crate) fn reports_confirmed(&mut self, sent_at: Duration, reports: &ConfirmedReports) {
         for remote in self.remotes.values_mut() {
+            remote.start_number = remote.start_number.max(reports.start);
             if reports.revisions.get(remote.source.name) == Some(&remote.revision) {
                 remote.confirmed_at = remote.confirmed_at.max(Some(sent_at));
             }
@@ -205,6 +211,10 @@ impl Observer {
         let has_blip = has_hidden_change && report.presses > remote.presses;
         remote.revision = row.rev.main.0;
         remote.presses = report.presses;
+        // A delayed report from before its board's restart has an unknown age.
+        if report.clock.is_some_and(|clock| clock.start < remote.start_number) {
+            remote.confirmed_at = None;
+        }
 
         // A report is uncertain if the output's driver has failed.
         let has_certainty_changed = if report.uncertain {

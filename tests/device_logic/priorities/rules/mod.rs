@@ -49,7 +49,7 @@ impl Rules {
         }
     }
 
-    /// Returns whether a rule that has switched the level off still waits for the output's `min-on`.
+    /// Returns whether a rule that has switched the level off still waits for `min-on`.
     pub(crate) fn awaits_min_on(&self) -> Fact {
         Fact::any(self.states.iter().map(|state| state.awaits_min_on))
     }
@@ -86,8 +86,8 @@ impl Rules {
         self.level = Maybe;
     }
 
-    /// Like `replace`, if rules were only removed or paused. The remaining rules are known, so their
-    /// level is known too.
+    /// Like `replace`, if rules were only removed or paused. The remaining rules are known, so
+    /// their level is known too.
     pub(crate) fn withdraw(&mut self, view: &View) {
         self.replace(view);
         self.combine(&[]);
