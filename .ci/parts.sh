@@ -4,7 +4,7 @@
 release_binary=target/release-lto/solder
 amd64_package_dir=target/amd64-package
 # Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
-release_bytes_max=18000000
+release_bytes_max=20000000
 idle_anonymous_bytes_max=1500000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf

@@ -20,7 +20,8 @@ pub struct Comparison {
     pub device: DeviceName,
     pub is_below: bool,
     pub start: Bound,
-    /// If this equals `start`, the gap of a virtual number applies. See [`Comparison::gap_devices`].
+    /// If this equals `start`, the gap of a virtual number applies. See
+    /// [`Comparison::gap_devices`].
     pub end: Bound,
 }
 

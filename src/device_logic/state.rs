@@ -261,7 +261,8 @@ impl DeviceState {
         Combine::of_output(self.combine.as_deref(), !self.rules.is_empty())
     }
 
-    /// Returns the mode if the output's automations depend on it, so that it can have no named rule.
+    /// Returns the mode if the output's automations depend on it, so that it can have no named
+    /// rule.
     pub fn conflicting_mode(&self) -> Option<Combine> {
         let is_needed = match self.mode() {
             Combine::Any => false,

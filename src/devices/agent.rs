@@ -476,8 +476,8 @@ impl DeviceAgent {
         or(job, or(external, timer)).await
     }
 
-    /// Handles the jobs that have finished already. They then share one poll of the controller, whose
-    /// cost grows with the number of rules.
+    /// Handles the jobs that have finished already. They then share one poll of the controller,
+    /// whose cost grows with the number of rules.
     async fn finish_ready_jobs(&mut self) {
         for _ in 0..self.jobs.len() {
             let Some(handle_result) = poll_once(first_finished(&mut self.jobs)).await else {

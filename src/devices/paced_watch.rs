@@ -1,8 +1,8 @@
 //! Delivers changed keys to the controller in batches.
 //!
-//! After each edit of a rule, a board evaluates and saves all of its rules. So the watch then pauses
-//! in proportion to their number. The edits of an import share that work, whose cost would otherwise
-//! grow with the square of the rules.
+//! After each edit of a rule, a board evaluates and saves all of its rules. So the watch then
+//! pauses in proportion to their number. The edits of an import share that work, whose cost would
+//! otherwise grow with the square of the rules.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
 //! `solder gpio rename`, and renames in the config file. A `Service` is a real server under a
-//! simulated systemd. Its board has several virtual devices of each kind, so no line identifies them.
+//! simulated systemd. Its board has several virtual devices of each kind, so no line identifies
+//! them.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

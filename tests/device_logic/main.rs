@@ -21,8 +21,8 @@
 //!
 //! ```text
 //! cargo test --test device_logic
-//! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture   # print each event
-//! SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
+//! TRACE=1 SEED=17 cargo test --test device_logic under_random_faults -- --nocapture   # print each
+//! event SEEDS=0..100000 cargo test --profile soak --test device_logic under_random_faults
 //! BUG=StopLeavesOn cargo test --test device_logic -- --ignored --exact finds_every_deliberate_bug
 //! ```
 

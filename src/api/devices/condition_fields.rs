@@ -1,4 +1,5 @@
-//! A condition as the fields of the web UI's rule editor. Each field holds text, as a user types it.
+//! A condition as the fields of the web UI's rule editor. Each field holds text, as a user types
+//! it.
 
 use std::time::Duration;
 

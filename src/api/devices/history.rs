@@ -8,8 +8,8 @@
 //! Each entry starts with a Unix time. A measurement then has the last, lowest and highest value of
 //! its interval. A change has the new state and its cause.
 //!
-//! Since 0.4.0, `events` lists the changes together with the holds. Each is an object with `at_s` and
-//! the fields of [`StateChange`]. Older clients reject a longer entry in `changes`.
+//! Since 0.4.0, `events` lists the changes together with the holds. Each is an object with `at_s`
+//! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`.
 
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;

@@ -130,8 +130,9 @@ fn shorten(
     });
 }
 
-/// Chooses `excess` entries, and returns for each entry whether it was chosen. Only the most frequent
-/// entries count as repetitions, so a flapping input does not displace a few equal commands.
+/// Chooses `excess` entries, and returns for each entry whether it was chosen. Only the most
+/// frequent entries count as repetitions, so a flapping input does not displace a few equal
+/// commands.
 fn choose_dropped(entries: &[&(i64, StateChange)], mut excess: usize) -> Vec<bool> {
     let mut counts = BTreeMap::new();
     for (_, entry) in entries {

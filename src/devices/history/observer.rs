@@ -139,7 +139,8 @@ impl DeviceObserver {
         self.unsettled.iter().find(|(_, other)| other == entry).map(|(since, _)| *since)
     }
 
-    /// This needs no timer: each change of the report is observed, so the entries were true until now.
+    /// This needs no timer: each change of the report is observed, so the entries were true until
+    /// now.
     fn take_settled(&mut self, now: Duration) -> Vec<TimedEntry> {
         let settled: Vec<TimedEntry> =
             self.unsettled.extract_if(.., |(since, _)| now >= *since + SETTLE_TIME).collect();

@@ -21,8 +21,8 @@ use super::{NameMapping, number_range};
 /// still detect new values, but not deletions.
 const COMPARES_MAX: usize = 60;
 
-/// The number of operations in each nested transaction. Two such levels fit below the conditions, so
-/// the size of a request limits a move before the number of its keys does.
+/// The number of operations in each nested transaction. Two such levels fit below the conditions,
+/// so the size of a request limits a move before the number of its keys does.
 const OPS_MAX: usize = 32;
 
 /// Builds the transaction that turns `rows` into `moved`, and that writes `list` to

@@ -1,4 +1,5 @@
-//! Reads the files in `days/`. Each line has a time, an [`Event`], and the outputs that must change:
+//! Reads the files in `days/`. Each line has a time, an [`Event`], and the outputs that must
+//! change:
 //!
 //! ```text
 //! 14:00  | gpio set office/heater on --for 20m | heater on

@@ -125,8 +125,8 @@ impl DeviceDialog {
         ));
     }
 
-    /// Waits until a visible element in the dialog contains `part`, and returns its whole text. Also
-    /// asserts that the page has caused no errors.
+    /// Waits until a visible element in the dialog contains `part`, and returns its whole text.
+    /// Also asserts that the page has caused no errors.
     #[track_caller]
     fn wait_for_text(&mut self, selector: &str, part: &str) -> String {
         let visible_texts = format!(

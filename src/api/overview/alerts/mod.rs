@@ -340,8 +340,8 @@ impl AlertSender {
         self.sent.extend(recorded);
     }
 
-    /// Becomes the sender, unless another board is faster. `revision` is that of [`SENDER_KEY`], or 0
-    /// if the key does not exist.
+    /// Becomes the sender, unless another board is faster. `revision` is that of [`SENDER_KEY`], or
+    /// 0 if the key does not exist.
     async fn claim_sender_key(&mut self, revision: Revision, ttl: Duration) -> Result<(), Error> {
         let lease = self.cluster.ensure_lease(None, ttl).await?;
 

@@ -86,8 +86,8 @@ impl<'a> SwitchLevels<'a> {
         gate.devices().any(|device| self.in_doubt.contains(device))
     }
 
-    /// Tells whether this is a `for` on an output with rules. A restart switches that output off and
-    /// on again, which looks like a real start, so [`Control::provisional`] is not set.
+    /// Tells whether this is a `for` on an output with rules. A restart switches that output off
+    /// and on again, which looks like a real start, so [`Control::provisional`] is not set.
     fn may_be_counting(&self, gate: &Gate) -> bool {
         let input = gate.subject().and_then(|device| self.states.get(device));
         let has_rules = input.is_some_and(|input| !input.progress.is_empty());

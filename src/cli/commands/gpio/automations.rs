@@ -1,9 +1,9 @@
 //! `gpio automations` and `gpio wires`: list and remove what controls the outputs.
 //!
 //! Each entry of the list is one key of an output. Its *source*, in the column `INPUT`, is the
-//! input of a wire, `rule NAME`, or one of the words `schedule`, `limit` and `combine`. `gpio wires`
-//! lists only the wires, including thresholds. An *orphan* is an entry whose output no longer
-//! exists.
+//! input of a wire, `rule NAME`, or one of the words `schedule`, `limit` and `combine`. `gpio
+//! wires` lists only the wires, including thresholds. An *orphan* is an entry whose output no
+//! longer exists.
 
 use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer};

@@ -164,7 +164,11 @@ pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<
     for mode in [Combine::Any, Combine::All, Combine::Latest] {
         lines.push(format!("  {:<8}{}", mode.to_string(), meaning(mode)));
     }
-    lines.push("Or press Ctrl-C, and use `solder gpio rule`. For a safety cutoff, use `solder gpio limit`.".to_owned());
+    lines.push(
+        "Or press Ctrl-C, and use `solder gpio rule`. For a safety cutoff, use \
+         `solder gpio limit`."
+            .to_owned(),
+    );
     lines.push("How should the rules combine? [any/all/latest, Enter to decide later]".to_owned());
 
     let reply = prompt::read_reply(&lines.join("\n")).unwrap_or_default();

@@ -109,8 +109,8 @@ pub(crate) enum GpioCommand {
     ///
     /// A sensor has a value with its minimum and maximum for every 15 minutes of the last week. Any
     /// other device, including a set point, has its changes and the rule, limit or command behind
-    /// each. "held off" means that a rule wanted the output on, but it stayed off. Times are in this
-    /// machine's time zone, or in UTC with `-w json`. The device's board must be online.
+    /// each. "held off" means that a rule wanted the output on, but it stayed off. Times are in
+    /// this machine's time zone, or in UTC with `-w json`. The device's board must be online.
     History {
         /// The device, as BOARD/NAME.
         device: String,

@@ -42,7 +42,8 @@ impl CommandResponse {
         let state = json["state"].as_str().unwrap_or_default().to_owned();
 
         CommandResponse {
-            // Released servers have no field for a waiting command, and report it only in the state.
+            // Released servers have no field for a waiting command, and report it only in the
+            // state.
             pending: state.contains(" once "),
             unit: json["unit"].as_str().map(str::to_owned),
             pulsed: json["pulsed"] == true,

@@ -207,7 +207,8 @@ fn is_separable(
     !(needs_all_rules || replaces_limit || (changes_mode && edits_keys))
 }
 
-/// Without a key `combine`, an output's wires and schedule have `any` only while it has a named rule.
+/// Without a key `combine`, an output's wires and schedule have `any` only while it has a named
+/// rule.
 fn may_change_implied_mode(output: &DeviceName, changes: &[Change], stored: &StoredKeys) -> bool {
     let adds_or_deletes_rule = changes.iter().any(|change| {
         matches!(change.kind, KeyKind::Control(_, KeyPart::Rule(_)))
