@@ -11,9 +11,9 @@
 //! - This board serves the discovery token with which it is about to join.
 //! - The data directory has files that Solder did not create.
 //!
-//! Solder's own keys do not count. These are invitations, discovery tokens without registered
-//! boards, and the keys that describe this board's devices and services. Every board with GPIO
-//! lines writes those at startup, and would write them again in any other cluster.
+//! Solder's own keys do not count. These are alerts, invitations, discovery tokens without
+//! registered boards, and the keys that describe this board's devices and services. Every board
+//! with GPIO lines writes those at startup, and would write them again in any other cluster.
 //!
 //! Compaction removes all traces of deleted keys. So the store counts as unused only if every
 //! revision belongs to one of Solder's own keys that still exists.
@@ -39,6 +39,9 @@ const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
 /// `services/web/kitchen` and `services/web/kitchen/ID` are written by the board kitchen.
 const SERVICES: &[u8] = b"services/";
+
+/// A board with `on-alert` records its role and its open alerts here.
+const ALERTS: &[u8] = b"solder/alerts/";
 
 /// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or
 /// services, or will expire before the board has joined.
@@ -203,7 +206,9 @@ impl OwnSwitchDetector<'_> {
 /// join through it, or if any board has registered.
 fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     let key = &record.key[..];
-    if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own) {
+    let is_internal =
+        is_private(key) || key.starts_with(DISCOVERY_TOKENS) || key.starts_with(ALERTS);
+    if is_internal || is_self_description(key, own) {
         return None;
     }
 
@@ -282,6 +287,7 @@ mod tests {
             "/_solder/join/89ab",
             "/_etcd/tokens/4567",
             "/_etcd/registry/4567/_config/size",
+            "solder/alerts/sender",
             "devices/hall",
             "services/web/hall",
             "services/web/hall/web-2",
