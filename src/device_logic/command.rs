@@ -42,6 +42,8 @@ pub enum ParseCommandError {
     PressDuration(#[from] DurationError),
     #[error("{excerpt:?} is not a valid value. This device takes only a number from {range}")]
     NotANumber { excerpt: String, range: String },
+    #[error("a set point cannot be changed by {excerpt}. Give its new value, without a plus sign")]
+    RelativeSetPoint { excerpt: String },
 }
 
 impl Command {
@@ -131,6 +133,9 @@ impl StoredCommand {
     ) -> Result<StoredCommand, ParseCommandError> {
         let excerpt = excerpt(input::unquote(raw));
         if let Some(DeviceState { number: Some(range), unit, .. }) = device {
+            if range.is_set_point() && excerpt.starts_with('+') {
+                return Err(ParseCommandError::RelativeSetPoint { excerpt });
+            }
             return match Number::parse_with_unit(raw, unit) {
                 Some(value) => Ok(StoredCommand::Number(value)),
                 None => Err(ParseCommandError::NotANumber { excerpt, range: range.describe(unit) }),
@@ -233,6 +238,15 @@ mod tests {
 
         let message = Command::parse("blink").unwrap_err().to_string();
         assert!(message.ends_with("such as 40%, or auto, toggle or pulse"), "{message}");
+    }
+
+    #[test]
+    fn only_a_reading_may_have_a_plus_sign() {
+        for max_age_ms in [None, Some(1000)] {
+            let number = Some(crate::NumberRange { max_age_ms, ..Default::default() });
+            let device = DeviceState { number, ..DeviceState::default() };
+            assert_eq!(Command::parse_for("+6", Some(&device)).is_ok(), max_age_ms.is_some());
+        }
     }
 
     #[test]

@@ -40,6 +40,7 @@ pub struct RemoteCommand {
     revision: Revision,
     confirmation: Confirmation,
     may_withdraw: bool,
+    execution_timeout: Duration,
 }
 
 /// How a report shows that a command has succeeded.
@@ -84,14 +85,30 @@ pub enum Withdrawal {
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
     pub fn new(revision: Revision, confirmation: Confirmation) -> (RemoteCommand, NextStep) {
-        let command = Self { revision, confirmation, may_withdraw: true };
+        let command = Self {
+            revision,
+            confirmation,
+            may_withdraw: true,
+            execution_timeout: EXECUTION_TIMEOUT,
+        };
         (command, NextStep::Wait(CLAIM_TIMEOUT))
     }
 
     /// Starts to follow a command for the safe level that was written to a full store.
     pub fn safe(revision: Revision) -> (RemoteCommand, NextStep) {
-        let command = Self { revision, confirmation: Confirmation::Answer, may_withdraw: false };
+        let command = Self {
+            revision,
+            confirmation: Confirmation::Answer,
+            may_withdraw: false,
+            execution_timeout: EXECUTION_TIMEOUT,
+        };
         (command, NextStep::Wait(SAFE_COMMAND_TIMEOUT))
+    }
+
+    /// Starts to follow a value for a virtual number, which waits for no program or interlock.
+    pub fn number(revision: Revision) -> (RemoteCommand, NextStep) {
+        let (command, step) = RemoteCommand::new(revision, Confirmation::Answer);
+        (RemoteCommand { execution_timeout: CLAIM_TIMEOUT, ..command }, step)
     }
 
     /// Returns the outcome of the command, if this report has it.
@@ -137,7 +154,7 @@ impl RemoteCommand {
             }
             // Early 0.2.0 and older act without claiming.
             Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
-            Withdrawal::TooLate => NextStep::Wait(EXECUTION_TIMEOUT),
+            Withdrawal::TooLate => NextStep::Wait(self.execution_timeout),
             Withdrawal::Failed => NextStep::ReportUnconfirmed,
         }
     }

@@ -73,8 +73,8 @@ impl Controller {
     ///
     /// - The claim has succeeded. The command starts, unless it is too old and would switch the
     ///   output on.
-    /// - A client has overwritten it with the same plain level. This returns the revisions of the
-    ///   overwritten commands, which then share the result of the new command.
+    /// - A client has overwritten it with the same plain level, or with another valid number. This
+    ///   returns the revisions of the overwritten commands, which share the new command's result.
     /// - Anything else has overwritten it, so the command fails.
     fn resolve_claim(
         &mut self,
@@ -90,9 +90,8 @@ impl Controller {
         revisions.push(revision);
 
         let is_claimed = keys.saved().is_some_and(|saved| saved.claimed == Some(revision.0));
-        let is_repeated = keys.has_new_command()
-            && matches!(command, Claimed::Action(action @ Action::Level(_)) if keys.action() == Some(action));
-        if !is_claimed && is_repeated && revisions.len() <= DUPLICATES_MAX {
+        let is_absorbed = self.is_absorbed(name, command);
+        if !is_claimed && is_absorbed && revisions.len() <= DUPLICATES_MAX {
             return Some(revisions);
         }
 
@@ -108,6 +107,20 @@ impl Controller {
             }
         }
         None
+    }
+
+    /// Tells whether the new command in `set` has the same result with or without the command that
+    /// it has overwritten.
+    fn is_absorbed(&self, name: &str, overwritten: Claimed) -> bool {
+        let keys = self.keys.device(name);
+        match overwritten {
+            _ if !keys.has_new_command() => false,
+            Claimed::Action(action @ Action::Level(_)) => keys.action() == Some(action),
+            Claimed::Number(_) => {
+                self.devices[name].number().is_some_and(|it| it.interpret(keys).is_ok())
+            }
+            Claimed::Action(_) | Claimed::Toggle(_) => false,
+        }
     }
 
     /// Starts a command whose claim has succeeded. Returns its outcome, if that is known already.
@@ -145,7 +158,13 @@ impl Controller {
     }
 
     /// Like `accept_command`, for a virtual number.
-    fn accept_number(&mut self, now: Duration, name: &str, timing: Timing) -> Option<Outcome> {
+    fn accept_number(
+        &mut self,
+        now: Duration,
+        name: &str,
+        timing: Timing,
+        duplicates: &[Revision],
+    ) -> Option<Outcome> {
         let keys = self.keys.device(name);
         let device = self.devices.get_mut(name)?;
         let value = match device.number()?.interpret(keys) {
@@ -168,7 +187,7 @@ impl Controller {
             command: Claimed::Number(value),
             cause: Cause::Command(client, Some(revision)),
             received_at: now,
-            duplicates: Vec::new(),
+            duplicates: duplicates.to_vec(),
         });
         None
     }
@@ -182,7 +201,7 @@ impl Controller {
         duplicates: &[Revision],
     ) -> Option<Outcome> {
         if self.devices.get(name).is_some_and(|device| device.number().is_some()) {
-            return self.accept_number(now, name, timing);
+            return self.accept_number(now, name, timing, duplicates);
         }
 
         let parsed = match self.keys.device(name).command().cloned()? {

@@ -178,6 +178,9 @@ impl Gateway<'_> {
 
         let (mut command, mut step) = match delivery {
             Delivery::Reserved(_) => RemoteCommand::safe(revision),
+            Delivery::Claimed if matches!(request.command, Command::Number(_)) => {
+                RemoteCommand::number(revision)
+            }
             _ => RemoteCommand::new(revision, outgoing.confirmation()),
         };
         let report_key = KeyRange::single(device.key(&KeyPart::Info));

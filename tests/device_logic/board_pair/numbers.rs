@@ -1,7 +1,7 @@
 //! Virtual numbers: a set point and a reading in the hall drive a heater in the shed.
 
 use solder_device_logic::controller::{DeviceSpec, Dimming, NumberSpec, Role};
-use solder_device_logic::{Failure, Number, NumberRange};
+use solder_device_logic::{Failure, Number, NumberRange, Outcome, txn};
 
 use super::{BoardPair, HALL, SHED, plain_output};
 use crate::time::secs;
@@ -107,4 +107,18 @@ fn only_a_set_point_waits_for_an_offline_board() {
 
     assert_eq!(state(&mut pair, "target"), "21");
     assert_eq!(state(&mut pair, "temp"), "unknown");
+}
+
+#[test]
+fn concurrent_values_from_other_boards_all_succeed() {
+    let mut pair = setup();
+    let lease = pair.store.grant_or_renew_lease(pair.now, None, secs(60)).unwrap();
+    for value in ["21", "22", "23"] {
+        pair.store.write(vec![txn::put("devices/hall/target/set".into(), value, lease)]);
+    }
+    pair.run_until_idle();
+
+    let report = pair.report("hall/target");
+    assert_eq!(report.state, "23");
+    assert_eq!(Vec::from_iter(report.answers.into_values()), vec![Outcome::Done; 3]);
 }

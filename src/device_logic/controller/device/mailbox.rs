@@ -79,7 +79,7 @@ pub(crate) struct PendingClaim {
     pub(crate) command: Claimed,
     pub(crate) cause: Cause,
     pub(crate) received_at: Duration,
-    /// Identical commands that this one has overwritten. They share its result.
+    /// The commands that this one has overwritten and absorbed. They share its result.
     pub(crate) duplicates: Vec<Revision>,
 }
 
