@@ -53,6 +53,9 @@ pub struct AutomationStatus {
     pub until: String,
     /// Why it cannot work, or why the output has another level.
     pub note: String,
+    /// It wants "off" only because a condition is unknown. Only the output's own board has this.
+    #[serde(skip_serializing)]
+    pub is_unknown: bool,
 }
 
 impl Automation {

@@ -41,6 +41,11 @@ impl StateChange {
         self.wanted_by.is_some()
     }
 
+    /// Tells whether this is a hold whose cause is the rule's own unknown condition.
+    pub(super) fn is_unknown_rule(&self) -> bool {
+        self.wanted_by.as_ref() == Some(&self.by)
+    }
+
     /// Tells whether this only repeats an earlier change, as it does after a restart.
     fn repeats(&self, earlier: &StateChange) -> bool {
         let has_same_cause = !self.by.is_empty() && self.by == earlier.by;

@@ -72,11 +72,12 @@ impl DeviceObserver {
         if was_on {
             // The change to "off" already names the obstacle.
             self.known_holds = holds;
-        } else if may_be_transient {
-            unsettled.extend(holds);
         } else {
-            self.known_holds.extend_from_slice(&holds);
-            entries.extend(holds.into_iter().map(|hold| (now, hold)));
+            let is_transient = |hold: &StateChange| may_be_transient || hold.is_unknown_rule();
+            let (transient, certain): (Vec<_>, Vec<_>) = holds.into_iter().partition(is_transient);
+            unsettled.extend(transient);
+            self.known_holds.extend_from_slice(&certain);
+            entries.extend(certain.into_iter().map(|hold| (now, hold)));
         }
 
         self.keep_waiting(now, unsettled);
@@ -85,6 +86,9 @@ impl DeviceObserver {
 
     fn take_change(&mut self, report: &Report) -> Option<StateChange> {
         let has_counted = report.changes > self.changes || report.presses > self.presses;
+        // A set point can have had several values since the last report.
+        let is_number = report.device.number.is_some();
+        let skipped = if is_number { report.changes.saturating_sub(self.changes + 1) } else { 0 };
         self.changes = report.changes;
         self.presses = report.presses;
         if self.state == report.shown_state() && !has_counted {
@@ -93,24 +97,25 @@ impl DeviceObserver {
         self.state = report.shown_state().to_owned();
 
         // A limit or a rule that has not read its inputs yet has not switched anything off.
-        let is_untouched = report.changes == 0 || report.device.number.is_some();
+        let is_untouched = report.changes == 0 || is_number;
         let is_driven = report.device.is_output() && reasons::is_on(&self.state);
         if mem::take(&mut self.is_starting) && is_untouched && !is_driven && self.state != UNKNOWN {
             return Some(StateChange::new(&self.state, STARTUP_CAUSE));
         }
-        Some(reasons::change(report))
+        Some(StateChange {
+            omitted: skipped.try_into().unwrap_or(u32::MAX),
+            ..reasons::change(report)
+        })
     }
 
     /// Returns the holds that have no entry yet, and whether they may be transient.
     fn new_holds(&mut self, report: &Report) -> (Vec<StateChange>, bool) {
         let wanted_before = mem::replace(&mut self.wanting, reasons::wanting_rules(report));
-        let Some(obstacle) = reasons::obstacle(report) else {
-            self.known_holds.clear();
-            return (Vec::new(), false);
-        };
+        let obstacle = reasons::obstacle(report);
 
-        let mut holds = Vec::new();
+        let mut holds = reasons::unknown_rules(report);
         for rule in &self.wanting {
+            let Some(obstacle) = &obstacle else { break };
             let hold = StateChange {
                 detail: obstacle.detail.clone(),
                 wanted_by: Some(rule.clone()),
@@ -126,7 +131,7 @@ impl DeviceObserver {
 
         self.known_holds.retain(|known| holds.contains(known));
         holds.retain(|hold| !self.known_holds.contains(hold));
-        (holds, obstacle.may_be_transient)
+        (holds, obstacle.is_some_and(|obstacle| obstacle.may_be_transient))
     }
 
     /// Replaces the unsettled entries. An entry that was waiting before keeps its time.
@@ -226,6 +231,19 @@ mod tests {
         assert_eq!(entries(&unknown_until(2)), [STARTUP, "2 on by rule morning ()"]);
         let hold = "0 rule morning held by a limit (needs yard/rain off, which is unknown)";
         assert_eq!(entries(&unknown_until(9)), [STARTUP, hold, "9 on by rule morning ()"]);
+    }
+
+    #[test]
+    fn a_rule_that_lacks_its_sensor_is_recorded_once() {
+        let working = valve("off", Some(true));
+        let mut broken = working.clone();
+        let status = broken.progress.get_mut("rule morning").unwrap();
+        status.is_unknown = true;
+        status.note = "yard/soil is unknown".into();
+
+        let reports = [(0, working.clone()), (10, broken.clone()), (20, broken), (30, working)];
+        let hold = "10 rule morning held by rule morning (yard/soil is unknown)";
+        assert_eq!(entries(&reports), [STARTUP, hold]);
     }
 
     #[test]

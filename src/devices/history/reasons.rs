@@ -47,6 +47,23 @@ pub(super) fn wanting_rules(report: &Report) -> BTreeSet<String> {
     rules
 }
 
+/// Returns a hold for each rule that may leave the output off only because it lacks an input.
+pub(super) fn unknown_rules(report: &Report) -> Vec<StateChange> {
+    if !is_off(report.shown_state()) {
+        return Vec::new();
+    }
+
+    let mut holds = Vec::new();
+    for (rule, status) in report.progress.iter().filter(|(_, status)| status.is_unknown) {
+        holds.push(StateChange {
+            detail: status.note.clone(),
+            wanted_by: Some(rule.clone()),
+            ..StateChange::new(&report.state, rule)
+        });
+    }
+    holds
+}
+
 /// What keeps an output off, whether a rule wants it on or not.
 pub(super) struct Obstacle {
     pub(super) by: String,

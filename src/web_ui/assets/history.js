@@ -101,7 +101,7 @@ function eventLabel(device, { state, wanted_by }) {
 
 function eventCause(device, { state, by, detail, wanted_by }) {
   if (state === "unknown") return el("span", { class: "error" }, isolate(capitalize(by)));
-  return el("span", { class: "muted" }, describeCause(by, device.board), detail && bidi` (${detail})`, wanted_by && bidi`, although ${wanted_by} wanted on`);
+  return el("span", { class: "muted" }, describeCause(by, device.board), detail && bidi` (${detail})`, wanted_by && wanted_by !== by && bidi`, although ${wanted_by} wanted on`);
 }
 
 /** The items of a list, newest first, with a heading for each day. */

@@ -47,6 +47,8 @@ fn output_is_on_while_any_rule_wants_it() {
     assert_eq!(pair.report("shed/pump").by, "rule frost");
     pair.put("shed/pump/rule/frost", "paused on while shed/pool below 5 until 6");
     assert!(!pair.is_on("pump"));
+    pair.wait(secs(1));
+    assert_eq!(pair.report("shed/pump").by, "the pause or removal of rule frost");
 }
 
 #[test]

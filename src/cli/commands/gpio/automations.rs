@@ -242,7 +242,7 @@ pub(super) fn with_readings(
 
 /// Describes what a rule wants, as in `on until 21`.
 pub(super) fn describe_progress(
-    AutomationStatus { wants, until, note }: &AutomationStatus,
+    AutomationStatus { wants, until, note, .. }: &AutomationStatus,
 ) -> String {
     match (note.is_empty(), until.is_empty()) {
         (false, _) => format!("wants {wants}: {note}"),

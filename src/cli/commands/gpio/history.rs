@@ -74,7 +74,10 @@ impl Event {
         }
         if let Some(rule) = &self.wanted_by {
             state = "held off";
-            cause = format!("{cause}, although {rule} wanted on");
+            // A rule with an unknown condition is its own cause.
+            if *rule != self.by {
+                cause = format!("{cause}, although {rule} wanted on");
+            }
         }
         [self.time.local(zone), state.to_owned(), cause]
     }

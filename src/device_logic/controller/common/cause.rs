@@ -24,6 +24,8 @@ pub(crate) enum Cause {
     Automation(KeyPart),
     /// The automation that had switched the output on was paused or removed.
     AutomationEnded,
+    /// Like `AutomationEnded`, for the rule with this name.
+    RuleWithdrawn(String),
     Deadline,
     Limit,
     LongestOn,
@@ -47,6 +49,7 @@ impl Cause {
             Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
             Cause::Automation(part) => part.automation_id(),
             Cause::AutomationEnded => "the end of an automation".to_owned(),
+            Cause::RuleWithdrawn(name) => format!("the pause or removal of rule {name}"),
             Cause::Deadline => "timer".to_owned(),
             Cause::Limit => "a limit".to_owned(),
             Cause::Rest => "its `rest` setting".to_owned(),

@@ -12,7 +12,7 @@ use super::Output;
 use super::decision::{Sources, decide};
 use crate::controller::common::{Cause, Delay, Note};
 use crate::controller::conditions::WallClock;
-use crate::{Action, AutomationStatus, Blocked, Control, Level, Opinion, Priority};
+use crate::{Action, AutomationStatus, Blocked, Control, Level, Opinion, Priority, Trust};
 
 impl Output {
     /// Returns `None` if only plain commands and pulses control the output. `durable_limit` is the
@@ -259,6 +259,7 @@ impl Output {
 
             let status = AutomationStatus {
                 wants: wants.to_string(),
+                is_unknown: !wants.is_on() && rule.trust() == Trust::Unknown,
                 until: progress.until,
                 note: note.map(|note| note.to_string()).unwrap_or_default(),
             };

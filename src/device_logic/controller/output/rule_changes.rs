@@ -47,6 +47,7 @@ impl Output {
         let previous = self.rules.level();
         let Edits { is_edited, is_withdrawn } = self.rules.take_edits();
         let running = if self.settings.min_on.is_zero() { None } else { self.running_demand() };
+        let withdrawal = self.rules.withdrawal();
         self.merge_changes(now, &mut changes);
 
         let has_new_level = self.rules.level() != previous;
@@ -86,7 +87,7 @@ impl Output {
         match self.rules.result().cloned() {
             Some(result) if is_event && may_act => self.yield_to_rules(&result),
             Some(_) => {}
-            None => self.release(previous),
+            None => self.release(previous, withdrawal.unwrap_or(Cause::AutomationEnded)),
         }
 
         if changes.iter().any(|change| change.origin == Origin::Live) {
@@ -203,9 +204,9 @@ impl Output {
     }
 
     /// The rules wanted `previous`, and have been withdrawn. Only an override keeps the output on.
-    fn release(&mut self, previous: Option<Level>) {
+    fn release(&mut self, previous: Option<Level>, cause: Cause) {
         if self.manual.current().is_none() {
-            self.manual.fall_back_to(Demand::off(Cause::AutomationEnded));
+            self.manual.fall_back_to(Demand::off(cause));
             if self.bugs.has(Bug::WithdrawnRuleStaysOn) {
                 self.manual.fall_back_to_level(previous.unwrap_or_default());
             }

@@ -73,9 +73,26 @@ impl RuleSet {
             Combine::Latest => self.merge_latest(now, changes, current, is_ignored),
             Combine::All => self.merge_all(now),
             Combine::Any => match self.iter().filter_map(|(_, rule)| rule.level()).max() {
+                Some(Level::OFF) if changes.is_empty() => match self.withdrawal() {
+                    Some(cause) => self.set_result(Some(Demand::off(cause))),
+                    None => self.follow_level(now, Some(Level::OFF)),
+                },
                 Some(highest) => self.follow_level(now, Some(highest)),
                 None => self.set_result(None),
             },
+        }
+    }
+
+    /// Returns the cause of "off" if the named rule that had the output on was paused or removed.
+    /// The other rules have no part in that until one of them changes.
+    pub(crate) fn withdrawal(&self) -> Option<Cause> {
+        let result = self.result.as_ref()?;
+        match &result.cause {
+            Cause::RuleWithdrawn(_) => Some(result.cause.clone()),
+            Cause::Automation(part) if result.level.is_on() && !self.members.contains_key(part) => {
+                Some(Cause::RuleWithdrawn(part.rule_name()?.to_owned()))
+            }
+            _ => None,
         }
     }
 
