@@ -241,3 +241,9 @@ fn report_from_before_a_restart_agrees_with_the_model() {
 fn unknown_device_of_another_rule_does_not_wait_for_min_on() {
     assert_eq!(simulate_forms(Forms::Mixed, 3679, Bugs::default()).err(), None);
 }
+
+/// The power fails before a new rule has read its inputs, so the board restores a manual "on".
+#[test]
+fn restored_command_does_not_wait_for_min_off() {
+    assert_eq!(simulate(11_541, Bugs::default()).err(), None);
+}

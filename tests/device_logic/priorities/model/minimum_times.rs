@@ -48,7 +48,11 @@ impl Model {
             return No;
         }
         let is_commanded_on = is_after_last_switch(command, view).and(command.is_on());
-        is_within(self.min_off, view.off_since, view).and(!is_commanded_on)
+        let is_too_soon = is_within(self.min_off, view.off_since, view).and(!is_commanded_on);
+
+        // Until the rules have read their inputs, the level of the last command may apply.
+        let may_restore_command = self.rules.level == Maybe && self.level_without_rules != No;
+        if may_restore_command { is_too_soon.at_most_maybe() } else { is_too_soon }
     }
 }
 
