@@ -30,7 +30,7 @@ impl Combine {
     /// The mode that applies to an output. `stored` is the value of its key `combine`.
     pub fn of_output(stored: Option<&str>, has_named_rules: bool) -> Combine {
         match stored {
-            // Of all modes, `all` switches on least, so it stands in for an invalid mode.
+            // Of all modes, `all` switches on least, so it replaces an invalid mode.
             Some(text) => Combine::parse(text).unwrap_or(Combine::All),
             None if has_named_rules => Combine::Any,
             None => Combine::Latest,

@@ -24,7 +24,7 @@ const RESERVED_NAMES: [&str; 2] = ["failsafe", "longest-on"];
 pub struct Rule {
     pub options: RuleOptions,
     pub gates: Vec<Gate>,
-    /// Only a threshold has minimum times of its own. Otherwise they are settings of the output.
+    /// Only a threshold has its own minimum times. Otherwise they are settings of the output.
     pub min_on: Duration,
     pub min_off: Duration,
 }

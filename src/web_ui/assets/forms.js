@@ -89,7 +89,7 @@ export function fieldRow(...fields) {
 }
 
 /**
- * Once the user has entered something, a tap beside the dialog no longer closes it.
+ * Once the user has entered something, a tap outside the dialog no longer closes it.
  * @param {HTMLDialogElement} dialog
  */
 function protectEntries(dialog) {

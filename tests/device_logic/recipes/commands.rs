@@ -1,4 +1,4 @@
-//! Stands in for `solder gpio`, which needs a server and therefore real time. `tests/devices` runs
+//! Simulates `solder gpio`, which needs a server and therefore real time. `tests/devices` runs
 //! the recipes with the real commands.
 //!
 //! The value of a key has the same words as its command's flags: `--if-unknown on` is stored as

@@ -2,7 +2,7 @@
 //!
 //! Under `all`, the equivalent is one rule with the conditions of all automations. Under `latest`,
 //! the order of changes matters, and no rule can express that. It has an equivalent only if that
-//! order makes no difference. In both modes, each window of a schedule needs a rule of its own.
+//! order makes no difference. In both modes, each window of a schedule needs a separate rule.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -28,7 +28,7 @@ pub(super) struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Resolves a device of the rule. A rule can be paused or removed after its devices are gone.
+    /// Resolves a device of the rule. A rule can be paused or removed even if that was deleted.
     pub(super) fn lookup(&self, name: &str, overview: &Overview) -> CliResult<DeviceName> {
         if self.pause || self.remove {
             lookup_stored(name, overview)
@@ -50,7 +50,7 @@ struct RuleReport<'a> {
     does: Option<&'a str>,
     removed: bool,
     paused: bool,
-    /// The rule competes with another rule, and nobody has chosen how they combine.
+    /// The rule competes with another rule, and the user has not chosen how they combine.
     needs_combine: bool,
     #[serde(skip)]
     source: String,
@@ -144,7 +144,7 @@ pub(super) async fn set_paused(
 }
 
 /// Validates and stores the automation, and prints the result. If it competes with the output's
-/// other rules, asks how they combine, or warns if nobody replies.
+/// other rules, asks how they combine, or warns if there is no answer.
 pub(super) async fn write(
     key: &OutputKey,
     automation: &Automation,

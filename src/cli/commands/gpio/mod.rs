@@ -245,7 +245,7 @@ pub(crate) enum GpioCommand {
     /// Switch an output on during a daily time window (an older form of 'rule')
     ///
     /// Run the command again to add more windows. An output can have 24 windows, and its conditions
-    /// apply to all of them. For a window with conditions of its own, use 'solder gpio rule'.
+    /// apply to all of them. For a window with its own conditions, use 'solder gpio rule'.
     ///
     /// A time can be 18:00, 6:30pm, 06:00:30, midnight, sunrise or sunset. Sunrise and sunset can
     /// have an offset of up to 6 hours.

@@ -64,7 +64,7 @@ pub(super) async fn run(args: SetArgs, session: &Session) -> CliResult {
     }
 }
 
-/// Removes the value from the end of the arguments. A number's unit may be an argument of its own.
+/// Removes the value from the end of the arguments. A number's unit may be a separate argument.
 fn take_value(arguments: &mut Vec<String>) -> String {
     let mut value = arguments.pop().expect("clap requires a value");
 

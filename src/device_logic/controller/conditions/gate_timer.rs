@@ -17,7 +17,7 @@ pub(super) struct Sample {
     pub(super) presses: PressCounts,
 }
 
-/// What a test has been in the past.
+/// The history of a test's result.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TestHistory {
     /// `None`: the test was unknown.
@@ -65,7 +65,7 @@ impl TestHistory {
         match (gate_timer, self.true_since) {
             (GateTimer::For(_), None) => false,
             (GateTimer::For(time), Some(since)) => {
-                // Nobody knows what the test is while its value is stale, so that time is lost.
+                // The result is unknown while the value is stale, so that time does not count.
                 let is_stale = self.previous.is_some_and(|sample| sample.trust >= Trust::Stale);
                 if is_stale && timer.now() < since + time {
                     self.record(timer.now(), None);

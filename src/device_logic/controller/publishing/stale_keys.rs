@@ -3,7 +3,7 @@
 //!
 //! After a restart, the report of a removed device expires with the old lease. After a reload, the
 //! lease lives on, and other boards would trust that *orphaned* report forever. So its deletion is
-//! repeated until it is gone, and the lease is not renewed meanwhile. `bugs` enables
+//! repeated until it is gone, and the lease is not renewed until then. `bugs` enables
 //! deliberate faults for tests.
 
 use std::collections::BTreeSet;

@@ -141,7 +141,7 @@ impl PendingReplies {
             return None;
         }
 
-        // A reading is published within the budget, as a sensor's value is. Nobody waits for that.
+        // A reading is published within the budget, like a sensor's, so the reply does not wait.
         let durability = if link.has_quorum() { Durability::Replicated } else { Durability::Local };
         Some(reply.into_effect(durability))
     }
