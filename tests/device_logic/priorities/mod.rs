@@ -161,6 +161,13 @@ fn hardware_matches_the_model() {
     }
 }
 
+/// In this seed, the sensor of a rule with `if-unknown on` fails while the output waits for
+/// `min-on`, and another rule wants "off". Few seeds reach that case.
+#[test]
+fn failed_sensor_ends_min_on_despite_if_unknown_on() {
+    assert_eq!(simulate(60031, Bugs::default()).err(), None);
+}
+
 /// A model that always allows both levels would pass every seed.
 /// So it must require a level in most samples, and "on" in a fair share of them.
 /// The bounds only guard against a change that makes the model lenient.

@@ -7,7 +7,7 @@ use super::RuleSet;
 use super::automation::RunningAutomation;
 use crate::controller::common::{Deadlines, Demand, Note};
 use crate::controller::driver::DriverState;
-use crate::{Combine, KeyPart};
+use crate::{Combine, KeyPart, Trust};
 
 impl RuleSet {
     /// Decides whether a result of "on" must wait. `min_off` is the setting of the output.
@@ -53,7 +53,8 @@ impl RuleSet {
         timer: &mut Deadlines,
     ) {
         let Some((part, _)) = &self.lingering else { return };
-        let is_sound = self.members.get(part).is_some_and(|rule| rule.trust().is_known());
+        let trust = self.members.get(part).map(RunningAutomation::trust);
+        let is_sound = trust.is_some_and(|trust| trust.is_known() && trust != Trust::Assumed);
         let is_needed = is_sound && !self.wants_on() && driver.may_be_on();
         if !is_needed || timer.is_due(driver.switched_at(timer.now()) + min_on) {
             self.lingering = None;
