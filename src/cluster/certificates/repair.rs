@@ -39,13 +39,15 @@ impl Certificates {
     /// Reads the files from the disk, on another thread, and returns those that were damaged. With
     /// `RecoveryOptions::auto_repair`, also rewrites them from memory. Writes nothing else.
     pub async fn check_files(&self) -> Result<Vec<FileDamage>, CertificateError> {
+        let before = self.file_damage();
         self.check_identity_file().await?;
         if self.key_hash().is_some() {
             self.with_board_tls(TlsIdentity::check_files).await?;
         }
 
+        // `repair_files` may already have repaired a file that this check found damaged.
         let mut found = self.file_damage();
-        found.retain(|damage| !damage.is_repaired);
+        found.retain(|damage| !damage.is_repaired || !before.contains(damage));
         if found.is_empty() || !self.may_repair() {
             return Ok(found);
         }
