@@ -130,12 +130,20 @@ impl Controller {
         self.detect_stall(now);
 
         for (index, row) in rows.iter().enumerate() {
-            // If a new snapshot is needed, it includes the remaining changes.
-            if !self.link.is_watching() {
-                return;
+            // The snapshot that is due includes the changes that are skipped here.
+            if self.link.is_watching() || (self.link.has_live_watch() && self.is_urgent(row)) {
+                self.key_changed(now, row, &rows[index + 1..]);
             }
-            self.key_changed(now, row, &rows[index + 1..]);
         }
+    }
+
+    /// Tells whether a change must not wait for a snapshot, because a limit or a rule may have to
+    /// switch an output off. Commands do wait, because they are checked against the new inputs.
+    fn is_urgent(&self, row: &KeyRow) -> bool {
+        DeviceName::from_key(&row.key).is_some_and(|(device, part)| {
+            let is_remote_report = part == KeyPart::Info && device.board != self.config.board;
+            is_remote_report || defines_automation(&part)
+        })
     }
 
     /// Acts on one change. `later_rows` is the rest of its batch.
@@ -194,9 +202,10 @@ impl Controller {
         }
     }
 
-    /// Tells whether `keys_changed` has an effect. It has none while a snapshot is due.
+    /// Tells whether `keys_changed` has an effect. It has none between the end of a watch and the
+    /// next snapshot.
     pub fn is_watching(&self) -> bool {
-        self.link.is_watching()
+        self.link.has_live_watch()
     }
 
     /// The watch has ended, so an unknown number of changes is missing.
@@ -318,7 +327,10 @@ fn changes_automation(rows: &[KeyRow], output: &DeviceName, revision: Revision) 
     rows.iter()
         .take_while(|row| row.rev.main == revision)
         .filter_map(|row| DeviceName::from_key(&row.key))
-        .any(|(device, part)| {
-            device == *output && (reads_devices(&part) || part == KeyPart::Combine)
-        })
+        .any(|(device, part)| device == *output && defines_automation(&part))
+}
+
+/// Tells whether a key holds an automation, a limit, or how rules combine.
+fn defines_automation(part: &KeyPart) -> bool {
+    reads_devices(part) || *part == KeyPart::Combine
 }

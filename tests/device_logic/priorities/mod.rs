@@ -254,3 +254,17 @@ fn unknown_device_of_another_rule_does_not_wait_for_min_on() {
 fn restored_command_does_not_wait_for_min_off() {
     assert_eq!(simulate(11_541, Bugs::default()).err(), None);
 }
+
+/// An edit needs a new remote input. A limit trips or a rule ends before that input has been read.
+#[test]
+fn reading_a_new_input_does_not_delay_limits_and_rules() {
+    for seed in [77_032, 86_451, 90_270] {
+        assert_eq!(simulate(seed, Bugs::default()).err(), None);
+    }
+}
+
+/// A paused rule has the output off. While the board is down, `all` is replaced with `latest`.
+#[test]
+fn change_to_latest_during_a_restart_keeps_the_output_off() {
+    assert_eq!(simulate(93_050, Bugs::default()).err(), None);
+}

@@ -65,6 +65,11 @@ impl ClusterLink {
         self.sync == SyncState::Done
     }
 
+    /// Tells whether the watch delivers recent changes. It does so until a requested sync starts.
+    pub(crate) fn has_live_watch(&self) -> bool {
+        self.sync != SyncState::Running && !self.is_late
+    }
+
     /// The watch has ended, so an unknown number of changes is missing.
     pub(crate) fn watch_lost(&mut self) {
         self.sync = SyncState::Needed;
@@ -105,7 +110,7 @@ impl ClusterLink {
         !self.has_quorum && timer.is_due(self.since + MAX_EVENT_AGE)
     }
 
-    /// Stops following the watch until the keys have been read again.
+    /// Has the keys read again. Until then, only urgent changes are taken from the watch.
     pub(crate) fn request_sync(&mut self) {
         self.sync = SyncState::Needed;
     }

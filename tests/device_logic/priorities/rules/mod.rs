@@ -97,9 +97,15 @@ impl Rules {
     pub(crate) fn restart(&mut self, view: &View) {
         let new_rules = view.rules();
         let has_lost_rule = self.iter().any(|rule| !new_rules.contains(&rule));
+        // In the mode `all`, a paused rule wants "off". Another mode no longer has that rule.
+        let has_lost_paused_rule = self.has_paused_rule
+            && self.mode == CombineMode::All
+            && view.combine_mode() != CombineMode::All;
 
         *self = Rules {
-            may_be_off_by_lost_rule: self.may_be_off_by_lost_rule || has_lost_rule,
+            may_be_off_by_lost_rule: self.may_be_off_by_lost_rule
+                || has_lost_rule
+                || has_lost_paused_rule,
             ..Rules::default()
         };
         self.replace(view);
