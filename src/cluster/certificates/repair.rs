@@ -46,8 +46,11 @@ impl Certificates {
         }
 
         // `repair_files` may already have repaired a file that this check found damaged.
+        let is_new = |damage: &FileDamage| {
+            !before.iter().any(|known| known.file == damage.file && known.count == damage.count)
+        };
         let mut found = self.file_damage();
-        found.retain(|damage| !damage.is_repaired || !before.contains(damage));
+        found.retain(|damage| !damage.is_repaired || is_new(damage));
         if found.is_empty() || !self.may_repair() {
             return Ok(found);
         }
