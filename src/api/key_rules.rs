@@ -13,20 +13,21 @@
 //! - `combine` selects how an output merges its automations.
 //! - `limit` keeps an output off, even against commands. Limited clients may not change it.
 //!
-//! A limited client is an access token that is read-only or restricted to a prefix, or a user
-//! without the root role. The quota reserve is the last tenth of the store's quota, which limited
-//! access tokens may not fill.
+//! A limited client is an access token that may not write all keys, or a user without the root
+//! role. The quota reserve is the last tenth of the store's quota, which limited access tokens may
+//! not fill.
 
 use solder_base::types::{AuthError, Bytes, KeyRange, Revision};
 use solder_client::rpc::WireEnds;
 use solder_cluster::auth::Need;
 use solder_device_logic::{
-    DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write,
+    Command, DEVICES, DeviceName, KeyPart, inputs_of, protected_from_delete, protected_from_write,
 };
 
 use super::Api;
 use super::auth::{Caller, Needs, describe_range};
 use super::codec::{ApiError, ApiResult};
+pub(super) use super::devices::check_switchable;
 
 /// The maximum length of a device command or a `combine` mode.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
@@ -49,10 +50,19 @@ pub(super) fn put_needs(key: &[u8], value: &[u8]) -> Needs {
         Some(part) if part.is_automation() => inputs_of(part, &String::from_utf8_lossy(value)),
         _ => Vec::new(),
     };
-    let mut needs = vec![Need::Write(KeyRange::single(key))];
+    let mut needs = vec![write_need(key, value)];
     needs.extend(inputs.iter().map(read_state));
 
     Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
+}
+
+/// Returns the permission for the key itself. Making a line an input is more than switching it.
+pub(super) fn write_need(key: &[u8], value: &[u8]) -> Need {
+    let is_switch = matches!(DeviceName::from_key(key), Some((_, KeyPart::Set)))
+        && !matches!(Command::parse(&String::from_utf8_lossy(value)), Ok(Command::Input(_)));
+
+    let range = KeyRange::single(key);
+    if is_switch { Need::Switch(range) } else { Need::Write(range) }
 }
 
 fn read_state(device: &DeviceName) -> Need {

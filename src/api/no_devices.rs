@@ -3,8 +3,9 @@
 
 use serde_json::Value;
 use solder_base::key_limits::KeyProblem;
-use solder_base::types::{Command, Error, TxnRequest};
+use solder_base::types::{AuthError, Command, Error, TxnRequest};
 use solder_client::rpc::Condition;
+use solder_cluster::auth::Need;
 use solder_cluster::member::Applied;
 use solder_device_logic::ChangeSet;
 
@@ -53,6 +54,17 @@ pub(crate) async fn execute_if_cut_off(
     _: &Exchange<'_>,
 ) -> HandlerResult<bool> {
     Ok(false)
+}
+
+pub(super) async fn check_switchable(_: &Api, token: &str, needs: &[Need]) -> ApiResult {
+    if needs.iter().any(|need| matches!(need, Need::Switch(_))) {
+        let reason = format!(
+            "this server was built without devices, so it cannot check what access token {token} \
+             may switch. Use another board"
+        );
+        return Err(ApiError::from(AuthError::Denied).because(reason));
+    }
+    Ok(())
 }
 
 pub(super) async fn propose_commands(

@@ -2,8 +2,7 @@
 //! `requirements`). Otherwise the request is rejected before it has any effect.
 //!
 //! "Authentication" is etcd's switch for users and roles. An access token is Solder's own kind of
-//! credential, and works in both modes. A token is limited if it is read-only or restricted to a
-//! key prefix.
+//! credential, and works in both modes. A token is limited unless it may write all keys.
 //!
 //! With authentication disabled:
 //!
@@ -123,6 +122,24 @@ impl Api {
     /// Authorizes a request that has a single need.
     pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = ApiResult> {
         self.authorize(caller, Needs::of(need))
+    }
+
+    /// Returns the parts of `prefix` that the client may list, as sorted and disjoint prefixes.
+    /// Fails if there are none. A user must be allowed to read the whole prefix.
+    pub(crate) async fn readable_under(
+        &self,
+        caller: &Caller,
+        prefix: &[u8],
+    ) -> ApiResult<Vec<Bytes>> {
+        if let Caller::Access(grant) = caller {
+            let readable = grant.rights.readable_under(prefix);
+            if !readable.is_empty() {
+                return Ok(readable);
+            }
+        }
+
+        self.require(caller, Need::Read(KeyRange::prefix(prefix))).await?;
+        Ok(vec![prefix.into()])
     }
 
     /// Authorizes a put including its value, for handlers that read the value after they have

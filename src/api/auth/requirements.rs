@@ -132,7 +132,9 @@ fn write_need(f: &mut fmt::Formatter<'_>, need: &Need) -> fmt::Result {
     match need {
         Need::Authenticated => f.write_str("nothing more"),
         Need::Read(range) => write!(f, "read {}", describe_keys(range)),
-        Need::Write(range) | Need::Delete(range) => write!(f, "write {}", describe_keys(range)),
+        Need::Write(range) | Need::Delete(range) | Need::Switch(range) => {
+            write!(f, "write {}", describe_keys(range))
+        }
         Need::Mutate => f.write_str("write something"),
         Need::Admin => f.write_str("manage"),
         Need::ReadAll => f.write_str("read everything"),

@@ -1,5 +1,5 @@
-//! Decides whether an access token permits a request. A token is *limited* if it is read-only or
-//! restricted to a key prefix.
+//! Decides whether an access token permits a request. A token is *limited* unless it may write all
+//! keys.
 
 use solder_base::types::{AuthError, Error};
 use solder_cluster::auth::{Need, Rights};
@@ -18,6 +18,7 @@ impl Api {
     ///    leases. A request that declares no need at all is denied.
     /// 3. The request writes no reserved key. Those are the outputs' limits, and the keys in which
     ///    boards report on their devices.
+    /// 4. A token for switching devices commands only the devices that are meant for it.
     pub(super) async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         if grant.rights.is_unrestricted() {
             return Ok(());
@@ -33,7 +34,13 @@ impl Api {
             return Err(ApiError::denied(name, &grant.rights, unmet_need));
         }
 
-        key_rules::check_reserved(self, &format!("access token {name}"), &needs).await
+        key_rules::check_reserved(self, &format!("access token {name}"), &needs).await?;
+
+        if grant.rights.switches_devices() {
+            // Boxed, because it reads devices, and this future is part of every request's future.
+            Box::pin(key_rules::check_switchable(self, name, &needs)).await?;
+        }
+        Ok(())
     }
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is
@@ -59,15 +66,6 @@ impl Api {
 impl ApiError {
     /// The error for the limited access token `name`. It describes the token's rights.
     fn denied(name: &str, rights: &Rights, unmet_need: Option<&Need>) -> ApiError {
-        let prefix = String::from_utf8_lossy(&rights.prefix);
-        let allowed = if !rights.read_only {
-            format!("can only use keys that begin with {prefix:?}")
-        } else if prefix.is_empty() {
-            "can only read".to_owned()
-        } else {
-            format!("can only read keys that begin with {prefix:?}")
-        };
-
         let advice = match unmet_need {
             Some(Need::Admin) => {
                 ". Run this command on a board, or use an access token without limits"
@@ -81,6 +79,6 @@ impl ApiError {
         };
 
         ApiError::new(Code::PermissionDenied, "etcdserver: permission denied")
-            .because(format!("access token {name} {allowed}{advice}"))
+            .because(format!("access token {name} {rights}{advice}"))
     }
 }

@@ -149,7 +149,9 @@ fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
             true
         }
         Need::Read(range) => users.permits(user, range, false),
-        Need::Write(range) | Need::Delete(range) => users.permits(user, range, true),
+        Need::Write(range) | Need::Delete(range) | Need::Switch(range) => {
+            users.permits(user, range, true)
+        }
     }
 }
 
@@ -168,7 +170,9 @@ enum RoleError<'a> {
 fn describe_need(need: &Need) -> String {
     match need {
         Need::Read(range) => format!("reading {}", describe_range(range)),
-        Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
+        Need::Write(range) | Need::Delete(range) | Need::Switch(range) => {
+            format!("writing {}", describe_range(range))
+        }
         Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => "this".to_owned(),
     }
 }

@@ -11,9 +11,10 @@ use async_io::Timer;
 use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
 use solder_cluster::access::AccessTokenInfo;
-use solder_cluster::auth::Rights;
+use solder_cluster::auth::{Rights, Scope};
 
 use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
+use crate::codec::text::bad_request;
 use crate::key_rules;
 
 /// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
@@ -22,45 +23,77 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl UnaryHandler for rpc::AccessNewRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
-        if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let reason = "invalid TTL. Give a number of seconds, or 0 for an access token that \
-                          never expires";
-            return Err(ApiError::new(Code::InvalidArgument, reason).into());
+        let rights = Rights::decode(self.read_only, &self.prefix)
+            .ok_or_else(|| bad_request("this prefix is reserved. Choose another prefix"))?;
+        create(api, &self.name, rights, self.ttl).await
+    }
+}
+
+impl UnaryHandler for rpc::AccessScopedRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
+        let Self { name, write_prefixes, read_prefixes, switch_devices, ttl } = self;
+        if write_prefixes.iter().any(String::is_empty) {
+            let reason = "a writable prefix is empty, so the token would have no limits. To allow \
+                          that, use /v3/cluster/access";
+            return Err(bad_request(reason).into());
         }
 
-        let rights = Rights { read_only: self.read_only, prefix: self.prefix };
-        let created = api.member.auth().create_token(&self.name, rights, self.ttl).await?;
+        let scope = Scope { write_prefixes, read_prefixes, switch_devices };
+        let rights = Rights::try_from(scope).map_err(bad_request)?;
+        create(api, &name, rights, ttl).await
+    }
+}
 
-        Ok(rpc::AccessNewResponse {
+async fn create(
+    api: &Api,
+    name: &str,
+    rights: Rights,
+    ttl_s: i64,
+) -> HandlerResult<rpc::AccessNewResponse> {
+    if !(0..=limits::LEASE_TTL_MAX_S).contains(&ttl_s) {
+        let reason =
+            "invalid TTL. Give a number of seconds, or 0 for an access token that never expires";
+        return Err(ApiError::new(Code::InvalidArgument, reason).into());
+    }
+
+    let created = api.member.auth().create_token(name, rights, ttl_s).await?;
+    Ok(rpc::AccessNewResponse {
+        header: Some(api.header()),
+        url: created.url,
+        ttl: created.ttl_s,
+        page: created.web_ui_url,
+    })
+}
+
+impl UnaryHandler for rpc::AccessListRequest {
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::TokenListResponse> {
+        let tokens = api.member.auth().list_tokens().await?;
+        Ok(rpc::TokenListResponse {
             header: Some(api.header()),
-            url: created.url,
-            ttl: created.ttl_s,
-            page: created.web_ui_url,
+            accesses: tokens.into_iter().map(to_status).collect(),
+            revoked: api.member.auth().revoked_names(),
         })
     }
 }
 
-impl UnaryHandler for rpc::AccessListRequest {
-    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
-        let tokens = api.member.auth().list_tokens().await?;
-        let accesses = tokens.into_iter().map(to_status).collect();
-        Ok(rpc::AccessListResponse { header: Some(api.header()), accesses })
-    }
-}
-
 /// A TTL of -1 means that the token does not expire.
-fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
-    rpc::AccessStatus {
+fn to_status(info: AccessTokenInfo) -> rpc::TokenStatus {
+    let Scope { write_prefixes, read_prefixes, switch_devices } = Scope::from(&info.rights);
+    rpc::TokenStatus {
         name: info.name,
-        read_only: info.rights.read_only,
-        prefix: info.rights.prefix,
+        read_only: info.rights.is_read_only(),
+        prefix: info.rights.encode_prefix(),
         ttl: info.remaining_s.unwrap_or(-1),
+        write_prefixes,
+        read_prefixes,
+        switch_devices,
+        granted_ttl: info.ttl_s,
     }
 }
 
-/// Revokes a token. If the token could write only under a prefix, the response lists the wires and
-/// schedules under that prefix. If the request sets `wires`, they are also deleted. The response's
-/// `unaware` names the boards that may not have the revocation yet.
+/// Revokes a token. If the token has limits, the response lists the wires and schedules under its
+/// writable prefixes. If the request sets `wires`, they are also deleted. The response's `unaware`
+/// names the boards that may not have the revocation yet.
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let name = &self.name;
@@ -70,7 +103,7 @@ impl UnaryHandler for rpc::AccessEndRequest {
             let reason = format!("there is no access token {name:?}. See `solder access list`");
             return Err(ApiError::new(Code::NotFound, reason).into());
         };
-        if delete_wires && rights.prefix.is_empty() {
+        if delete_wires && rights.is_unrestricted() {
             return Err(unknown_wires(name).into());
         }
 
@@ -78,12 +111,13 @@ impl UnaryHandler for rpc::AccessEndRequest {
 
         // List the wires only after the revocation, so that the token cannot create another wire in
         // between.
-        let wires = if rights.is_limited_writer() {
-            let listed = key_rules::automations_under(api, &rights.prefix).await;
-            listed.map_err(|error| failed_after_revocation(name, error))?
-        } else {
-            Vec::new()
-        };
+        let mut wires = Vec::new();
+        if !rights.is_unrestricted() {
+            for prefix in rights.write_prefixes() {
+                let listed = key_rules::automations_under(api, prefix).await;
+                wires.extend(listed.map_err(|error| failed_after_revocation(name, error))?);
+            }
+        }
         if delete_wires {
             for (key, _) in &wires {
                 delete_key(api, key).await.map_err(|error| failed_after_revocation(name, error))?;
@@ -104,7 +138,7 @@ async fn delete_key(api: &Api, key: &Bytes) -> ApiResult {
     Ok(())
 }
 
-/// The error for a request to delete the wires of a token that has no prefix.
+/// The error for a request to delete the wires of a token that has no limits.
 fn unknown_wires(name: &str) -> ApiError {
     let reason = format!(
         "access token {name} was not revoked. It covers all keys, so Solder cannot tell which \

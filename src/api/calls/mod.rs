@@ -232,6 +232,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::InviteListRequest>(),
     unary::<rpc::InviteRevokeRequest>(),
     unary::<rpc::AccessNewRequest>(),
+    unary::<rpc::AccessScopedRequest>(),
     unary::<rpc::AccessListRequest>(),
     unary::<rpc::AccessEndRequest>(),
     unary::<rpc::AccessOwnRequest>(),

@@ -9,6 +9,7 @@
 //!   history       /page/past
 //!   metrics       the device metrics of /metrics
 //!   status        a device and its problems, for /page/overview and the event stream
+//!   switchable    the devices that a token for switching may command
 //!   target        the device that a command to /devices names
 //! ```
 //!
@@ -28,6 +29,7 @@ mod rule_editor;
 #[cfg(feature = "page")]
 mod rule_fields;
 mod status;
+mod switchable;
 mod target;
 #[cfg(feature = "page")]
 mod web_ui;
@@ -55,13 +57,14 @@ pub(super) use self::metrics::write_metrics;
 pub(super) use self::raw_commands::{execute_if_cut_off, propose_commands};
 pub(super) use self::rest::handle;
 use self::status::device_status;
+pub(super) use self::switchable::check_switchable;
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_web_ui_post};
 use super::Api;
 use super::auth::Caller;
 use super::codec::text::bad_request;
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
-use super::key_rules::client_name;
+use super::key_rules::{client_name, write_need};
 use super::status::DeviceStatus;
 
 /// How long the overview waits for the devices. Its other parts may explain why they are late.
@@ -90,7 +93,7 @@ async fn waiting_device(
 
 /// Withdraws a command that the device's board has not seen yet.
 async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerResult {
-    api.require(caller, Need::Delete(KeyRange::single(device.key(&KeyPart::Set)))).await?;
+    api.require(caller, Need::Switch(KeyRange::single(device.key(&KeyPart::Set)))).await?;
 
     let was_pending =
         view(api)?.gateway().cancel(device).await.map_err(|error| to_api_error(device, error))?;
@@ -111,7 +114,7 @@ async fn send_command(
     when: IfOffline,
 ) -> HandlerResult<CommandReply> {
     let key = device.key(&command.key_part());
-    api.require(caller, Need::Write(KeyRange::single(key))).await?;
+    api.require(caller, write_need(&key, command.to_string().as_bytes())).await?;
 
     let request = CommandRequest::new(device.clone(), *command, sender.clone());
     let request = CommandRequest { if_offline: when, ..request };
@@ -214,9 +217,8 @@ fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
 
 /// The devices, and the per-board lists, that a client may read.
 enum ReadScope {
-    All,
-    /// The devices whose keys start with this prefix.
-    Prefix(Bytes),
+    /// The devices whose keys start with one of these prefixes.
+    Prefixes(Vec<Bytes>),
     /// The devices that this user's roles permit.
     User(String),
 }
@@ -226,19 +228,13 @@ impl ReadScope {
     async fn for_caller(api: &Api, caller: &Caller) -> ApiResult<ReadScope> {
         let all = KeyRange::prefix(DEVICES.as_bytes());
         match caller {
-            Caller::Access(grant) if grant.rights.prefix.starts_with(DEVICES.as_bytes()) => {
-                Ok(ReadScope::Prefix(grant.rights.prefix.clone()))
-            }
             Caller::User(user)
                 if api.member.auth().users().can_read_any(&user.login.user, &all) =>
             {
                 api.require(caller, Need::Authenticated).await?;
                 Ok(ReadScope::User(user.login.user.clone()))
             }
-            _ => {
-                api.require(caller, Need::Read(all)).await?;
-                Ok(ReadScope::All)
-            }
+            _ => api.readable_under(caller, DEVICES.as_bytes()).await.map(ReadScope::Prefixes),
         }
     }
 
@@ -254,8 +250,9 @@ impl ReadScope {
         };
 
         match self {
-            ReadScope::All => true,
-            ReadScope::Prefix(prefix) => range.key.starts_with(prefix),
+            ReadScope::Prefixes(prefixes) => {
+                prefixes.iter().any(|prefix| range.key.starts_with(prefix))
+            }
             ReadScope::User(user) => {
                 let writes = false;
                 api.member.auth().users().permits(user, &range, writes)

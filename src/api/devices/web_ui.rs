@@ -11,6 +11,7 @@ use solder_device_logic::{
 use solder_devices::{Command, IfOffline, Subscription};
 
 use super::rule_editor::{RuleListing, normalize, parse_source, post_edit};
+use super::switchable::LimitInputs;
 use super::target::CommandTarget;
 use super::{
     Api, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, add_orphans,
@@ -150,6 +151,9 @@ struct DeviceItem {
     rules: RuleListing,
     /// The web UI hides the controls that an older board would reject.
     is_old_board: bool,
+    /// The client may switch this device, although it may not write the device's keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_switchable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<PendingLevel>,
 }
@@ -164,6 +168,8 @@ pub(crate) struct DeviceFeed {
 struct FeedSource {
     subscription: Subscription,
     readable: ReadScope,
+    /// `None` unless the client has a token for switching devices.
+    limit_inputs: Option<LimitInputs>,
 }
 
 impl DeviceFeed {
@@ -184,7 +190,12 @@ impl DeviceFeed {
             add_orphans(&mut all, &registry);
             all.devices.extend(registry.waiting_commands().map(|(name, _)| name));
         }
-        let source = self.source.insert(FeedSource { subscription, readable });
+
+        let only_switches =
+            matches!(caller, Caller::Access(grant) if grant.rights.switches_devices());
+        let limit_inputs = only_switches.then(LimitInputs::default);
+        let source = self.source.insert(FeedSource { subscription, readable, limit_inputs });
+        source.update_limit_inputs(&mut all);
 
         let is_full_list = true;
         Ok(split_into_events(&source.items(api, &all), is_full_list))
@@ -199,9 +210,10 @@ impl DeviceFeed {
     }
 
     /// Returns the events for `changed` and for all changes since.
-    pub(crate) fn drain(&self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
-        let Some(source) = &self.source else { return Vec::new() };
+    pub(crate) fn drain(&mut self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
+        let Some(source) = &mut self.source else { return Vec::new() };
         changed.merge(source.subscription.take_changes());
+        source.update_limit_inputs(&mut changed);
 
         let is_full_list = false;
         split_into_events(&source.items(api, &changed), is_full_list)
@@ -209,6 +221,20 @@ impl DeviceFeed {
 }
 
 impl FeedSource {
+    /// Adds the devices to `changed` on which a limit has begun or ceased to depend.
+    fn update_limit_inputs(&mut self, changed: &mut ChangeSet) {
+        let Some(previous) = &mut self.limit_inputs else { return };
+        let Some(registry) = self.subscription.registry() else { return };
+
+        let current = LimitInputs::find(&registry);
+        for device in previous.0.keys().chain(current.0.keys()) {
+            if previous.0.get(device) != current.0.get(device) {
+                changed.devices.insert(device.clone());
+            }
+        }
+        *previous = current;
+    }
+
     /// Encodes the changed boards and devices that the client may read.
     fn items(&self, api: &Api, changed: &ChangeSet) -> Vec<Value> {
         let Some(registry) = self.subscription.registry() else { return Vec::new() };
@@ -222,10 +248,15 @@ impl FeedSource {
         for device in &changed.devices {
             if self.readable.contains(api, &device.to_string()) {
                 let status = device_status(device, &registry);
+                let is_switchable = self
+                    .limit_inputs
+                    .as_ref()
+                    .is_some_and(|inputs| inputs.check(device, status.state.as_ref()).is_ok());
                 items.push(json!(DeviceItem {
                     rules: status.state.as_ref().map(RuleListing::new).unwrap_or_default(),
                     status,
                     is_old_board: !registry.supports(&device.board, Feature::Overrides),
+                    is_switchable,
                     waiting: registry.waiting_command(device),
                 }));
             }

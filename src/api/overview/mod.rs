@@ -31,7 +31,6 @@ use solder_http::Exchange;
 pub use self::alerts::send_alerts;
 pub(super) use self::metrics::cluster_metrics;
 pub use self::metrics::poll_after_scrapes;
-pub(super) use self::stored::narrow_prefix;
 use super::auth::Caller;
 use super::codec::text::{self, json_text, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};

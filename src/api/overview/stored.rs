@@ -68,29 +68,17 @@ fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
     condition.about_board(api.member.id(), api.member.name())
 }
 
-/// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers
-/// none of them.
-pub(crate) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
-    let Caller::Access(grant) = caller else { return Some(prefix.into()) };
-
-    let token_prefix = &grant.rights.prefix;
-    if prefix.starts_with(token_prefix) {
-        Some(prefix.into())
-    } else if token_prefix.starts_with(prefix) {
-        Some(token_prefix.clone())
-    } else {
-        None
-    }
-}
-
-/// Lists the instances whose keys begin with `prefix`.
-pub(crate) async fn list_under(api: &Api, prefix: &[u8]) -> Result<Listing, Error> {
+/// Lists the instances whose keys begin with one of the `prefixes`.
+pub(crate) async fn list_under(api: &Api, prefixes: &[Bytes]) -> Result<Listing, Error> {
     let listing = api.catalog.list(&Query::default()).await?;
-    Ok(keep_under(listing, prefix))
+    Ok(keep_under(listing, prefixes))
 }
 
-fn keep_under(mut listing: Listing, prefix: &[u8]) -> Listing {
-    listing.entries.retain(|entry| entry.id.key(&entry.board).starts_with(prefix));
+fn keep_under(mut listing: Listing, prefixes: &[Bytes]) -> Listing {
+    listing.entries.retain(|entry| {
+        let key = entry.id.key(&entry.board);
+        prefixes.iter().any(|prefix| key.starts_with(prefix))
+    });
     listing
 }
 
@@ -99,11 +87,10 @@ async fn read_instances(
     caller: &Caller,
     may_probe: bool,
 ) -> Option<(Vec<InstanceStatus>, Vec<KeyProblem>)> {
-    let prefix = narrow_prefix(caller, SERVICES_PREFIX.as_bytes())?;
-    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.ok()?;
+    let prefixes = api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await.ok()?;
 
     let (all, problems) = api.catalog.list_with_problems(may_probe).await.ok()?;
-    let entries = keep_under(all, &prefix).entries;
+    let entries = keep_under(all, &prefixes).entries;
     let instances = map_in_slices(&entries, |entry| InstanceStatus::of(entry)).await;
     Some((instances, problems))
 }

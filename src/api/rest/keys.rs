@@ -39,6 +39,7 @@ use solder_raft_store::store::{self, RecordRef};
 use crate::auth::Caller;
 use crate::codec::text::{self, NO_SNIFF, bad_request, text_head};
 use crate::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, query, status};
+use crate::key_rules::write_need;
 use crate::key_writes::{DeviceWrites, execute_if_cut_off};
 use crate::rest::precondition::{Precondition, etag, matches_etag};
 use crate::rest::{events, ndjson};
@@ -223,7 +224,7 @@ async fn finish_listing(exchange: &mut Exchange<'_>, rest: &[u8]) -> Result<(), 
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["ttl"])?;
     let key = decode_key(path)?;
-    api.require(caller, Need::Write(KeyRange::single(key.clone()))).await?;
+    api.require(caller, write_need(&key, b"")).await?;
 
     let ttl_s = query.first("ttl").map(parse_ttl).transpose()?;
     let condition = Precondition::from_request(exchange)?;

@@ -11,8 +11,7 @@ use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
 
 use super::tree::text;
 use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, authorize_prefix, key_param,
-    query, send_json,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, open_folder, query, send_json,
 };
 
 /// The maximum length of the list. People do not read more.
@@ -30,14 +29,18 @@ const WATCH: WatchId = WatchId(0);
 /// Sends the deleted keys under the prefix `below`, the most recently deleted first.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["below"])?;
-    let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
+    let (prefix, readable) = open_folder(api, caller, &query).await?;
 
-    let tombstones = scan_history(api, KeyRange::prefix(&prefix)).await?;
-    let mut deleted: Vec<(Bytes, Revision)> = tombstones.into_iter().collect();
-    deleted.sort_by_key(|(_, revision)| Reverse(*revision));
+    let started = Instant::now();
+    let mut deleted = Vec::new();
+    for part in &readable {
+        deleted.extend(scan_history(api, KeyRange::prefix(part), started).await?);
+        deleted.sort_by_key(|(_, revision)| Reverse(*revision));
+        deleted.truncate(ENTRIES_MAX);
+    }
 
     let mut entries = Vec::new();
-    for (key, revision) in deleted.iter().take(ENTRIES_MAX) {
+    for (key, revision) in &deleted {
         let name = text(&key[prefix.len()..]);
         entries.push(json!({ "key": hex(key), "text": name, "deleted": revision.0 }));
     }
@@ -46,8 +49,11 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
 
 /// Replays the history of `range` through a watch. Returns the keys whose last change is a deletion
 /// (a tombstone), each with the revision of that deletion.
-async fn scan_history(api: &Api, range: KeyRange) -> ApiResult<BTreeMap<Bytes, Revision>> {
-    let started = Instant::now();
+async fn scan_history(
+    api: &Api,
+    range: KeyRange,
+    started: Instant,
+) -> ApiResult<BTreeMap<Bytes, Revision>> {
     let mut stream = api.member.watch_stream();
     stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
 

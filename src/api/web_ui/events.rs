@@ -33,7 +33,7 @@ use futures_lite::FutureExt as _;
 use serde::Serialize;
 use serde_json::{Value, json};
 use solder_base::signal::{Job, finished, returning};
-use solder_base::types::{Bytes, Error, KeyRange, Revision};
+use solder_base::types::{Bytes, Error, KeyRange, Revision, hex};
 use solder_client::rpc::Condition;
 use solder_cluster::member::{WatchId, WatchMessage, WatchStream, changes_after};
 use solder_device_logic::ChangeSet;
@@ -45,7 +45,7 @@ use super::overview::stored;
 use super::service_feed::ServiceFeed;
 use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE,
-    Need, Needs, ResponseHead, authorize_prefix, bad_request, decode_hex_key, login, query, status,
+    Need, Needs, ResponseHead, bad_request, decode_hex_key, login, query, status,
 };
 use crate::calls::next_message;
 use crate::codec::UNBUFFERED;
@@ -315,19 +315,21 @@ impl EventStream<'_, '_> {
             Caller::User(user) => json!({ "access": user.login.user }),
             Caller::Access(grant) => json!({
                 "access": grant.credential.token_name(),
-                "readOnly": grant.rights.read_only,
-                "prefix": String::from_utf8_lossy(&grant.rights.prefix),
+                "readOnly": grant.rights.is_read_only(),
+                "prefix": String::from_utf8_lossy(&grant.rights.encode_prefix()),
+                "writable": Vec::from_iter(grant.rights.write_prefixes().iter().map(hex)),
             }),
         };
 
         // The web UI hides what the client may not use.
         let api = self.api;
-        let may_list = async |prefix: &str| {
-            authorize_prefix(api, caller, prefix.as_bytes().into()).await.is_ok()
-        };
+        let may_list =
+            async |prefix: &str| api.readable_under(caller, prefix.as_bytes()).await.is_ok();
+        let only_switches =
+            matches!(caller, Caller::Access(grant) if grant.rights.prefixes().next().is_none());
         let allowed = json!({
             "services": may_list(SERVICES_PREFIX).await,
-            "keys": may_list("").await,
+            "keys": !only_switches && may_list("").await,
             "admin": api.authorize(caller, Needs::manage()).await.is_ok(),
         });
 
@@ -356,13 +358,12 @@ impl EventStream<'_, '_> {
 impl EventStream<'_, '_> {
     /// Sends all services, and starts watching for later changes.
     async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
-        let all_services = Bytes::from(SERVICES_PREFIX.as_bytes());
-        let prefix = match authorize_prefix(self.api, caller, all_services).await {
-            Ok(prefix) => prefix,
+        let prefixes = match self.api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await {
+            Ok(prefixes) => prefixes,
             Err(error) => return self.send_denied("services", &error).await,
         };
 
-        self.services = Some(ServiceFeed::new(prefix));
+        self.services = Some(ServiceFeed::new(prefixes));
         self.update_services().await
     }
 
@@ -374,15 +375,15 @@ impl EventStream<'_, '_> {
     }
 
     async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {
-        let prefix = match authorize_prefix(self.api, caller, prefix).await {
-            Ok(prefix) => prefix,
+        let prefixes = match self.api.readable_under(caller, &prefix).await {
+            Ok(prefixes) => prefixes,
             Err(error) => return self.send_denied("keys", &error).await,
         };
 
-        let range = KeyRange::prefix(&prefix);
-        let watch = WatchId(0);
-        self.stream.create(watch, changes_after(range, self.api.member.header().revision))?;
-        self.key_watch = Some(KeyWatch { prefix, watch, pause: None });
+        let mut key_watch =
+            KeyWatch { prefixes, watches: Vec::new(), next_id: WatchId(0), pause: None };
+        key_watch.start(&mut self.stream, self.api.member.header().revision)?;
+        self.key_watch = Some(key_watch);
         Ok(())
     }
 
@@ -467,9 +468,12 @@ fn boards_event(previous: &BoardsSnapshot, current: &BoardsSnapshot) -> String {
 /// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted
 /// after a pause.
 struct KeyWatch {
-    prefix: Bytes,
-    /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
-    watch: WatchId,
+    /// The parts of the prefix that the client may read.
+    prefixes: Vec<Bytes>,
+    /// One watch for each part, or none during the pause.
+    watches: Vec<WatchId>,
+    /// Each restart uses new IDs, so that late messages from the canceled watches are ignored.
+    next_id: WatchId,
     /// Set while the watch is canceled.
     pause: Option<WatchPause>,
 }
@@ -482,20 +486,28 @@ struct WatchPause {
 
 impl KeyWatch {
     fn is_active(&self, watch: WatchId) -> bool {
-        self.watch == watch && self.pause.is_none()
+        self.watches.contains(&watch)
+    }
+
+    fn start(&mut self, stream: &mut WatchStream, after: Revision) -> Result<(), Error> {
+        for prefix in &self.prefixes {
+            stream.create(self.next_id, changes_after(KeyRange::prefix(prefix), after))?;
+            self.watches.push(self.next_id);
+            self.next_id.0 += 1;
+        }
+        Ok(())
     }
 
     fn pause(&mut self, stream: &mut WatchStream, resume_after: Revision) {
-        stream.cancel(self.watch);
+        for watch in self.watches.drain(..) {
+            stream.cancel(watch);
+        }
         let until = Instant::now() + KEYS_EVENT_INTERVAL;
         self.pause = Some(WatchPause { until, resume_after });
     }
 
     fn resume_if_due(&mut self, stream: &mut WatchStream, now: Instant) -> Result<(), Error> {
         let Some(pause) = self.pause.take_if(|pause| pause.until <= now) else { return Ok(()) };
-
-        let request = changes_after(KeyRange::prefix(&self.prefix), pause.resume_after);
-        self.watch = WatchId(self.watch.0 + 1);
-        stream.create(self.watch, request)
+        self.start(stream, pause.resume_after)
     }
 }

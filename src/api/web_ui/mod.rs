@@ -36,7 +36,7 @@ mod qr;
 mod service_feed;
 mod tree;
 
-use solder_base::types::{Bytes, Error, KeyRange, from_hex, hex};
+use solder_base::types::{Bytes, Error, from_hex, hex};
 use solder_cluster::auth::Need;
 use solder_cluster::board::random_secret;
 use solder_http::{Closed, Exchange, ResponseHead};
@@ -47,8 +47,7 @@ use crate::auth::{Caller, Needs};
 use crate::codec::query::{self, Query};
 use crate::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
 use crate::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
-use crate::overview::{self, narrow_prefix};
-use crate::{Api, calls, devices};
+use crate::{Api, calls, devices, overview};
 
 /// The request header that carries the CSRF token.
 const CSRF_HEADER: &str = "solder-token";
@@ -162,10 +161,12 @@ fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
     decode_hex_key(query.first(name).unwrap_or_default())
 }
 
-/// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access
-/// token that is limited to a longer prefix, it checks and returns the token's prefix instead.
-async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> ApiResult<Bytes> {
-    let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
-    api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await?;
-    Ok(prefix)
+/// Returns the folder to show for the parameter `below`, and the prefixes in it that the client may
+/// read. If there is only one such prefix, it is shown instead of the requested folder.
+async fn open_folder(api: &Api, caller: &Caller, query: &Query) -> ApiResult<(Bytes, Vec<Bytes>)> {
+    let requested = key_param(query, "below")?;
+    let readable = api.readable_under(caller, &requested).await?;
+
+    let folder = if let [only] = &readable[..] { only.clone() } else { requested };
+    Ok((folder, readable))
 }

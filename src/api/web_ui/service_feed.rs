@@ -28,15 +28,15 @@ const EVENT_ITEMS_MAX: usize = 100;
 
 pub(super) struct ServiceFeed {
     /// The keys that the client may read.
-    prefix: Bytes,
+    prefixes: Vec<Bytes>,
     /// What the web UI shows. `None` at first, and after a failure.
     sent: Option<Listing>,
     next_update: Instant,
 }
 
 impl ServiceFeed {
-    pub(super) fn new(prefix: Bytes) -> ServiceFeed {
-        ServiceFeed { prefix, sent: None, next_update: Instant::now() }
+    pub(super) fn new(prefixes: Vec<Bytes>) -> ServiceFeed {
+        ServiceFeed { prefixes, sent: None, next_update: Instant::now() }
     }
 
     /// Waits until `update` should be called. Cancel-safe.
@@ -50,7 +50,7 @@ impl ServiceFeed {
     /// Returns the names and data of the events that bring the web UI up to date.
     pub(super) async fn update(&mut self, api: &Api) -> Vec<(&'static str, String)> {
         let previous = self.sent.take();
-        let current = match list_under(api, &self.prefix).await {
+        let current = match list_under(api, &self.prefixes).await {
             Ok(current) => current,
             Err(error) => {
                 // The stream continues, because users must still be able to switch devices.

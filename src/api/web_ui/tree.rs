@@ -10,8 +10,7 @@ use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
 use solder_raft_store::store::RecordRef;
 
 use super::{
-    Api, Caller, Exchange, HandlerResult, authorize_prefix, bad_request, key_param, query,
-    send_json,
+    Api, Caller, Exchange, HandlerResult, bad_request, key_param, open_folder, query, send_json,
 };
 
 /// A screenful on a desktop.
@@ -53,10 +52,10 @@ struct SearchResult {
 /// Sends the keys and folders directly under the prefix `below`, starting at the key `from`.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["below", "from"])?;
-    let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
+    let (prefix, readable) = open_folder(api, caller, &query).await?;
     let from = key_param(&query, "from")?;
 
-    let listing = read_listing(api, &prefix, range_from(&prefix, from)).await?;
+    let listing = read_listing(api, &prefix, ranges_from(&readable, &from)).await?;
     let response = json!({
         "below": hex(&prefix),
         "text": text(&prefix),
@@ -66,35 +65,27 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     send_json(exchange, response).await
 }
 
-/// Returns the range of the keys under `prefix` that do not sort before `from`.
-fn range_from(prefix: &[u8], from: Bytes) -> KeyRange {
-    let range = KeyRange::prefix(prefix);
-    KeyRange { key: from.max(range.key), ..range }
+/// Returns the ranges of the keys under `prefixes` that do not sort before `from`.
+fn ranges_from(prefixes: &[Bytes], from: &Bytes) -> Vec<KeyRange> {
+    let whole = prefixes.iter().map(|prefix| KeyRange::prefix(prefix));
+    let remaining = whole.map(|range| KeyRange { key: from.clone().max(range.key), ..range });
+    remaining.filter(|range| !range.is_empty()).collect()
 }
 
-/// Lists the keys and folders directly under `prefix`, within `range`, from this board's local
-/// data. The listing ends with the range, or at a limit, which sets `next`.
-async fn read_listing(api: &Api, prefix: &[u8], range: KeyRange) -> Result<Listing, Error> {
+/// Lists the keys and folders directly under `prefix`, within `ranges`, from this board's local
+/// data. The listing ends with the last range, or at a limit, which sets `next`.
+async fn read_listing(api: &Api, prefix: &[u8], ranges: Vec<KeyRange>) -> Result<Listing, Error> {
     let mut scan = FolderScan {
         prefix,
-        remaining: range,
+        remaining: KeyRange::default(),
         folder: None,
         bytes_read: 0,
         listing: Listing::default(),
     };
 
-    loop {
-        let may_continue = scan.read_batch(api).await?;
-        if !may_continue {
-            break;
-        }
-
-        // If the read has ended inside a folder, the next read starts after that folder.
-        if let Some(folder) = scan.folder.take() {
-            let Some(folder_end) = key_after_folder(&folder) else { break };
-            scan.remaining.key = scan.remaining.key.max(folder_end);
-        }
-        if scan.remaining.is_empty() {
+    for range in ranges {
+        scan.read_range(api, range).await?;
+        if scan.listing.next.is_some() {
             break;
         }
     }
@@ -104,7 +95,7 @@ async fn read_listing(api: &Api, prefix: &[u8], range: KeyRange) -> Result<Listi
 /// The progress of `read_listing`.
 struct FolderScan<'a> {
     prefix: &'a [u8],
-    /// The keys that have not been read yet.
+    /// The keys of the current range that have not been read yet.
     remaining: KeyRange,
     /// The folder that contains the last key read, if any.
     folder: Option<Bytes>,
@@ -113,6 +104,18 @@ struct FolderScan<'a> {
 }
 
 impl FolderScan<'_> {
+    async fn read_range(&mut self, api: &Api, range: KeyRange) -> Result<(), Error> {
+        self.remaining = range;
+        while !self.remaining.is_empty() && self.read_batch(api).await? {
+            // If the read has ended inside a folder, the next read starts after that folder.
+            if let Some(folder) = &self.folder {
+                let Some(folder_end) = key_after_folder(folder) else { break };
+                self.remaining.key = folder_end.max(self.remaining.key.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// Reads up to `ROWS_PER_READ` rows into the listing. Returns false if the listing is full or
     /// the range has ended.
     async fn read_batch(&mut self, api: &Api) -> Result<bool, Error> {
@@ -198,8 +201,9 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Finds the keys whose names contain `text`, ignoring case. If the search stops at `MATCHES_MAX`
-/// or `SCANNED_MAX`, the response's `next` is the `from` parameter with which to continue.
+/// Finds the keys whose names contain `text`, ignoring case. If the search stops at `MATCHES_MAX`,
+/// at `SCANNED_MAX` or between two prefixes of a token, the response's `next` is the `from`
+/// parameter with which to continue.
 pub(super) async fn search(
     api: &Api,
     caller: &Caller,
@@ -211,14 +215,18 @@ pub(super) async fn search(
         return Err(bad_request("the parameter `text` must not be empty").into());
     }
 
-    let prefix = authorize_prefix(api, caller, Bytes::new()).await?;
-    let from = key_param(&query, "from")?;
+    let readable = api.readable_under(caller, b"").await?;
+    let mut ranges = ranges_from(&readable, &key_param(&query, "from")?).into_iter();
 
-    let result = find_keys(api, range_from(&prefix, from), &needle).await?;
+    let result = match ranges.next() {
+        Some(range) => find_keys(api, range, &needle).await?,
+        None => SearchResult::default(),
+    };
+    let next = result.next.or_else(|| ranges.next().map(|range| range.key));
     let response = json!({
         "entries": result.matches,
         "searched": result.scanned,
-        "next": result.next.map(hex),
+        "next": next.map(hex),
     });
     send_json(exchange, response).await
 }

@@ -96,7 +96,8 @@ methods_without_request! {
     cluster_roles: ClusterRolesRequest;
 
     invites: InviteListRequest;
-    accesses: AccessListRequest;
+    /// Lists the access tokens with their rights.
+    access_tokens: AccessListRequest;
     /// Returns the login URL that commands on the responding board use to reach the other boards.
     access_own: AccessOwnRequest;
 

@@ -23,6 +23,10 @@ impl Client {
         self.call_target(rpc::MemberEndRequest::TARGET, request).await
     }
 
+    pub async fn accesses(&self) -> Result<rpc::AccessListResponse> {
+        self.call_target(rpc::AccessListRequest::TARGET, &rpc::AccessListRequest {}).await
+    }
+
     pub async fn access_revoke(
         &self,
         request: &rpc::AccessRevokeRequest,

@@ -15,7 +15,9 @@ use super::ResponseHeader;
 
 calls! {
     "/v3/cluster/access" = Write CLUSTER.Access: AccessNewRequest => AccessNewResponse;
-    "/v3/cluster/access/list" = Read CLUSTER.AccessList: AccessListRequest => AccessListResponse;
+    "/v3/cluster/access/scoped" = Write CLUSTER.AccessScoped:
+        AccessScopedRequest => AccessNewResponse;
+    "/v3/cluster/access/list" = Read CLUSTER.AccessList: AccessListRequest => TokenListResponse;
     "/v3/cluster/access/revoke" = Write CLUSTER.AccessRevoke: AccessEndRequest => AccessEndResponse;
     "/v3/cluster/access/own" = Read CLUSTER.AccessOwn: AccessOwnRequest => AccessOwnResponse;
 }
@@ -29,6 +31,23 @@ message! {
         prefix: Bytes = 3,
         /// The lifetime in seconds. 0 means that the token never expires.
         ttl: i64 = 4 "TTL",
+    }
+
+    /// Creates an access token that has several prefixes, or that switches devices. The token can
+    /// do only what the request lists.
+    ///
+    /// This is a separate call, because an older server would ignore new fields in
+    /// `AccessNewRequest`, and create a token without limits.
+    pub struct AccessScopedRequest {
+        name: String = 1,
+        /// The token may read and write the keys with these prefixes, which are plain text.
+        write_prefixes: Vec<String> = 2,
+        /// The token may read the keys with these prefixes, which are plain text.
+        read_prefixes: Vec<String> = 3,
+        /// The token may see all devices, switch outputs and change set points.
+        switch_devices: bool = 4,
+        /// The lifetime in seconds. 0 means that the token never expires.
+        ttl: i64 = 5 "TTL",
     }
 
     pub struct AccessNewResponse {
@@ -56,6 +75,33 @@ message! {
     pub struct AccessListResponse {
         header: Option<ResponseHeader> = 1,
         accesses: Vec<AccessStatus> = 2,
+    }
+
+    /// An access token that is still valid. Its secret is returned only when the token is created.
+    ///
+    /// The current form of `AccessStatus`. Servers before version 0.4 send only its fields.
+    pub struct TokenStatus {
+        name: String = 1,
+        /// The token can change nothing.
+        read_only: bool = 2,
+        /// The token's only prefix. If one prefix cannot express its rights, a description of them.
+        prefix: Bytes = 3,
+        /// The remaining seconds; -1: it does not expire.
+        ttl: i64 = 4 "TTL",
+        /// The prefixes that the token may read and write. An empty prefix stands for all keys.
+        write_prefixes: Vec<String> = 5,
+        /// The prefixes that the token may only read.
+        read_prefixes: Vec<String> = 6,
+        switch_devices: bool = 7,
+        /// The whole lifetime in seconds. 0 if it is unlimited or unknown.
+        granted_ttl: i64 = 8 "grantedTTL",
+    }
+
+    pub struct TokenListResponse {
+        header: Option<ResponseHeader> = 1,
+        accesses: Vec<TokenStatus> = 2,
+        /// The names of the tokens that were revoked most recently.
+        revoked: Vec<String> = 3,
     }
 
     pub struct AccessRevokeRequest {

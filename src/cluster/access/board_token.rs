@@ -76,8 +76,7 @@ impl Access {
     async fn store_own_token(&self) -> Result<(), Error> {
         let Some(credential) = self.own_credential() else { return Ok(()) };
 
-        // The default rights allow reading and writing all keys.
-        let token = AccessToken { hash: credential.secret.hash(), rights: Rights::default() };
+        let token = AccessToken { hash: credential.secret.hash(), rights: Rights::unrestricted() };
         let record = TokenRecord::new(&token, self.engine.identity().cluster)
             .with_https_key(&self.certificates.https_key());
 

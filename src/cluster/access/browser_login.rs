@@ -16,9 +16,9 @@
 use std::time::Duration;
 
 use solder_base::secret::Secret;
-use solder_base::types::{CompareValue, Error, LeaseId, TxnOp};
+use solder_base::types::{Bytes, CompareValue, Error, LeaseId, TxnOp};
 
-use super::token_cache::TokenRecord;
+use super::token_cache::{CachedToken, TokenRecord};
 use super::{Access, AccessError};
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, TokenSecret};
 use crate::board::secret::random_secret;
@@ -60,19 +60,28 @@ impl Access {
     }
 
     /// Creates a one-time code for an access token, and the operation that stores it.
-    pub(super) fn new_code(&self, token_name: &str, lease: LeaseId) -> (Credential, TxnOp) {
+    pub(super) fn new_code(
+        &self,
+        token_name: &str,
+        rights: &Rights,
+        lease: LeaseId,
+    ) -> (Credential, TxnOp) {
         let secret = Secret::new(random_secret());
-        let record = self.secret_record(&secret);
+        let record = self.secret_record(&secret, rights);
         let put_code = put(code_key(token_name), record.encode(), lease);
 
         let code = Credential { name: token_name.to_owned(), secret };
         (code, put_code)
     }
 
-    /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is
-    /// never used.
-    fn secret_record(&self, secret: &TokenSecret) -> TokenRecord {
-        let rights = Rights { read_only: true, ..Rights::default() };
+    /// Builds the stored value for a code or browser secret. Its own rights are never used, but
+    /// they are scoped if the token's rights are, so that older versions reject this secret too.
+    fn secret_record(&self, secret: &TokenSecret, token_rights: &Rights) -> TokenRecord {
+        let rights = if token_rights.is_scoped() {
+            token_rights.clone()
+        } else {
+            Rights::read_only(Bytes::new())
+        };
         let token = AccessToken { hash: secret.hash(), rights };
         TokenRecord::new(&token, self.engine.identity().cluster)
     }
@@ -91,11 +100,11 @@ impl Access {
 
         // Check locally first, so that a wrong code causes no write. The board that created a code
         // knows it immediately.
-        let token_lease = self.token_lease_for_code(code).ok_or_else(invalid_code)?;
+        let token = self.token_for_code(code).ok_or_else(invalid_code)?;
         let code_lease = self.code_lease(token_name);
 
         let secret = Secret::new(random_secret());
-        let is_redeemed = self.replace_code(code, &secret, token_lease).await?;
+        let is_redeemed = self.replace_code(code, &secret, &token).await?;
         if !is_redeemed {
             return Err(invalid_code());
         }
@@ -113,26 +122,25 @@ impl Access {
         &self,
         code: &Credential,
         secret: &TokenSecret,
-        token_lease: LeaseId,
+        token: &CachedToken,
     ) -> Result<bool, Error> {
         let code_key = code_key(&code.name);
-        let code_record = self.secret_record(&code.secret).encode();
+        let code_record = self.secret_record(&code.secret, &token.access.rights).encode();
         let is_unused = compare(&code_key, CompareValue::Value(code_record));
 
-        let browser_record = self.secret_record(secret).encode();
-        let put_secret = put(browser_key(&code.name), browser_record, token_lease);
+        let browser_record = self.secret_record(secret, &token.access.rights).encode();
+        let put_secret = put(browser_key(&code.name), browser_record, token.lease);
         self.engine.internal_txn(vec![is_unused], vec![delete_key(&code_key), put_secret]).await
     }
 
-    /// Returns the lease of the access token that `code` belongs to, or `None` if the code is
-    /// wrong.
-    fn token_lease_for_code(&self, code: &Credential) -> Option<LeaseId> {
+    /// Returns the access token that `code` belongs to, or `None` if the code is wrong.
+    fn token_for_code(&self, code: &Credential) -> Option<CachedToken> {
         let cache = self.cache.borrow();
         let stored = cache.tokens().get(&code_name(&code.name))?;
         if stored.access.hash != code.secret.hash() {
             return None;
         }
 
-        cache.tokens().get(&code.name).map(|token| token.lease)
+        cache.tokens().get(&code.name).cloned()
     }
 }

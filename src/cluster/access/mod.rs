@@ -2,7 +2,7 @@
 //! programs on other machines present an access token.
 //!
 //! - `users`, `logins`: users, roles and login tokens.
-//! - `tokens`, `url`, `expiry`: creating, revoking and expiring access tokens.
+//! - `tokens`, `url`, `revoked`, `expiry`: creating, revoking and expiring access tokens.
 //! - `token_cache`: the copy in memory against which each request is checked.
 //! - `browser_login`, `board_token`: the credentials of browsers and of the boards themselves.
 //! - `console`: proof that a client has administrator rights on this board.
@@ -13,6 +13,7 @@ mod console;
 mod error;
 mod expiry;
 mod logins;
+mod revoked;
 mod token_cache;
 mod tokens;
 mod url;
@@ -27,8 +28,8 @@ pub use self::console::{SCHEME as CONSOLE, prove as prove_console, withdraw as w
 pub use self::error::AccessError;
 pub use self::logins::Login;
 use self::logins::Logins;
-pub(crate) use self::token_cache::BOARD_PREFIX;
 use self::token_cache::TokenCache;
+pub(crate) use self::token_cache::{BOARD_PREFIX, stored_rights};
 pub use self::tokens::{AccessTokenInfo, NewAccessToken};
 pub use self::url::{AccessUrl, AccessUrlError};
 use crate::auth::{Credential, Rights};

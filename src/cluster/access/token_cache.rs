@@ -22,6 +22,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, ClusterId, LeaseId, Membership, NodeId, from_hex, hex};
 
+use super::revoked::REVOKED_ROW;
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights};
 use crate::clock::{self, BootInstant};
 use crate::engine::internal_keys::decode_hex;
@@ -46,6 +47,8 @@ pub(super) struct TokenCache {
     /// The hashes of the tokens that this board has found expired, oldest first. Loading such a
     /// token again does not give it a new lifetime.
     expired: VecDeque<[u8; 32]>,
+    /// The value of `REVOKED_ROW`.
+    pub(super) revoked: Option<Bytes>,
 }
 
 impl TokenCache {
@@ -97,6 +100,7 @@ impl TokenCache {
             }
         }
         self.tokens = tokens;
+        self.revoked = rows.iter().find(|row| row.name == REVOKED_ROW).map(|row| row.value.clone());
     }
 
     /// Returns `None` if the row is not a token of one of these clusters.
@@ -224,6 +228,9 @@ impl CachedToken {
 /// ```text
 ///   {"hash":"9f86..","read_only":false,"prefix":"","cluster":"8e9e05c52164694d"}
 /// ```
+///
+/// With [scoped](Rights::is_scoped) rights, every bit of `hash` is inverted. Versions before 0.4
+/// therefore accept no secret for the token, but can still list, expire, revoke and restore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TokenRecord {
     /// SHA-256 of the secret.
@@ -242,7 +249,7 @@ pub(super) struct TokenRecord {
     until_s: u64,
     /// The whole lifetime. 0 means that the token never expires, or is from an older version.
     #[serde(default, skip_serializing_if = "is_zero")]
-    ttl_s: u64,
+    pub(super) ttl_s: u64,
     /// The expiry time by the uptime of the issuing board.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ends: Option<BootInstant>,
@@ -256,12 +263,24 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
+/// Converts between the hash of a secret and `TokenRecord::hash`, in either direction.
+fn invert_if_scoped(hash: [u8; 32], rights: &Rights) -> [u8; 32] {
+    if rights.is_scoped() { hash.map(|byte| !byte) } else { hash }
+}
+
+/// Returns the rights in the value of a token's key.
+pub(crate) fn stored_rights(value: &[u8]) -> Option<Rights> {
+    let record: TokenRecord = serde_json::from_slice(value).ok()?;
+    Some(record.access()?.rights)
+}
+
 impl TokenRecord {
     pub(super) fn new(access: &AccessToken, cluster: ClusterId) -> TokenRecord {
+        let AccessToken { hash, rights } = access;
         TokenRecord {
-            hash: hex(access.hash),
-            read_only: access.rights.read_only,
-            prefix: hex(&access.rights.prefix),
+            hash: hex(invert_if_scoped(*hash, rights)),
+            read_only: rights.is_read_only() || rights.is_scoped(),
+            prefix: hex(rights.encode_prefix()),
             cluster: cluster.to_string(),
             ..TokenRecord::default()
         }
@@ -310,10 +329,11 @@ impl TokenRecord {
         serde_json::to_vec(self).expect("a token record serializes").into()
     }
 
-    /// Decodes the hash and the rights. Returns `None` if they are not valid hexadecimal.
+    /// Decodes the hash and the rights. Returns `None` if they are invalid.
     fn access(&self) -> Option<AccessToken> {
-        let rights = Rights { read_only: self.read_only, prefix: decode_hex(&self.prefix)?.into() };
-        Some(AccessToken { hash: from_hex(&self.hash)?, rights })
+        let rights = Rights::decode(self.read_only, &decode_hex(&self.prefix)?)?;
+        let hash = invert_if_scoped(from_hex(&self.hash)?, &rights);
+        Some(AccessToken { hash, rights })
     }
 }
 
@@ -322,6 +342,7 @@ mod tests {
     use solder_base::secret::Secret;
 
     use super::*;
+    use crate::auth::Scope;
 
     fn stored(name: &str, access: &AccessToken, cluster: u64) -> TokenRow {
         TokenRow {
@@ -332,7 +353,7 @@ mod tests {
     }
 
     fn restricted_token() -> AccessToken {
-        let rights = Rights { read_only: true, prefix: b"\xffhall/".into() };
+        let rights = Rights::read_only(b"\xffhall/".into());
         AccessToken { hash: [0x0f; 32], rights }
     }
 
@@ -345,6 +366,19 @@ mod tests {
             "0f".repeat(32)
         );
         assert_eq!(row.value[..], *expected.as_bytes());
+    }
+
+    #[test]
+    fn older_versions_find_no_usable_hash_in_a_scoped_token() {
+        let rights = Scope { switch_devices: true, ..Scope::default() }.try_into().unwrap();
+        let token = AccessToken { hash: [0x0f; 32], rights };
+
+        let record = TokenRecord::new(&token, ClusterId(7));
+
+        assert_eq!(record.hash, "f0".repeat(32));
+        assert!(record.read_only);
+        assert!(record.prefix.starts_with(&hex(b"/_solder/")));
+        assert_eq!(record.access(), Some(token));
     }
 
     #[test]
@@ -368,7 +402,7 @@ mod tests {
             cache.update(&[row], [ClusterId(7); 2]);
             cache.rights(&Credential { name: "a".into(), secret }).is_some()
         };
-        let token = AccessToken { hash: secret.hash(), rights: Rights::default() };
+        let token = AccessToken { hash: secret.hash(), rights: Rights::unrestricted() };
         let record = TokenRecord::new(&token, ClusterId(7));
 
         assert!(is_accepted(record.clone()));
@@ -381,7 +415,7 @@ mod tests {
     #[test]
     fn only_the_right_secret_has_rights() {
         let secret = Secret::new([5; 16]);
-        let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
+        let access = AccessToken { hash: secret.hash(), rights: Rights::unrestricted() };
         let mut cache = TokenCache::default();
         cache.update(&[stored("laptop", &access, 7)], [ClusterId(7); 2]);
         let has_rights =

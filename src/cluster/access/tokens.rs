@@ -64,6 +64,8 @@ pub struct AccessTokenInfo {
     pub rights: Rights,
     /// Its remaining lifetime; `None`: it does not expire.
     pub remaining_s: Option<i64>,
+    /// Its whole lifetime; 0: unlimited or unknown.
+    pub ttl_s: i64,
 }
 
 impl Access {
@@ -90,7 +92,7 @@ impl Access {
         let secret = Secret::new(random_secret());
         let token = AccessToken { hash: secret.hash(), rights };
         let record = TokenRecord::new(&token, self.engine.identity().cluster).with_ttl(ttl_s);
-        let code = self.store_token(name, &record, lease).await?;
+        let code = self.store_token(name, &record, &token.rights, lease).await?;
         log::info!("created the access token {name}");
 
         self.wait_for_https().await;
@@ -123,11 +125,12 @@ impl Access {
         &self,
         name: &str,
         record: &TokenRecord,
+        rights: &Rights,
         lease: LeaseId,
     ) -> Result<Credential, AccessError> {
         let old_code_lease = self.code_lease(name);
         let (code_lease, _) = self.engine.grant_internal_lease(CODE_TTL_S).await?;
-        let (code, put_code) = self.new_code(name, code_lease);
+        let (code, put_code) = self.new_code(name, rights, code_lease);
 
         // A create revision of 0 means that the key does not exist, so the transaction fails if the
         // name is taken.
@@ -205,19 +208,22 @@ impl Access {
                 LeaseId::NONE => None,
                 _ => Some(self.token_remaining_s(&token).await?),
             };
-            infos.push(AccessTokenInfo { name, rights: token.access.rights, remaining_s });
+            let ttl_s = token.record.ttl_s.try_into().unwrap_or(i64::MAX);
+            infos.push(AccessTokenInfo { name, rights: token.access.rights, remaining_s, ttl_s });
         }
         Ok(infos)
     }
 
-    /// Returns the name and key prefix of each access token that this member knows.
+    /// Returns every key prefix of the access tokens that this member knows, with its token's name.
     pub fn token_prefixes(&self) -> Vec<(String, Bytes)> {
         let cache = self.cache.borrow();
         cache
             .tokens()
             .iter()
             .filter(|(name, _)| is_client_token(name))
-            .map(|(name, token)| (name.clone(), token.access.rights.prefix.clone()))
+            .flat_map(|(name, token)| {
+                token.access.rights.prefixes().map(move |prefix| (name.clone(), prefix.clone()))
+            })
             .collect()
     }
 
@@ -236,6 +242,12 @@ impl Access {
             return Ok(false);
         };
         let code_lease = self.code_lease(name);
+
+        // This is a separate write, because a full store must still accept the revocation. It comes
+        // first, so that a concurrent revocation finds either the token or its name.
+        if let Err(error) = self.remember_revoked(name).await {
+            log::debug!("cannot record that the access token {name} is revoked: {error}");
+        }
 
         self.engine.internal_write(delete_token_ops(name)).await?;
         self.discard_lease(token.lease).await;

@@ -9,9 +9,9 @@
 //! ```
 //!
 //! An access token (`AccessToken`) belongs to one laptop, phone or program. `Rights` can limit it
-//! to reading, and to keys with a given prefix. Users and roles work as in etcd, and every member
-//! stores them (`types::AuthState`). A request states its required permissions (`Need`) in the same
-//! way for access tokens and for users.
+//! to key prefixes, each read-only or writable, and to switching devices. Users and roles work as
+//! in etcd, and every member stores them (`types::AuthState`). A request states its required
+//! permissions (`Need`) in the same way for access tokens and for users.
 //!
 //! Other modules store access tokens and users, determine what each request needs, and handle HTTP.
 
@@ -24,6 +24,8 @@ mod login_limiter;
 pub mod password;
 mod password_cache;
 mod rights;
+mod rights_codec;
+mod scope;
 
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ pub use self::jwt_error::JwtError;
 pub use self::login_limiter::{LoginLimiter, client_network};
 pub use self::password_cache::PasswordCache;
 pub use self::rights::{AccessToken, MIRROR_PREFIX, Need, Rights};
+pub use self::scope::{Scope, ScopeError};
 
 /// How users log in.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,15 @@
 //! The rights of an access token, and the check of a request's required permissions against them.
 
+use std::fmt;
+
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
 /// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the
 /// prefix has the same rights on that key.
 pub const MIRROR_PREFIX: &str = "solder/mirror/";
+
+/// The keys of all devices.
+pub(super) const DEVICES_PREFIX: &str = "devices/";
 
 /// A permission that a request needs. A request is allowed only if it has all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +19,9 @@ pub enum Need {
     Read(KeyRange),
     Write(KeyRange),
     Delete(KeyRange),
+    /// To send or withdraw a level or a number through this key, which is a device's key `set`.
+    /// Permission to write the key includes this.
+    Switch(KeyRange),
     /// To change something that is not a key, such as a lease.
     Mutate,
     /// To change members, settings, access tokens or a board itself.
@@ -22,12 +30,15 @@ pub enum Need {
     ReadAll,
 }
 
-/// What an access token may do.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// What an access token may do. The empty prefix stands for all keys.
+///
+/// Both lists are sorted and have no redundant prefix, so the order and repetition of an operator's
+/// flags do not affect equality.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rights {
-    pub read_only: bool,
-    /// Limits the token to keys with this prefix. An empty prefix allows all keys.
-    pub prefix: Bytes,
+    write_prefixes: Vec<Bytes>,
+    read_prefixes: Vec<Bytes>,
+    switches_devices: bool,
 }
 
 /// An access token as the cluster stores it.
@@ -39,34 +50,124 @@ pub struct AccessToken {
 }
 
 impl Rights {
-    /// Returns whether the rights are unrestricted.
-    pub fn is_unrestricted(&self) -> bool {
-        *self == Rights::default()
+    pub(super) fn new(write: Vec<Bytes>, read: Vec<Bytes>, switches_devices: bool) -> Rights {
+        Rights {
+            write_prefixes: outermost(write),
+            read_prefixes: outermost(read),
+            switches_devices,
+        }
     }
 
-    /// Returns whether the rights allow writes, but only under a prefix.
-    pub fn is_limited_writer(&self) -> bool {
-        !self.read_only && !self.prefix.is_empty()
+    pub fn unrestricted() -> Rights {
+        Rights::read_write(Bytes::new())
+    }
+
+    pub(crate) fn read_write(prefix: Bytes) -> Rights {
+        Rights::new(vec![prefix], Vec::new(), false)
+    }
+
+    pub(crate) fn read_only(prefix: Bytes) -> Rights {
+        Rights::new(Vec::new(), vec![prefix], false)
+    }
+
+    /// The prefixes that the token may read and write.
+    pub fn write_prefixes(&self) -> &[Bytes] {
+        &self.write_prefixes
+    }
+
+    /// The prefixes that the token may only read.
+    pub fn read_prefixes(&self) -> &[Bytes] {
+        &self.read_prefixes
+    }
+
+    pub fn prefixes(&self) -> impl Iterator<Item = &Bytes> {
+        self.write_prefixes.iter().chain(&self.read_prefixes)
+    }
+
+    /// Whether the token may read all devices, and meets `Need::Switch`. Such a token can write no
+    /// device key otherwise. The API also checks which device it switches.
+    pub fn switches_devices(&self) -> bool {
+        self.switches_devices
+    }
+
+    pub fn is_unrestricted(&self) -> bool {
+        self.write_prefixes.iter().any(|prefix| prefix.is_empty())
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.write_prefixes.is_empty() && !self.switches_devices
     }
 
     pub fn allows(&self, required: &Need) -> bool {
         match required {
             Need::Authenticated => true,
-            Need::Read(range) => self.covers(range),
-            Need::Write(range) | Need::Delete(range) => !self.read_only && self.covers(range),
-            Need::Mutate => !self.read_only,
+            Need::Read(range) => self.may_read(range),
+            Need::Write(range) | Need::Delete(range) => self.may_write(range),
+            Need::Switch(key) => self.switches_devices || self.may_write(key),
+            Need::Mutate => !self.write_prefixes.is_empty(),
             Need::Admin | Need::ReadAll => self.is_unrestricted(),
         }
     }
 
-    fn covers(&self, range: &KeyRange) -> bool {
-        if self.prefix.is_empty() || is_within_prefix(range, &self.prefix) {
-            return true;
+    /// Returns the parts of `prefix` that the token may read, as sorted and disjoint prefixes.
+    pub fn readable_under(&self, prefix: &[u8]) -> Vec<Bytes> {
+        if self.may_read(&KeyRange::prefix(prefix)) {
+            return vec![prefix.into()];
         }
 
-        let mirror_prefix = [MIRROR_PREFIX.as_bytes(), &self.prefix].concat();
-        is_within_prefix(range, &mirror_prefix)
+        let devices = self.switches_devices.then(|| Bytes::from(DEVICES_PREFIX));
+        let readable = self.prefixes().cloned().chain(devices);
+        outermost(readable.filter(|own| own.starts_with(prefix)).collect())
     }
+
+    fn may_read(&self, range: &KeyRange) -> bool {
+        self.prefixes().any(|prefix| covers(prefix, range))
+            || (self.switches_devices && is_within_prefix(range, DEVICES_PREFIX.as_bytes()))
+    }
+
+    fn may_write(&self, range: &KeyRange) -> bool {
+        self.write_prefixes.iter().any(|prefix| covers(prefix, range))
+    }
+}
+
+/// Completes a sentence that begins with the token's name.
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_unrestricted() {
+            return f.write_str("has no limits");
+        }
+
+        let mut abilities = Vec::new();
+        abilities.extend(describe_ability("use", &self.write_prefixes));
+        abilities.extend(describe_ability("read", &self.read_prefixes));
+        if self.switches_devices {
+            abilities.push("see and switch devices".to_owned());
+        }
+        write!(f, "can only {}", abilities.join(", and "))
+    }
+}
+
+fn describe_ability(verb: &str, prefixes: &[Bytes]) -> Option<String> {
+    if prefixes.first()?.is_empty() {
+        return Some(verb.to_owned());
+    }
+
+    let quoted: Vec<String> =
+        prefixes.iter().map(|prefix| format!("{:?}", String::from_utf8_lossy(prefix))).collect();
+    Some(format!("{verb} keys that begin with {}", quoted.join(" or ")))
+}
+
+/// Sorts the prefixes, and drops each prefix that another one covers.
+fn outermost(mut prefixes: Vec<Bytes>) -> Vec<Bytes> {
+    prefixes.sort();
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    prefixes
+}
+
+fn covers(prefix: &[u8], range: &KeyRange) -> bool {
+    prefix.is_empty()
+        || is_within_prefix(range, prefix)
+        || is_within_prefix(range, &[MIRROR_PREFIX.as_bytes(), prefix].concat())
 }
 
 /// Returns whether every possible key in `range` starts with `prefix`, including keys that do not
@@ -92,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_prefix_covers_what_begins_with_it() {
-        let rights = Rights { prefix: b"hall/".into(), ..Rights::default() };
+        let rights = Rights::read_write(b"hall/".into());
 
         for (key, end) in [
             ("hall/", ""),
@@ -127,7 +228,7 @@ mod tests {
     /// No key sorts after the keys that start with 0xff.
     #[test]
     fn the_highest_prefix_covers_an_open_range() {
-        let rights = Rights { prefix: b"\xff".into(), ..Rights::default() };
+        let rights = Rights::read_write(b"\xff".into());
 
         assert!(rights.allows(&Need::Read(KeyRange::new(b"\xff", b"\0"))));
         assert!(!rights.allows(&Need::Read(KeyRange::new(b"\xfe", b"\0"))));
@@ -135,7 +236,7 @@ mod tests {
 
     #[test]
     fn read_only_rights_allow_no_changes() {
-        let rights = Rights { read_only: true, ..Rights::default() };
+        let rights = Rights::read_only(Bytes::new());
 
         assert!(rights.allows(&Need::Read(KeyRange::all())));
         assert!(rights.allows(&Need::Authenticated));
@@ -144,8 +245,8 @@ mod tests {
     }
 
     #[test]
-    fn default_rights_are_unrestricted() {
-        let rights = Rights::default();
+    fn unrestricted_rights_allow_everything() {
+        let rights = Rights::unrestricted();
 
         assert!(rights.allows(&Need::Admin));
         assert!(rights.allows(&Need::Write(KeyRange::all())));

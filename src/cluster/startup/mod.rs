@@ -14,6 +14,7 @@ mod lineage;
 pub(crate) mod open;
 mod restore;
 mod storage;
+mod token_rights;
 mod unused_store;
 
 pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};

@@ -42,6 +42,11 @@ pub(crate) struct AccessRules {
 }
 
 impl AccessRules {
+    /// Reads the file of a server that may be running.
+    pub(crate) fn read(data_dir: &Path) -> Option<AccessRules> {
+        read(&CheckedFile::new(data_dir, SAVED_ACCESS))
+    }
+
     pub(crate) fn outline(&self) -> StoreOutline {
         StoreOutline {
             cluster: self.cluster,

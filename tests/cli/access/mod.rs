@@ -5,8 +5,12 @@
 
 mod certificate;
 mod login;
+mod scopes;
+#[cfg(feature = "gpio")]
+mod switching;
 mod tokens;
 
+use test_support::http::{Connection, Response};
 use test_support::{Server, wait};
 
 /// Starts a server called `kitchen`, with simulated GPIO lines.
@@ -56,4 +60,12 @@ fn secret_of(url: &str) -> &str {
     let (_, fragment) = url.split_once('#').unwrap();
     let (secret, _pin) = fragment.split_once('.').unwrap();
     secret
+}
+
+/// Sends an HTTP request with the token `guest`. The header `Via` makes the server apply the
+/// token's limits over plain HTTP.
+fn send_as_guest(server: &Server, url: &str, method: &str, path: &str, body: &str) -> Response {
+    let authorization = format!("Authorization: Bearer guest.{}", secret_of(url));
+    let mut connection = Connection::open(server.address()).unwrap();
+    connection.send(method, path, &[&authorization, "Via: 1.1 proxy"], body.as_bytes())
 }

@@ -4,13 +4,23 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input;
-use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, WireEnds};
+use solder_client::client::{ClientError, ErrorKind};
+use solder_client::rpc::{
+    AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessNewResponse, AccessScopedRequest,
+    TokenListResponse, TokenStatus, WireEnds,
+};
+use solder_cluster::auth::{Rights, Scope};
 
 use crate::output::qr;
-use crate::{CliError, CliResult, Format, Output, Report, Response, Session, values};
+use crate::{
+    CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, store, values,
+};
+
+/// The gRPC status code with which a server rejects a name that is taken.
+const FAILED_PRECONDITION: u32 = 9;
 
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
@@ -21,79 +31,259 @@ pub(crate) enum AccessCommand {
     /// HTTPS. A standalone board also creates a CA, and starts to listen for other boards on port
     /// 2380.
     ///
+    /// Without flags, the token has no limits. Otherwise it has the sum of what the flags allow.
+    /// Boards before version 0.4 reject a token with several prefixes or --switch-devices. If the
+    /// token already exists with the same rights and --ttl, the command changes nothing.
+    ///
     /// A token's --ttl counts the time for which the boards were off, or the age of a restored
     /// backup, only if NTP or a real-time clock has confirmed a board's clock. --trust-clock does
     /// not count. Without a confirmed clock, a power cut can also delay the expiry by up to 5
     /// minutes or 1% of the TTL, whichever is longer.
-    New {
-        /// The token's name in 'solder access list', for example laptop.
-        name: String,
-        /// Allow only reads.
-        #[arg(long)]
-        read_only: bool,
-        /// Allow access only to keys that start with this prefix.
-        #[arg(long, value_name = "KEY")]
-        prefix: Option<String>,
-        /// Expire the token after this time. With 0, the token is valid until you revoke it.
-        #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::duration)]
-        ttl: Duration,
-    },
-    /// List access tokens, without their secrets.
+    New(NewArgs),
+    /// List access tokens and their rights, without their secrets.
     List,
     /// Revoke an access token on all boards
     ///
     /// The token stops working immediately, but a board that is cut off from the cluster accepts it
     /// until the board reconnects. Wires and schedules keep working. If the token could write under
     /// a prefix, the command lists the wires and schedules of the outputs under that prefix.
+    ///
+    /// Revoking a token again changes nothing. An unknown name is an error.
     Revoke {
         /// The name of the access token.
         name: String,
         /// Also remove the wires and schedules of the outputs that the token could control.
-        /// Rejected for a token without a prefix. Limits are never removed.
+        /// Rejected for a token without limits. Limits are never removed.
         #[arg(long)]
         wires: bool,
     },
 }
 
+#[derive(Args)]
+pub(crate) struct NewArgs {
+    /// The token's name in 'solder access list', for example laptop.
+    name: String,
+    /// Allow only reads: of all keys, or of the given prefixes.
+    #[arg(long)]
+    read_only: bool,
+    /// Allow reading and writing the keys that start with this prefix. Repeat the flag for more
+    /// prefixes.
+    #[arg(long, value_name = "KEY")]
+    prefix: Vec<String>,
+    /// Allow reading the keys that start with this prefix. Repeat the flag for more prefixes.
+    #[arg(long, value_name = "KEY")]
+    read_prefix: Vec<String>,
+    /// Allow seeing all devices, switching outputs and changing set points, but not changing rules
+    /// or limits.
+    #[arg(long, conflicts_with = "read_only")]
+    switch_devices: bool,
+    /// Expire the token after this time. With 0, the token is valid until you revoke it.
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::duration)]
+    ttl: Duration,
+}
+
+impl NewArgs {
+    fn rights(&self) -> CliResult<Rights> {
+        // An empty prefix is probably an unset variable in a script.
+        if self.prefix.iter().any(String::is_empty) {
+            return Err(CliError::usage(
+                "--prefix is empty, so the token could access all keys. To allow that, omit \
+                 --prefix",
+            ));
+        }
+        if self.read_prefix.iter().any(String::is_empty) {
+            return Err(CliError::usage(
+                "--read-prefix is empty, so the token could read all keys. To allow that, use only \
+                 --read-only",
+            ));
+        }
+
+        let mut scope = Scope {
+            write_prefixes: self.prefix.clone(),
+            read_prefixes: self.read_prefix.clone(),
+            switch_devices: self.switch_devices,
+        };
+        let has_all_keys =
+            self.prefix.is_empty() && self.read_prefix.is_empty() && !self.switch_devices;
+        if has_all_keys {
+            scope.write_prefixes.push(String::new());
+        }
+        if self.read_only {
+            scope.read_prefixes.append(&mut scope.write_prefixes);
+        }
+        Rights::try_from(scope).map_err(CliError::usage)
+    }
+}
+
 pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult {
     match command {
-        AccessCommand::New { name, read_only, prefix, ttl } => {
-            // An empty prefix is probably an unset variable in a script.
-            if prefix.as_ref().is_some_and(String::is_empty) {
-                return Err(CliError::usage(
-                    "--prefix is empty, so the token could access all keys. To allow that, omit \
-                     --prefix",
-                ));
-            }
-
-            let ttl = input::ceil_seconds(ttl);
-            let prefix = prefix.unwrap_or_default();
-            let request =
-                AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
-
-            let response = session.client.access_new(&request).await?;
-            session.print(&Response::AccessCreated(&response))?;
-            print_instructions(&request.name, &response.page);
-        }
+        AccessCommand::New(args) => new(args, session).await,
         AccessCommand::List => {
-            let list = session.client.accesses().await?;
+            let list = list(session).await?;
             let hint = "There are no access tokens. To create one, run `solder access new laptop`";
             session.hint_if(list.accesses.is_empty(), hint);
-            session.print(&Response::Accesses(&list))?;
+            session.print(&Response::Accesses(&list))
         }
-        AccessCommand::Revoke { name, wires } => {
-            let request = AccessEndRequest { name: name.clone(), wires };
-            let revoked = session.client.access_end(&request).await?;
-            session.printer().print(&TokenRevoked::new(&name, &revoked, wires))?;
-            warn_after_revoke(&revoked, wires);
+        AccessCommand::Revoke { name, wires } => revoke(&name, wires, session).await,
+    }
+}
+
+async fn new(args: NewArgs, session: &Session) -> CliResult {
+    let name = &args.name;
+    let wanted = WantedToken { name, rights: args.rights()?, ttl_s: input::ceil_seconds(args.ttl) };
+
+    match wanted.ensure(session).await? {
+        Some(created) => {
+            session.print(&Response::AccessCreated(&created))?;
+            print_instructions(name, &created.page);
+        }
+        None => {
+            session.printer().print(&TokenUnchanged { name, changed: false })?;
+            errln!(
+                "access token {name} already exists with these rights. Its secret cannot be shown \
+                 again\nfor a new secret, run `solder access revoke {name}` and repeat this command"
+            );
         }
     }
     Ok(())
 }
 
+struct WantedToken<'a> {
+    name: &'a str,
+    rights: Rights,
+    ttl_s: i64,
+}
+
+impl WantedToken<'_> {
+    /// Creates the token. Returns `None` if it exists already.
+    async fn ensure(&self, session: &Session) -> CliResult<Option<AccessNewResponse>> {
+        if self.exists(session).await? {
+            return Ok(None);
+        }
+
+        let error = match self.create(session).await {
+            Ok(created) => return Ok(Some(created)),
+            Err(error) => error,
+        };
+
+        // The same script may be running on another board.
+        if store::has_code(&error, FAILED_PRECONDITION) && self.exists(session).await? {
+            return Ok(None);
+        }
+        if error.kind() == ErrorKind::HttpStatus(404)
+            || store::has_code(&error, ClientError::NOT_FOUND)
+        {
+            return Err(CliError::other(
+                "the server runs an older version of Solder, which has no tokens with several \
+                 prefixes or --switch-devices. Upgrade it first",
+            )
+            .with_code(ErrorCode::Unsupported));
+        }
+        Err(error.into())
+    }
+
+    /// Fails if a different token has the name.
+    async fn exists(&self, session: &Session) -> CliResult<bool> {
+        let name = self.name;
+        let tokens = session.client.access_tokens().await?.accesses;
+        let Some(token) = tokens.iter().find(|token| token.name == name) else { return Ok(false) };
+
+        let difference = match Rights::decode(token.read_only, &token.prefix) {
+            Some(rights) if rights != self.rights => format!("other rights: it {rights}"),
+            Some(_) if self.has_ttl_of(token) => return Ok(true),
+            Some(_) => "another --ttl".to_owned(),
+            None => "other rights".to_owned(),
+        };
+        Err(CliError::other(format!(
+            "the access token {name:?} already exists with {difference}. Choose another name, or \
+             run `solder access revoke {name}`"
+        ))
+        .with_code(ErrorCode::Rejected))
+    }
+
+    fn has_ttl_of(&self, token: &TokenStatus) -> bool {
+        match (token.ttl, token.granted_ttl) {
+            (..0, _) => self.ttl_s == 0,
+            // Older versions report only the remaining time.
+            (remaining_s, 0) => (1..=self.ttl_s).contains(&remaining_s),
+            (_, granted_s) => granted_s == self.ttl_s,
+        }
+    }
+
+    /// Uses the call that all versions have, if it can express the rights.
+    async fn create(&self, session: &Session) -> Result<AccessNewResponse, ClientError> {
+        let name = self.name.to_owned();
+        let ttl = self.ttl_s;
+
+        if self.rights.is_scoped() {
+            let Scope { write_prefixes, read_prefixes, switch_devices } = Scope::from(&self.rights);
+            let request =
+                AccessScopedRequest { name, write_prefixes, read_prefixes, switch_devices, ttl };
+            return session.client.call(&request).await;
+        }
+
+        let read_only = self.rights.is_read_only();
+        let prefix = self.rights.encode_prefix();
+        session.client.access_new(&AccessNewRequest { name, read_only, prefix, ttl }).await
+    }
+}
+
 #[derive(Serialize)]
+struct TokenUnchanged<'a> {
+    name: &'a str,
+    changed: bool,
+}
+
+impl Report for TokenUnchanged<'_> {
+    /// Prints nothing, because scripts take the standard output of `access new` for the URL.
+    fn write_text(&self, _: &mut Output, _: Format) {}
+}
+
+/// Lists the tokens, and fills in the fields that an older server omits.
+async fn list(session: &Session) -> CliResult<TokenListResponse> {
+    let mut list = session.client.access_tokens().await?;
+    for token in &mut list.accesses {
+        let Some(rights) = Rights::decode(token.read_only, &token.prefix) else { continue };
+
+        let scope = Scope::from(&rights);
+        token.read_only = rights.is_read_only();
+        token.write_prefixes = scope.write_prefixes;
+        token.read_prefixes = scope.read_prefixes;
+        token.switch_devices = scope.switch_devices;
+    }
+    Ok(list)
+}
+
+async fn revoke(name: &str, wires: bool, session: &Session) -> CliResult {
+    let request = AccessEndRequest { name: name.to_owned(), wires };
+    match session.client.access_end(&request).await {
+        Ok(revoked) => {
+            session.printer().print(&TokenRevoked::new(name, &revoked, wires))?;
+            warn_after_revoke(&revoked, wires);
+        }
+        Err(error) => {
+            let is_repeated = store::has_code(&error, ClientError::NOT_FOUND)
+                && session.client.access_tokens().await?.revoked.contains(&request.name);
+            if !is_repeated {
+                return Err(error.into());
+            }
+
+            session.printer().print(&TokenRevoked { name, ..TokenRevoked::default() })?;
+            if wires {
+                errln!(
+                    "Warning: no wires were removed, because the token's prefixes are no longer \
+                     known. See `solder gpio automations`"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default, Serialize)]
 struct TokenRevoked<'a> {
     name: &'a str,
+    changed: bool,
     /// The wires that switch outputs that the token could control.
     wires: Vec<TokenWire<'a>>,
     wires_removed: bool,
@@ -111,13 +301,14 @@ impl<'a> TokenRevoked<'a> {
     fn new(name: &'a str, response: &'a AccessEndResponse, wires_removed: bool) -> Self {
         let wires = response.wires.iter();
         let wires = wires.map(|WireEnds { input, output }| TokenWire { input, output }).collect();
-        TokenRevoked { name, wires, wires_removed, unaware: &response.unaware }
+        TokenRevoked { name, changed: true, wires, wires_removed, unaware: &response.unaware }
     }
 }
 
 impl Report for TokenRevoked<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        output.line(format_args!("access token {} revoked", self.name));
+        let state = if self.changed { "revoked" } else { "was already revoked" };
+        output.line(format_args!("access token {} {state}", self.name));
         if self.wires_removed {
             for wire in &self.wires {
                 output.line(format_args!("{} no longer switches {}", wire.input, wire.output));

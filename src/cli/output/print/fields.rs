@@ -149,6 +149,13 @@ pub(super) fn print(printable: &Response<'_>, out: &mut Vec<u8>) -> bool {
                 field(out, "ReadOnly", access.read_only);
                 field(out, "Prefix", quote(&access.prefix));
                 field(out, "TTL", access.ttl);
+                for prefix in &access.write_prefixes {
+                    field(out, "WritePrefix", quote(prefix.as_bytes()));
+                }
+                for prefix in &access.read_prefixes {
+                    field(out, "ReadPrefix", quote(prefix.as_bytes()));
+                }
+                field(out, "SwitchDevices", access.switch_devices);
             }
         }
         Response::Invites(response) => {

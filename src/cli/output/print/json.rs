@@ -3,8 +3,8 @@
 //! header fields at the top level.
 
 use solder_client::rpc::{
-    self, AccessStatus, Form, InviteStatus, LeaseTimeToLiveResponse, Member, ResponseHeader,
-    ResponseOp, StatusResponse, TxnResponse, Value, WatchResponse,
+    self, Form, InviteStatus, LeaseTimeToLiveResponse, Member, ResponseHeader, ResponseOp,
+    StatusResponse, TokenStatus, TxnResponse, Value, WatchResponse,
 };
 
 use super::{EndpointHealth, MemberListing, Response, Style};
@@ -47,6 +47,7 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
             .field("url", &created.url)
             .raw("TTL", created.ttl)
             .field("page", &created.page)
+            .raw("changed", true)
             .end(),
         Response::Accesses(response) => {
             let tokens = response.accesses.iter().map(access_token);
@@ -201,12 +202,15 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .end()
 }
 
-fn access_token(token: &AccessStatus) -> String {
+fn access_token(token: &TokenStatus) -> String {
     ObjectWriter::new()
         .field("name", &token.name)
         .raw("readOnly", token.read_only)
         .field("prefix", &token.prefix)
         .raw("TTL", token.ttl)
+        .raw("writePrefixes", array(token.write_prefixes.iter().map(|prefix| string(prefix))))
+        .raw("readPrefixes", array(token.read_prefixes.iter().map(|prefix| string(prefix))))
+        .raw("switchDevices", token.switch_devices)
         .end()
 }
 

@@ -101,7 +101,7 @@ pub(crate) enum Response<'a> {
     Invited(&'a rpc::InviteResponse),
     Invites(&'a rpc::InviteListResponse),
     AccessCreated(&'a rpc::AccessNewResponse),
-    Accesses(&'a rpc::AccessListResponse),
+    Accesses(&'a rpc::TokenListResponse),
     AuthStatus(&'a rpc::AuthStatusResponse),
     Users(&'a rpc::AuthUserListResponse),
     /// The user name and the response.

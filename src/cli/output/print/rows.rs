@@ -6,7 +6,7 @@ use std::time::Duration;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
 use solder_base::logging;
 use solder_client::rpc::{
-    AccessStatus, ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse,
+    ClusterSettingsResponse, HashKVResponse, InviteStatus, Member, StatusResponse, TokenStatus,
 };
 
 use super::{EndpointHealth, MemberListing, Response};
@@ -188,15 +188,27 @@ fn invitation(invite: &InviteStatus) -> Row {
     ]
 }
 
-fn access_token(token: &AccessStatus) -> Row {
-    let rights = if token.read_only { "read" } else { "read and write" };
-    let prefix = String::from_utf8_lossy(&token.prefix);
-    let keys = if prefix.is_empty() { "all keys" } else { &prefix };
+/// The columns Rights and Keys list the same parts, such as `read and write; read` and `a/ b/; c/`.
+fn access_token(token: &TokenStatus) -> Row {
+    let mut parts = Vec::new();
+    for (right, prefixes) in
+        [("read and write", &token.write_prefixes), ("read", &token.read_prefixes)]
+    {
+        match &prefixes[..] {
+            [] => {}
+            [only] if only.is_empty() => parts.push((right, "all keys".to_owned())),
+            _ => parts.push((right, prefixes.join(" "))),
+        }
+    }
+    if token.switch_devices {
+        parts.push(("switch devices", "devices/".to_owned()));
+    }
 
+    let (rights, keys): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     vec![
         ("Name", token.name.clone()),
-        ("Rights", rights.into()),
-        ("Keys", keys.into()),
+        ("Rights", rights.join("; ")),
+        ("Keys", keys.join("; ")),
         ("Valid For", time_left(token.ttl, "until revoked")),
     ]
 }

@@ -81,6 +81,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/cluster/invite/list", "{}", FULL_ONLY),
     ("/v3/cluster/invite/revoke", r#"{"id":"no"}"#, FULL_ONLY),
     ("/v3/cluster/access", r#"{"name":"no name"}"#, FULL_ONLY),
+    ("/v3/cluster/access/scoped", "{}", FULL_ONLY),
     ("/v3/cluster/access/list", "{}", FULL_ONLY),
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, FULL_ONLY),
     ("/v3/cluster/access/own", "{}", FULL_ONLY),

@@ -64,6 +64,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/cluster/invite/list", "{}", ROOT_ONLY),
     ("/v3/cluster/invite/revoke", r#"{"id":"no"}"#, ROOT_ONLY),
     ("/v3/cluster/access", r#"{"name":"no name"}"#, ROOT_ONLY),
+    ("/v3/cluster/access/scoped", "{}", ROOT_ONLY),
     ("/v3/cluster/access/list", "{}", ROOT_ONLY),
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, ROOT_ONLY),
     ("/v3/cluster/access/own", "{}", ROOT_ONLY),

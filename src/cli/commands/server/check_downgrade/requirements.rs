@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use solder_cluster::board;
+use solder_cluster::startup::InheritedTokens;
 use solder_config::Sources;
 use solder_services::newer_instance_ids;
 
@@ -86,7 +87,20 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
             items: Vec::from_iter(board::unrepaired_damage(data_dir)),
             fix: "Run `solder status`, and finish the repair first.",
         },
+        Requirement {
+            version: Version::V0_4,
+            problem: "reject these access tokens",
+            items: scoped_tokens(data_dir),
+            fix: "Revoke each with `solder access revoke NAME`. Older versions accept tokens with \
+                  at most one prefix, and without --switch-devices.",
+        },
     ]);
     requirements.retain(|requirement| !requirement.items.is_empty());
     requirements
+}
+
+fn scoped_tokens(data_dir: &Path) -> Vec<String> {
+    let tokens = InheritedTokens::of_board(data_dir);
+    let scoped = tokens.limited().into_iter().filter(|(_, rights)| rights.is_scoped());
+    scoped.map(|(name, rights)| format!("{name} {rights}")).collect()
 }
