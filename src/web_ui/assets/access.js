@@ -1,7 +1,8 @@
 // Administration: inviting boards, managing access tokens, and downloading a backup.
 
-import { bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, icon, labelled, mutedLine, nameList, openDialog, prose, setAttr, setContent, showToast, statusLine, submitForm, svgEl, syncChildren, textInput } from "./dom.js";
+import { bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, icon, joinNodes, labelled, mutedLine, nameList, openDialog, prose, setAttr, setContent, showToast, statusLine, submitForm, svgEl, syncChildren, textInput } from "./dom.js";
 import { plural } from "./format.js";
+import { selectInput } from "./forms.js";
 import { apiPost, session } from "./server.js";
 import { allBoards, hasQuorum, model } from "./state.js";
 
@@ -57,22 +58,35 @@ async function unusedTokenName(base) {
   }
 }
 
+/** The call and the fields that create each kind of token for a phone. */
+const PHONE_TOKENS = {
+  all: ["v3/cluster/access", {}],
+  switch: ["v3/cluster/access/scoped", { switch_devices: true }],
+  read: ["v3/cluster/access", { read_only: true }],
+};
+
 export function openAddPhone() {
   const name = textInput({ id: "token-name", value: "phone", required: true });
-  const readOnly = el("input", { type: "checkbox" });
+  const rights = selectInput("token-rights", [
+    ["all", "Everything"],
+    ["switch", "Switch devices"],
+    ["read", "Read-only"],
+  ]);
   const create = async () => {
-    const { page } = await apiPost("v3/cluster/access", { name: await unusedTokenName(name.value.trim().replace(/\s+/g, "-")), read_only: readOnly.checked });
+    const [path, fields] = PHONE_TOKENS[rights.value];
+    const { page } = await apiPost(path, { name: await unusedTokenName(name.value.trim().replace(/\s+/g, "-")), ...fields });
     const note = "The code works once and expires after 10 minutes. If the browser warns about the certificate, choose to continue.";
     form.replaceWith(el("div", { class: "details" }, await qrCode(page), el("p", {}, "Scan the QR code, or open this URL on the phone:"), copyBlock(page), mutedLine(note)));
   };
-  const form = submitForm("Show QR code", create, labelled("Name of the access token", name), el("label", { class: "check" }, readOnly, "Read-only"));
+  const form = submitForm("Show QR code", create, labelled("Name of the access token", name), labelled("Permissions", rights));
   return openDialog("Connect a phone", "", form);
 }
 
-function describePermissions({ read_only: readOnly, prefix, TTL: ttl }) {
+function describePermissions({ write_prefixes: writable, read_prefixes: readable, switch_devices: switches, TTL: ttl }) {
   const expiry = ttl > 0 && `. Expires in ${plural(Math.ceil(ttl / DAY_S), "day")}`;
-  const decode = () => new TextDecoder().decode(Uint8Array.from(atob(prefix), (letter) => letter.charCodeAt(0)));
-  return [readOnly ? "Can read " : "Can read and write ", prefix ? bidi`keys under ${decode()}` : "all keys", expiry];
+  const keys = (prefixes) => (prefixes[0] ? ["keys under ", nameList(prefixes)] : "all keys");
+  const abilities = [writable && ["Can read and write ", keys(writable)], readable && ["Can read ", keys(readable)], switches && "Can switch devices"];
+  return [joinNodes(abilities, ". "), expiry];
 }
 
 /** Revoking cannot be undone, so it takes a second tap. */

@@ -118,7 +118,7 @@ class RuleItem {
     announce(this.progress, describeProgress(output, rule));
     announce(this.pause, rule.fields?.isPaused ? "Resume" : "Pause");
 
-    this.buttons.hidden = !canEdit(rule.source);
+    this.buttons.hidden = !canEdit(output, rule.source);
     this.edit.hidden = !editableFields(rule);
     this.pause.hidden = !rule.fields || rule.source === "limit";
 

@@ -4,7 +4,7 @@ import { bidi, el, errorLine, errorText, icon, isolate, joinNodes, setAttr } fro
 import { capitalize, formatTimestamp, withMinus } from "./format.js";
 import { hasSparkline, sparkline } from "./history.js";
 import { describeHold } from "./priorities.js";
-import { apiPost, session } from "./server.js";
+import { apiPost, canWriteDevice } from "./server.js";
 import { describeCause, isAlerting, isOffline, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
 /** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
@@ -62,8 +62,11 @@ export function renderInputs(device) {
   return [device, isOutdated(device), isOffline(device.board), isBusy(device), commandErrors.get(device.id), isSimulated(device), canSwitch(device), hasSparkline(device), new Date().toDateString()];
 }
 
+/** Whether this browser has the permission to command the device. */
+export const maySwitch = (device) => device.isSwitchable || canWriteDevice(device.id, "set");
+
 /** Without a quorum, only this board's devices can be switched. */
-export const canSwitch = (device) => !session.limits.readOnly && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
+export const canSwitch = (device) => maySwitch(device) && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
 
 /** Sends a command. If the device's board is offline, the command is queued and can be cancelled. */
 export async function sendCommand(device, value) {
@@ -93,7 +96,7 @@ function commandButton(device, text, value, label) {
 /** A switch, or the buttons that replace it in the device's current state. */
 function deviceControl(device, className, picture) {
   if (device.kind === "sensor") return null;
-  if (device.kind === "input") return isSimulated(device) && !isOutdated(device) ? commandButton(device, "Press", "press") : null;
+  if (device.kind === "input") return isSimulated(device) && !isOutdated(device) && canWriteDevice(device.id, "press") ? commandButton(device, "Press", "press") : null;
   if (isQueued(device) && !isBusy(device)) return commandButton(device, "Cancel", "cancel", `Cancel ${device.wanted.level}`);
   if (device.momentary) return isOutdated(device) ? null : commandButton(device, "Pulse", "pulse");
   if (device.health === "failed" || !device.isKnown) {

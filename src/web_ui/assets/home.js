@@ -1,6 +1,6 @@
 // The Home section: set points and favourites as large tiles, and the devices of each room.
 
-import { canAddBoard, openAddBoard, openAddPhone } from "./access.js";
+import { canAddBoard, canAdminister, openAddBoard, openAddPhone } from "./access.js";
 import { automationListView } from "./automations.js";
 import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
 import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, icon, labelled, mutedLine, openDialog, prose, setContent, showToast, submitForm, syncChildren } from "./dom.js";
@@ -9,7 +9,7 @@ import { historyView } from "./history.js";
 import { describeVirtual, isSetPoint, numbersView, numberTiles } from "./number.js";
 import { overrideView, ruleActionsView } from "./output.js";
 import { listFilter } from "./search.js";
-import { apiPost, session, writeKey } from "./server.js";
+import { apiPost, canWriteDevice, session, writeKey } from "./server.js";
 import { allBoards, allDevices, model } from "./state.js";
 
 /** With more devices than this, the search field appears, and rooms in which nothing is on are collapsed. */
@@ -66,7 +66,7 @@ function openDeviceDialog(device) {
   const automations = automationListView();
   const override = overrideView(device);
   const ruleActions = ruleActionsView(device);
-  const footer = [device.line && mutedLine(device.virtual ? describeVirtual(device) : bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
+  const footer = [device.line && mutedLine(device.virtual ? describeVirtual(device) : bidi`Connected to ${device.line}`), canWriteDevice(device.id, "label") && buttonRow(el("button", { onclick }, "Name and room"))];
   const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, numbers.element, control, override.element, automations.element, ruleActions.element, historyView(device)), footer);
   renderDeviceDialog = () => {
     const current = model.devices.get(device.id);
@@ -101,7 +101,7 @@ function strayCommand({ id, board, name, level, why }) {
     const response = await apiPost("device", { board, name, value: "cancel" }).catch((error) => ({ error: error.message }));
     setContent(message, response.error);
   };
-  const cancel = el("button", { "aria-label": `Cancel ${level}: ${id}`, disabled: session.limits.readOnly, onclick }, "Cancel");
+  const cancel = el("button", { "aria-label": `Cancel ${level}: ${id}`, hidden: !canWriteDevice(id, "set"), onclick }, "Cancel");
   return el("div", {}, mutedLine(bidi`The command “${level}” is waiting for ${id}: ${why}`), buttonRow(cancel), message);
 }
 
@@ -116,7 +116,7 @@ function gettingStarted() {
       copyBlock(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\n' | sudo tee -a $f; sudo systemctl restart solder`),
       mutedLine(prose("The LED appears here automatically. For a simulated home, run `solder demo` on a computer.")),
     ),
-    step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),
+    canAdminister() && step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),
     allBoards().length < 3 && canAddBoard() && step("Add boards", "With three boards, the cluster keeps working if one fails.", el("button", { onclick: openAddBoard }, icon("plus"), "Add a board")),
   ];
   return el("section", { class: "welcome" }, el("h2", {}, bidi`${session.board} is ready`), el("ol", { class: "steps" }, steps));
@@ -160,14 +160,13 @@ export const homeSection = {
   render() {
     renderDeviceDialog();
     const all = allDevices();
-    const { readOnly } = session.limits;
-    const offersSimulator = ([board, { free }]) => !readOnly && free.length && all.filter((device) => device.board === board).length < 2;
+    const offersSimulator = ([board, { free }]) => free.length && canWriteDevice(`${board}/${free[0]}`, "set") && all.filter((device) => device.board === board).length < 2;
     const simulators = [...model.lines].filter(offersSimulator).map(([board]) => board);
     const isEmpty = !all.length && !simulators.length;
-    this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || readOnly;
-    syncChildren(this.empty, isEmpty && this.cached("empty", [allBoards().length, session.board, canAddBoard()], gettingStarted));
+    this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || !all.some(({ id }) => canWriteDevice(id, "label"));
+    syncChildren(this.empty, isEmpty && this.cached("empty", [allBoards().length, session.board, canAddBoard(), canAdminister()], gettingStarted));
     const commands = [...model.strayCommands.values()];
-    syncChildren(this.commands, commands.map((command) => this.cached(`command ${command.id}`, [command, readOnly], () => strayCommand(command))));
+    syncChildren(this.commands, commands.map((command) => this.cached(`command ${command.id}`, [command, session.limits], () => strayCommand(command))));
     this.commands.hidden = !commands.length;
     const found = this.filter.apply(all, DEVICES_EXPANDED_MAX, ({ id, name, room, line }) => [id, name, room, line]);
     // On a phone, tiles appear above the rooms. A room that has only tiles is left out.

@@ -2,7 +2,7 @@
 
 import { bidi, buttonRow, compact, copyBlock, el, errorLine, isolate, labelled, mutedLine, setContent, showError, showToast, svgEl, textInput } from "./dom.js";
 import { capitalize, formatTimestamp, plural } from "./format.js";
-import { apiGet, apiPost, fromHex, session, toHex } from "./server.js";
+import { apiGet, apiPost, canWrite, fromHex, toHex } from "./server.js";
 
 /** A longer key may not fit in a title or a message on a phone. */
 const KEY_CHARS_MAX = 40;
@@ -70,8 +70,8 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
     initialText = isGone ? "" : canEdit ? prettyPrint(value) : value;
     input.value = initialText;
     input.rows = Math.min(14, initialText.split("\n").length + 1);
-    input.readOnly = saveButton.hidden = !isGone && (!canEdit || session.limits.readOnly);
-    deleteButton.hidden = isGone || session.limits.readOnly;
+    input.readOnly = saveButton.hidden = !canWrite(id) || (!isGone && !canEdit);
+    deleteButton.hidden = isGone || !canWrite(id);
     reloadButton.hidden = true;
     setContent(facts, describeKey(record));
     before = isGone ? deleted : record.revision;
@@ -104,7 +104,7 @@ export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
       before = response.before;
       for (const version of response.versions) {
         const attributes = { "aria-label": `Restore revision ${version.revision}`, onclick: () => write(version.value, "Restored") };
-        const restoreButton = version.canEdit && !session.limits.readOnly && el("button", attributes, "Restore");
+        const restoreButton = version.canEdit && canWrite(id) && el("button", attributes, "Restore");
         versions.append(el("li", {}, el("span", { class: "muted" }, writtenAt(version) || `revision ${version.revision}`), el("code", { class: "clamp" }, isolate(version.value)), restoreButton));
         values.push(version.value);
       }

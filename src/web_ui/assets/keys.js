@@ -44,7 +44,7 @@ export const keysSection = {
     this.deletedButton = el("button", { onclick: () => this.loadDeleted() }, "Show deleted keys");
     this.field = searchField("Search all keys", (text) => this.search(text));
     this.panel = el("section", { class: "view", hidden: true });
-    const addButton = !session.limits.readOnly && el("button", { "aria-label": "New key", onclick: () => this.select(this.prefix, { isNew: true }) }, icon("plus"), "New");
+    const addButton = session.limits.writable?.length !== 0 && el("button", { "aria-label": "New key", onclick: () => this.select(this.prefix, { isNew: true }) }, icon("plus"), "New");
     const listing = el("div", {}, el("div", { class: "bar" }, this.field, addButton), this.path, this.status, this.list, buttonRow(this.moreButton, this.deletedButton));
     this.reload();
     return [el("h2", { class: "hidden" }, "Keys"), el("div", { class: "split" }, listing, this.panel)];

@@ -1,6 +1,6 @@
 // Controls for virtual numbers: a stepper for a set point, and a field that sets a reading.
 
-import { appearance, canSwitch } from "./device.js";
+import { appearance, canSwitch, maySwitch } from "./device.js";
 import { announce, el, errorLine, errorText, icon, isolate } from "./dom.js";
 import { setAttr, syncChildren, textInput } from "./dom.js";
 import { button } from "./forms.js";
@@ -164,9 +164,9 @@ class NumberTile {
     setAttr(this.input, "inputmode", (device.number?.min ?? 0) >= 0 && "decimal");
 
     this.controls.disabled = !canSwitch(device) || isOutdated(device);
-    this.set.hidden = isSetPoint(device);
+    this.set.hidden = isSetPoint(device) || !maySwitch(device);
     for (const control of [this.lower, this.raise]) {
-      control.hidden = !isSetPoint(device);
+      control.hidden = !isSetPoint(device) || !maySwitch(device);
       control.disabled = text === "";
     }
   }

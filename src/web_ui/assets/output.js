@@ -7,7 +7,7 @@ import { button, openForm, selectInput } from "./forms.js";
 import { findOpinion, priorityView } from "./priorities.js";
 import { NEW_LIMIT, NEW_RULE, openRuleEditor } from "./rule-editor.js";
 import { canEdit } from "./rules.js";
-import { apiPost } from "./server.js";
+import { apiPost, canWriteDevice } from "./server.js";
 import { isOutdated } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
@@ -109,8 +109,9 @@ export function ruleActionsView(device) {
     device = current;
     const mode = !device.isOldBoard && describeCombine(device);
 
-    limit.hidden = device.limit !== undefined || !canEdit("limit");
-    combine.hidden = !mode;
+    rule.hidden = !canWriteDevice(device.id, "rule/");
+    limit.hidden = device.limit !== undefined || !canEdit(device, "limit");
+    combine.hidden = !mode || !canWriteDevice(device.id, "combine");
 
     const modeLine = mode && cached("mode", [device.combine], () => mutedLine(mode));
     syncChildren(element, modeLine, canControl(device) && buttons);

@@ -2,7 +2,7 @@
 // knows their syntax. Its file `rule_fields.rs` defines these types.
 
 import { canAdminister } from "./access.js";
-import { apiPost, session } from "./server.js";
+import { apiPost, canWriteDevice } from "./server.js";
 import { model } from "./state.js";
 
 /** @import { Device } from "./priorities.js" */
@@ -43,9 +43,15 @@ import { model } from "./state.js";
  * @property {RuleFields | null} fields Null if the text is invalid.
  */
 
-/** @param {string} source */
-export function canEdit(source) {
-  return source === "limit" ? canAdminister() : !session.limits.readOnly;
+/**
+ * @param {Device} output
+ * @param {string} source
+ */
+export function canEdit(output, source) {
+  if (source === "limit") return canAdminister();
+
+  const part = source.includes("/") ? `wire/${source}` : source.replace(/^rule /, "rule/");
+  return canWriteDevice(output.id, part);
 }
 
 /**

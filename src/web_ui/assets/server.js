@@ -11,7 +11,7 @@ let retryTimer = 0;
 
 /**
  * The last `hello` event: the board's name, the CSRF token and this browser's permissions.
- * @type {{ board: string, token: string, limits: { readOnly?: boolean } }}
+ * @type {{ board: string, token: string, limits: { readOnly?: boolean, writable?: string[] } }}
  */
 export let session = { board: "", token: "", limits: {} };
 
@@ -40,6 +40,12 @@ export function apiPost(path, body = {}) {
 
 /** Keys can contain any bytes, so they are sent in hexadecimal. */
 export const toHex = (text) => [...new TextEncoder().encode(text)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+
+/** Whether this browser may write a key, given in hexadecimal. Only an access token lists its writable prefixes. */
+export const canWrite = (key) => session.limits.writable?.some((prefix) => key.startsWith(prefix)) ?? true;
+
+/** Whether this browser may write a key such as `label` of the device `id`. */
+export const canWriteDevice = (id, part) => canWrite(toHex(`devices/${id}/${part}`));
 
 export const fromHex = (hex) => new TextDecoder().decode(Uint8Array.from(hex.match(/../g) || [], (pair) => parseInt(pair, 16)));
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{DeviceDialog, TOP_DIALOG};
 use crate::web_ui::browser::{Key, element};
-use crate::web_ui::fixtures::{enable_auth, send, wait_for_value};
+use crate::web_ui::fixtures::{enable_auth, login_code, post, send, wait_for_value};
 use crate::web_ui::login::{create_token, log_in};
 
 const TARGET: &str = "devices/house/target";
@@ -86,4 +86,29 @@ fn read_only_token_sees_an_alert_and_can_edit_nothing() {
     dialog.wait_for_text(".automations", "Room is below Target");
     let controls = format!("[...{TOP_DIALOG}.querySelectorAll('.details :enabled')]");
     assert_eq!(dialog.browser.eval(&format!("{controls}.some(it => it.offsetWidth)")), false);
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn token_for_switching_sees_only_the_controls_that_it_may_use() {
+    let mut dialog = open_thermostat();
+    let request = json!({"name": "family", "switch_devices": true});
+    let token = post(&dialog.server, "/v3/cluster/access/scoped", &request);
+    let admin = dialog.server.cli().env("SOLDER_USER", "root:r");
+    enable_auth(&dialog.server);
+    log_in(&mut dialog.browser, &dialog.server, "family", &json!({"code": login_code(&token)}));
+
+    dialog.switch_to("house/heater");
+    dialog.wait_for_text(".rule-actions", "Start a timer");
+    let shown = dialog.browser.eval("document.body.innerText").to_string();
+    for hidden in ["Add a rule", "Add a limit", "Pause", "Remove", "Name and room", "Keys"] {
+        assert!(!shown.contains(hidden), "{hidden}: {shown}");
+    }
+
+    type_value(&mut dialog, "22");
+    dialog.browser.press(Key::ENTER);
+    admin.wait_for("gpio get house/target", |value| value.contains("22"));
+
+    admin.ok("put devices/house/heater/limit 'while house/room below house/target'");
+    dialog.browser.wait_until(&format!("{}.matches(':disabled')", element(FIELD)));
 }
