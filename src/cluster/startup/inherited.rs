@@ -37,7 +37,7 @@ const INVITATION_PREFIX: &str = "/_solder/join/";
 /// The access tokens and invitations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct InheritedTokens {
-    keys: InternalKeys,
+    pub(super) keys: InternalKeys,
 }
 
 /// The cluster whose data is in an existing data directory.
@@ -68,7 +68,7 @@ impl InheritedTokens {
     /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of
     /// other clusters were copied along with their data and are invalid. The records of which
     /// boards used an invitation are dropped too, because the boards must join again.
-    fn issued_by(mut keys: InternalKeys, cluster_ids: &[ClusterId]) -> InheritedTokens {
+    pub(super) fn issued_by(mut keys: InternalKeys, cluster_ids: &[ClusterId]) -> InheritedTokens {
         let cluster_ids: Vec<String> = cluster_ids.iter().map(ToString::to_string).collect();
 
         keys.rows.retain(|row| {
@@ -206,7 +206,7 @@ impl Predecessor {
     }
 }
 
-fn token_name(row: &InternalKey) -> Option<&str> {
+pub(super) fn token_name(row: &InternalKey) -> Option<&str> {
     name_after_prefix(ACCESS_PREFIX, row)
 }
 
@@ -224,7 +224,7 @@ fn issuing_cluster(value: &[u8]) -> Option<String> {
 }
 
 /// The cluster that this cluster was restored from, or 0.
-fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
+pub(super) fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
     if let Some((_, row)) = members.iter().find(|(id, _)| *id == SETTINGS_ROW)
         && let Ok(settings) = ClusterRow::decode(row)
     {

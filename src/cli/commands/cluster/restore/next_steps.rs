@@ -126,6 +126,9 @@ impl RestoreOutcome<'_> {
                 kept.join(", ")
             );
         }
+        for (name, rights) in self.tokens.limited() {
+            errln!("  {name} {rights}");
+        }
         let lost = list_except(tokens, &kept);
         if let Some(names) = &lost {
             errln!("These access tokens are no longer valid: {names}");
