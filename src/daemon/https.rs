@@ -91,7 +91,7 @@ impl ProvidedCert {
 }
 
 /// Checks the files of `--cert-file`, so that a mistake fails before any data is touched.
-pub(super) fn check_provided_files(settings: &Settings) -> Result<(), ServeError> {
+pub fn check_provided_files(settings: &Settings) -> Result<(), ServeError> {
     if let Some(files) = &settings.clients.client_tls
         && files.source == CertificateSource::Provided
     {

@@ -78,6 +78,7 @@ use self::advertise::advertise_mdns;
 pub use self::device_keys::DeviceKeyLayout;
 pub use self::error::ServeError;
 use self::https::ProvidedCert;
+pub use self::https::check_provided_files;
 use self::listeners::Listeners;
 pub use self::options::member_options;
 use self::reload::{CurrentSettings, Hooks, RunningConfig};
@@ -99,9 +100,15 @@ struct ServerConfig {
     reloadable: Option<RunningConfig>,
 }
 
-/// Serves until a stop signal arrives. `settings` must come from `sources`.
-pub fn serve(settings: Settings, sources: Sources, hooks: Hooks) -> Result<(), ServeError> {
-    let reloadable = Some(RunningConfig::new(sources, hooks));
+/// Serves until a stop signal arrives. `settings` must come from `sources`. If `sources` is an
+/// earlier configuration, `fallback_reason` is the error in the current configuration.
+pub fn serve(
+    settings: Settings,
+    sources: Sources,
+    fallback_reason: Option<String>,
+    hooks: Hooks,
+) -> Result<(), ServeError> {
+    let reloadable = Some(RunningConfig::new(sources, fallback_reason, hooks));
     serve_with(ServerConfig { settings: CurrentSettings::new(settings), reloadable })
 }
 

@@ -93,6 +93,9 @@ impl Listeners {
         let settings = config.settings.get();
         let urls = client_urls(&self.clients);
         let status = Rc::new(ServiceStatus::new(member.clone()));
+        if let Some(running) = &config.reloadable {
+            running.report_fallback(&status);
+        }
 
         let api = Api::new(member.clone(), options::api_options(&settings));
         let services =

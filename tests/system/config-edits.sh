@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests that editing the configuration never leaves an output on, and that a waiting board finishes booting.
+# Tests that editing the configuration never leaves an output on or a board down, and that a waiting board finishes booting.
 #
 # Usage: tests/system/config-edits.sh PACKAGE.deb [OLD_PACKAGE.deb]
 #
@@ -11,8 +11,8 @@
 # on for a limited time. The lamp has no such rule, and stays on.
 #
 # This must work even if the config file has become invalid. So before each start, `solder copy-config` copies the
-# configuration to /run/solder-config.json, and the device settings also to the disk. Device programs and health checks
-# run through solder-command.socket, and use that copy.
+# configuration to /run/solder-config.json, and also to the disk. Device programs and health checks
+# run through solder-command.socket, and use that copy. The server starts with it too, if the files are invalid.
 
 # shellcheck disable=SC2016 # the machine expands the variables in single quotes
 set -euo pipefail
@@ -52,6 +52,13 @@ add_typo() { run "echo 'directon = \"output\"' >>$config"; }
 # Waits until the heater and the pump are off, and the lamp is still on.
 expect_safe() { soon 'off off on' $cellar sh -c 'cd /var/lib/relay && cat heater pump lamp | xargs'; }
 power_cut() { "$host" kill $cellar && boot; }
+
+# expect_fallback TEXT: the board serves, and reports an error with this text.
+expect_fallback() {
+    soon "$1" $cellar solder status
+    run 'solder get key; solder status -w json | grep -q "config-invalid[^}]*\"severity\":\"error\""'
+}
+expect_no_fallback() { run 'solder copy-config --check; ! solder status | grep config-invalid'; }
 
 # scenario DESCRIPTION: restarts the service with a valid config file at `config`, and switches all outputs on. Every
 # scenario starts from that state, on the same machine.
@@ -108,8 +115,9 @@ scenario 'a relay that fails once while the service stops'
 run 'touch /var/lib/relay/pump.fail-once /var/lib/relay/heater.fail-once; systemctl stop solder'
 expect_safe
 
-# Commands and health checks must keep working with the invalid file. After the kill, the outputs must be safe, and the
-# service's status must name the typo.
+# Commands and health checks must keep working with the invalid file. After the kill, the outputs must be safe before the
+# service starts again. Its status must then name the typo.
+run "printf '[Service]\nRestart=no\n' >$drop_ins/restart.conf"
 scenario 'a typo, then kill -9'
 add_typo
 expect 'is off' $cellar solder gpio set cellar/heater off
@@ -118,6 +126,7 @@ soon ran $cellar cat /var/lib/relay/check
 expect 'root:solder 640' $cellar stat -c '%U:%G %a' /run/solder-config.json
 run 'kill -9 $(systemctl show --value --property MainPID solder)'
 expect_safe
+run "rm $drop_ins/restart.conf; systemctl daemon-reload; systemctl restart solder"
 soon directon $cellar systemctl show --property StatusText solder
 
 # No config file can be found at the stop, so the outputs must be switched off from the copy.
@@ -125,11 +134,50 @@ scenario 'a deleted file and a wrong variable, then a stop'
 run "rm $config; echo SOLDER_CONFIG_FILE=/missing >/etc/default/solder; systemctl stop solder; rm /etc/default/solder"
 expect_safe
 
-# The power cut loses /run and leaves the relays on, so the boot must switch them off from the copy on the disk.
+# The power cut loses /run, so the board must start with the copy on the disk, without writing it again.
 scenario 'a typo, then a power cut'
+describe_copy=(stat -c '%U %a %y' /etc/solder/.last-start.json)
+copy_before=$(on $cellar "${describe_copy[@]}")
 add_typo
 power_cut
+expect_fallback directon
+soon 'is off' $cellar solder gpio set cellar/lamp off
+expect off $cellar cat /var/lib/relay/lamp
+expect directon $cellar sh -c "! solder serve --config-file $config"
+expect directon $cellar sh -c '! solder reload'
+expect_fallback directon
+run "cp /root/valid.toml $config; solder reload"
+expect_no_fallback
+
+say '== an invalid value, a missing certificate and a private file do not replace the copy'
+extra=/etc/solder/conf.d/extra.toml
+run "echo 'log-level = \"lound\"' >$extra; chmod 644 $extra; systemctl restart solder"
+expect_fallback lound
+run "printf 'listen-client-urls = https://127.0.0.1:2379\ncert-file = /no.crt\nkey-file = /no.key\n' >$extra; systemctl restart solder"
+expect_fallback /no.
+run "echo '# private' >$extra; chmod 600 $extra; systemctl restart solder"
+expect_fallback extra.toml
+# Root can read that file, but the server would not get the URL.
+expect extra.toml $cellar sh -c '! echo http://127.0.0.1:1/0123456789abcdef0123456789abcdef | solder join'
+run "rm $extra; systemctl restart solder"
+expect_no_fallback
+
+say '== an invalid variable is an error until it is corrected'
+run 'echo SOLDER_VOTERS=many >/etc/default/solder; systemctl restart solder; ! solder reload'
+expect_fallback SOLDER_VOTERS
+run 'rm /etc/default/solder; solder reload'
+expect_no_fallback
+expect "root 600 ${copy_before#root 600 }" $cellar "${describe_copy[@]}"
+
+# The copy must not create a new cluster. The relays are still on, so the boot must switch them off without a server.
+scenario 'a typo and missing data, then a power cut'
+add_typo
+run 'mv /var/lib/solder/member.toml /root'
+power_cut
 expect_safe
+soon directon $cellar systemctl show --property StatusText solder
+soon server-down $cellar solder status
+run 'mv /root/member.toml /var/lib/solder'
 
 # Outputs that are no longer in the file must still be switched off, even if the first attempt fails.
 scenario 'removed devices and a relay that is slow to boot, then a power cut'

@@ -134,8 +134,9 @@ join $kitchen $attic --fresh
 join $hall $attic --fresh
 check_cluster
 
-# With an invalid config file, `solder status` must report that the server is down, and name the file.
+# With an invalid config file and no valid copy, `solder status` must report that the server is down, and name the file.
 say "-- the service fails"
+on $hall rm /run/solder-config.json /etc/solder/.last-start.json
 on $hall sh -c 'cp /etc/solder/solder.toml /root; echo "[[" >>/etc/solder/solder.toml; ! systemctl restart solder 2>/dev/null'
 soon '"code":"server-down"' $hall solder status -w json
 soon "solder.toml" $hall solder status

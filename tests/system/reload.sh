@@ -249,13 +249,16 @@ test_killed_server() {
 }
 
 # The pump is on at the relay `new`, which the durable copy has only as "next". The typo makes the files unusable, so
-# the boot must switch that relay off from the durable copy.
+# the boot must switch that relay off and start the server, both from the durable copy.
 test_power_cut() {
     say '== a power cut and a typo, before a reload was saved'
     test_killed_reload_command after-commit new
     write_lines $conf_d/typo.toml 'nonsense = 1'
+    run ": >$relays/new"
     power_cut
-    soon off $shed tail -n 1 $relays/new
+    soon off $shed head -n 1 $relays/new
+    soon config-invalid $shed solder status
+    expect_pump_uses new
     run "rm $conf_d/typo.toml; systemctl restart solder"
 }
 

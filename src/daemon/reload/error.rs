@@ -13,12 +13,17 @@ use solder_devices::RetireError;
 /// A config error may quote a value of any length, and conditions are sent to other boards.
 const REASON_CHARS_MAX: usize = 1000;
 
+const CORRECT_THE_FILE: &str = "correct the file, then run `sudo systemctl reload solder`";
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
     #[error(transparent)]
     Invalid(ConfigError),
     #[error("{}: the server has no permission to read it", .0.display())]
     Unreadable(PathBuf),
+    /// Root's reason to keep the last valid configuration.
+    #[error("{0}")]
+    StillInvalid(String),
     #[error("a setting from the server's start is no longer valid: {0}")]
     StartedSettingInvalid(ConfigError),
     #[error("the config files changed during the reload")]
@@ -55,14 +60,12 @@ impl From<ConfigError> for ReloadError {
 
 impl ReloadError {
     pub(super) fn condition(&self) -> Condition {
-        let reason = hide_secrets(&self.to_string());
-        let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
-        let period = if reason.ends_with(['.', '?']) { "" } else { "." };
-        let details = format!("{reason}{period} The previous configuration is running");
+        let details =
+            format!("{} The previous configuration is running", sentence(&self.to_string()));
 
         match self {
-            Self::Invalid(_) | Self::Unreadable(_) => {
-                CONFIG_INVALID.with(details + "; a restart would fail", self.fix())
+            Self::Invalid(_) | Self::Unreadable(_) | Self::StillInvalid(_) => {
+                CONFIG_INVALID.with(details, self.fix())
             }
             _ => RELOAD_FAILED.with(details, self.fix()),
         }
@@ -70,7 +73,7 @@ impl ReloadError {
 
     fn fix(&self) -> String {
         match self {
-            Self::Invalid(_) => "correct the file, then run `sudo systemctl reload solder`".into(),
+            Self::Invalid(_) | Self::StillInvalid(_) => CORRECT_THE_FILE.into(),
             Self::Unreadable(path) => format!(
                 "run `sudo chgrp solder {0}` and `sudo chmod g+rX {0}`, then reload again",
                 path.display()
@@ -89,4 +92,23 @@ impl ReloadError {
             | Self::Interrupted => "run `sudo systemctl reload solder`".into(),
         }
     }
+}
+
+/// Reports that the server has started with the last valid configuration. Unlike a failed reload,
+/// this is an error: the start has succeeded, so the operator may believe that the edits apply.
+pub(super) fn fallback_condition(reason: &str) -> Condition {
+    let details =
+        format!("{} Solder has started with the last valid configuration", sentence(reason));
+    let mut condition = CONFIG_INVALID.with(details, CORRECT_THE_FILE);
+    condition.severity = "error".to_owned();
+    condition
+}
+
+/// Makes an error message fit for the start of a condition's details.
+fn sentence(message: &str) -> String {
+    let mut sentence: String = hide_secrets(message).chars().take(REASON_CHARS_MAX).collect();
+    if !sentence.ends_with(['.', '?']) {
+        sentence.push('.');
+    }
+    sentence
 }

@@ -29,6 +29,7 @@ use solder_config::{Settings, Sources};
 
 pub(super) use self::components::{Components, CurrentSettings};
 pub(super) use self::error::ReloadError;
+use self::error::fallback_condition;
 pub use self::protocol::{REQUEST_FILE, Request, Response, SOCKET};
 use self::protocol::{RootConnection, RootListener};
 use super::service_status::ServiceStatus;
@@ -57,12 +58,24 @@ pub(super) struct RunningConfig {
     hooks: Hooks,
     /// Determined once, so that a failure to read the copy is never mistaken for its absence.
     has_root_copy: bool,
+    /// Why the server has started with the last valid configuration. A successful reload clears it.
+    fallback_reason: Option<String>,
 }
 
 impl RunningConfig {
-    pub(super) fn new(sources: Sources, hooks: Hooks) -> RunningConfig {
+    pub(super) fn new(
+        sources: Sources,
+        fallback_reason: Option<String>,
+        hooks: Hooks,
+    ) -> RunningConfig {
         let has_root_copy = hooks.is_service && (hooks.root_copy)().is_some();
-        RunningConfig { sources, hooks, has_root_copy }
+        RunningConfig { sources, hooks, has_root_copy, fallback_reason }
+    }
+
+    pub(super) fn report_fallback(&self, status: &ServiceStatus) {
+        if let Some(reason) = &self.fallback_reason {
+            status.report(fallback_condition(reason));
+        }
     }
 }
 
@@ -176,6 +189,7 @@ impl Reloader<'_> {
             log::warn!("{warning}");
         }
         self.config.sources = new.sources;
+        self.config.fallback_reason = None;
         self.components.apply(new.settings, &mut changes).await;
         Ok(changes)
     }
@@ -186,11 +200,16 @@ impl Reloader<'_> {
             let request = root.read_request().await.map_err(ReloadError::BadRequest)?;
             self.changed_variables = request.changed_variables;
             root_sources = request.sources;
+            if let Some(reason) = request.fallback_reason {
+                return Err(ReloadError::StillInvalid(reason));
+            }
         }
 
         let running = self.config.sources.clone();
         let new = unblock(move || Candidate::read(&running)).await?;
-        self.status.clear(CONFIG_INVALID);
+        if self.config.fallback_reason.is_none() {
+            self.status.clear(CONFIG_INVALID);
+        }
 
         if self.config.has_root_copy
             && let Some(root) = root
@@ -268,6 +287,7 @@ impl Reloader<'_> {
     }
 
     fn report_success(&self, changes: &[String]) -> Response {
+        self.status.clear(CONFIG_INVALID);
         self.status.clear(RELOAD_FAILED);
 
         let mut needs_restart = self.changed_variables.clone();
@@ -290,7 +310,11 @@ impl Reloader<'_> {
     }
 
     fn report_failure(&self, error: &ReloadError) -> Response {
-        let condition = error.condition();
+        let mut condition = error.condition();
+        if condition.is(CONFIG_INVALID) && self.config.fallback_reason.is_some() {
+            condition = fallback_condition(&error.to_string());
+        }
+
         let message = condition.to_string();
         self.status.report(condition);
 

@@ -44,6 +44,10 @@ pub struct Request {
     pub sources: Option<Sources>,
     /// The environment variables that a restart would change.
     pub changed_variables: Vec<String>,
+    /// Set if the server has started with the last valid configuration, and a restart would do so
+    /// again. Holds the error in the config files or variables.
+    #[serde(default)]
+    pub fallback_reason: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

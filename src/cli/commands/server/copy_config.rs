@@ -10,10 +10,12 @@
 
 use clap::Args;
 use serde::Serialize;
-use solder_config::{HostInfo, ProgramSettings, Sources};
+use solder_config::ProgramSettings;
 
+use super::start_config;
 use crate::support::systemd::config_copy::{self, ConfigCopy, RUNTIME_FILE};
-use crate::support::systemd::{Unit, exec_start, next_start};
+use crate::support::systemd::service_user::ServiceUser;
+use crate::support::systemd::{Unit, next_start};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 #[derive(Args)]
@@ -51,23 +53,27 @@ pub(crate) fn run(args: &CopyConfigArgs, printer: Printer) -> CliResult {
         )
         .with_code(ErrorCode::Unsupported)
     })?;
-    let gid = Unit::find().and_then(|unit| unit.group());
+    let unit = Unit::find();
+    let gid = unit.as_ref().and_then(Unit::group);
     let activate = |copy: &ConfigCopy| {
         copy.activate(&invocation, gid)
             .map_err(|error| CliError::other(format!("cannot write {RUNTIME_FILE}: {error}")))
     };
 
-    let configuration = read_configuration().ok();
+    let previous = ConfigCopy::previous();
+    let selected = start_config::select(&ServiceUser::of(unit.as_ref()), previous.as_ref());
+    let settings = selected.as_ref().and_then(|copy| copy.sources.program_settings().ok());
 
     // Outputs may still be on after a power cut. Only the previous copy is known to describe them.
-    if let Some(previous) = ConfigCopy::previous() {
-        let settings = configuration.as_ref().map(|(_, settings)| settings);
-        retire_previous(&previous, settings, activate)?;
+    if let Some(previous) = &previous {
+        retire_previous(previous, settings.as_ref(), activate)?;
     }
 
-    // The server reports an invalid configuration and exits. `fail-safe` then uses the previous
+    // Without settings, the server reports the error and exits. `fail-safe` then uses the previous
     // copy.
-    if let Some((copy, _)) = configuration {
+    if settings.is_some()
+        && let Some(copy) = selected
+    {
         activate(&copy)?;
         if let Err(error) = copy.persist() {
             errln!("Warning: {error}");
@@ -77,7 +83,7 @@ pub(crate) fn run(args: &CopyConfigArgs, printer: Printer) -> CliResult {
 }
 
 /// Makes the outputs safe that this start leaves behind, and leaves `previous` active. `new` is
-/// `None` if the config files are invalid. A copy must be active for its programs to run.
+/// `None` if the server cannot start. A copy must be active for its programs to run.
 fn retire_previous(
     previous: &ConfigCopy,
     new: Option<&ProgramSettings>,
@@ -105,6 +111,11 @@ fn retire_previous(
 
 fn check() -> CliResult {
     match ConfigCopy::current() {
+        Some(ConfigCopy { fallback_reason: Some(reason), .. }) => Err(CliError::other(format!(
+            "the service has started with its last valid configuration: {reason}\n\
+             Correct the error, then run `sudo solder reload`"
+        ))
+        .with_code(ErrorCode::Unhealthy)),
         Some(copy) if !copy.sources.is_up_to_date() => Err(CliError::other(
             "the config file has changed. To apply it, run `sudo solder reload`",
         )
@@ -149,15 +160,6 @@ fn list_drop_ins(printer: Printer) -> CliResult {
         })?;
     }
     Ok(())
-}
-
-fn read_configuration() -> CliResult<(ConfigCopy, ProgramSettings)> {
-    // The server's flags come from the unit's `ExecStart`. They are unknown if a script starts it.
-    let flags = exec_start::flags();
-    let is_complete = flags.is_some();
-    let sources = Sources::read(&flags.unwrap_or_default(), &HostInfo::detect()?, None)?;
-    let settings = sources.program_settings()?;
-    Ok((ConfigCopy::new(sources, is_complete), settings))
 }
 
 /// Returns the settings of `next`, without the devices that `previous` defines in the same way.

@@ -7,4 +7,5 @@ pub(crate) mod copy_config;
 pub(crate) mod crash;
 pub(crate) mod reload;
 pub(crate) mod serve;
+mod start_config;
 pub(crate) mod wal;

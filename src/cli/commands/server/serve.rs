@@ -21,8 +21,10 @@ pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
         })?;
     }
 
-    let served = prepare(flags).and_then(|(settings, sources)| {
-        Ok(solder_daemon::serve(settings, sources, reload_hooks())?)
+    let copy = config_copy::own_invocation().and_then(|_| ConfigCopy::current());
+    let served = prepare(flags, copy.as_ref()).and_then(|(settings, sources)| {
+        let fallback_reason = copy.and_then(|copy| copy.fallback_reason);
+        Ok(solder_daemon::serve(settings, sources, fallback_reason, reload_hooks())?)
     });
     if let Err(error) = &served {
         // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
@@ -32,13 +34,18 @@ pub(crate) fn run(flags: &solder_config::Flags) -> CliResult {
 }
 
 /// Loads the settings, and makes sure that whatever acts for this server has the same
-/// configuration.
-fn prepare(flags: &solder_config::Flags) -> CliResult<(Settings, Sources)> {
-    let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
+/// configuration. `copy` is root's copy, if this process is the server of `solder.service`.
+fn prepare(
+    flags: &solder_config::Flags,
+    copy: Option<&ConfigCopy>,
+) -> CliResult<(Settings, Sources)> {
+    let sources = match copy {
+        Some(copy) if copy.fallback_reason.is_some() => copy.sources.clone(),
+        _ => Sources::read(flags, &HostInfo::detect()?, None)?,
+    };
     let settings = sources.settings()?;
 
-    if config_copy::own_invocation().is_some()
-        && let Some(copy) = ConfigCopy::current()
+    if let Some(copy) = copy
         && let Some(path) = sources.conflict_with(&copy.sources)
     {
         return Err(CliError::other(format!(

@@ -9,6 +9,8 @@
 //!   /run/solder-config.json        root:solder 0640   in use; needs no free disk space
 //!   /etc/solder/.last-start.json   root:root   0600   survives a power cut; written if it changes
 //! ```
+//!
+//! If the configuration is invalid at a start, the server runs the copy too (see `start_config`).
 
 use std::env;
 use std::fs::{self, Permissions};
@@ -30,7 +32,7 @@ const INVOCATION_LINK: &str = "/run/systemd/units/invocation:solder.service";
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot write {DURABLE_FILE}: {0}. If the config file is invalid after a power cut, outputs \
-     may stay on."
+     may stay on, or Solder may start with outdated settings."
 )]
 pub(crate) struct PersistError(io::Error);
 
@@ -45,11 +47,25 @@ pub(crate) struct ConfigCopy {
     /// set after a power cut, the server may have run either configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<Sources>,
+    /// The error in the config files or variables, if `sources` is an earlier configuration that
+    /// runs in their place. Only the runtime file has this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) fallback_reason: Option<String>,
 }
 
 impl ConfigCopy {
     pub(crate) fn new(sources: Sources, is_complete: bool) -> ConfigCopy {
-        ConfigCopy { invocation: String::new(), is_complete, sources, next: None }
+        ConfigCopy {
+            invocation: String::new(),
+            is_complete,
+            sources,
+            next: None,
+            fallback_reason: None,
+        }
+    }
+
+    pub(crate) fn fallback(sources: Sources, reason: String) -> ConfigCopy {
+        ConfigCopy { fallback_reason: Some(reason), ..ConfigCopy::new(sources, true) }
     }
 
     pub(crate) fn with_next(&self, next: Sources) -> ConfigCopy {
@@ -66,7 +82,9 @@ impl ConfigCopy {
 
     /// Returns the last copy that was made, which may be from before a reboot.
     pub(crate) fn previous() -> Option<ConfigCopy> {
-        read(RUNTIME_FILE).or_else(|| read(DURABLE_FILE))
+        let copy = read(RUNTIME_FILE).or_else(|| read(DURABLE_FILE))?;
+        // Each start decides for itself whether it needs a fallback.
+        Some(ConfigCopy { fallback_reason: None, ..copy })
     }
 
     /// Makes this the current copy, which the group `gid` may read.
@@ -95,7 +113,7 @@ impl ConfigCopy {
     }
 
     fn write_durable_file(&self) -> io::Result<()> {
-        let copy = ConfigCopy { invocation: String::new(), ..self.clone() };
+        let copy = ConfigCopy { invocation: String::new(), fallback_reason: None, ..self.clone() };
         let json = serde_json::to_string(&copy)?;
         if if_exists(fs::read(DURABLE_FILE))?.is_some_and(|saved| saved == json.as_bytes()) {
             return Ok(());

@@ -8,6 +8,7 @@ pub(crate) mod exec_start;
 pub(crate) mod next_start;
 pub(crate) mod poll;
 pub(crate) mod reload;
+pub(crate) mod service_user;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::SERVER_DOWN;
 use solder_daemon::notify;
 
+use self::config_copy::ConfigCopy;
 #[cfg(feature = "gpio")]
 pub(crate) use self::reload::reload_service;
 use crate::progress;
@@ -28,7 +30,8 @@ use crate::progress;
 const UNIT: &str = "solder.service";
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,\
-                          User,Group,Environment,ConfigurationDirectory,StateDirectory";
+                          User,Group,SupplementaryGroups,Environment,ConfigurationDirectory,\
+                          StateDirectory";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SystemctlError {
@@ -60,7 +63,7 @@ pub(crate) enum UnitState {
     /// The server is not ready yet. Holds its status text.
     Starting(String),
     Ready,
-    /// The process has exited, or is waiting for the operator. Holds its last status text.
+    /// The process has exited, waits for the operator, or runs a fallback. Holds the reason.
     Failed(String),
 }
 
@@ -96,7 +99,15 @@ impl Unit {
     }
 
     pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, SystemctlError> {
-        Ok(parse_state(&show_properties()?, &restart.old_invocation))
+        let state = parse_state(&show_properties()?, &restart.old_invocation);
+
+        // The caller expects the server to run the config files, which it may just have edited.
+        if state == UnitState::Ready
+            && let Some(error) = ConfigCopy::current().and_then(|copy| copy.fallback_reason)
+        {
+            return Ok(UnitState::Failed(error));
+        }
+        Ok(state)
     }
 }
 

@@ -11,6 +11,7 @@ use solder_config::{ConfigError, Flags, HostInfo, Settings, Sources};
 
 use super::Unit;
 use super::config_copy::ConfigCopy;
+use super::service_user::Credentials;
 use crate::support::data_dir::Owner;
 
 /// The unit's `EnvironmentFile=`.
@@ -23,6 +24,7 @@ const GROUP_FILE: &str = "/etc/group";
 const ID_FIELD: usize = 2;
 const PASSWD_GROUP_FIELD: usize = 3;
 const PASSWD_HOME_FIELD: usize = 5;
+const GROUP_MEMBERS_FIELD: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
@@ -111,7 +113,11 @@ impl Unit {
         if let Ok(owner) = Owner::of(data) {
             return Some(owner);
         }
+        self.credentials().map(|Credentials { uid, gid, .. }| Owner { uid, gid })
+    }
 
+    /// The IDs that systemd gives the server.
+    pub(super) fn credentials(&self) -> Option<Credentials> {
         let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
         let user = self.property("User");
         let uid = lookup_id(&users, user)?;
@@ -119,7 +125,12 @@ impl Unit {
             Some(gid) => gid,
             None => lookup_field(&users, user, PASSWD_GROUP_FIELD)?.parse().ok()?,
         };
-        Some(Owner { uid, gid })
+
+        let database = fs::read_to_string(GROUP_FILE).unwrap_or_default();
+        let mut names = groups_of(&database, user);
+        names.extend(self.property("SupplementaryGroups").split_whitespace());
+        let groups = names.iter().filter_map(|name| lookup_id(&database, name)).collect();
+        Some(Credentials { uid, gid, groups })
     }
 
     pub(crate) fn group(&self) -> Option<u32> {
@@ -149,6 +160,15 @@ fn directory(variable: &str, base: &str, configured: &str) -> PathBuf {
 /// file like `/etc/group`.
 fn lookup_id(database: &str, name: &str) -> Option<u32> {
     name.parse().ok().or_else(|| lookup_field(database, name, ID_FIELD)?.parse().ok())
+}
+
+/// Returns the names of the groups that list `user` as a member.
+fn groups_of<'a>(database: &'a str, user: &str) -> Vec<&'a str> {
+    let lists_user = |line: &&str| {
+        let members = line.split(':').nth(GROUP_MEMBERS_FIELD).unwrap_or_default();
+        members.split(',').any(|member| member == user)
+    };
+    database.lines().filter(lists_user).filter_map(|line| line.split(':').next()).collect()
 }
 
 /// Returns a field of the line that begins with this name.
@@ -200,6 +220,8 @@ mod tests {
         let groups = "root:x:0:\nsolder-old:x:7:\nsolder:x:998:pi,me\nbroken\n";
         assert_eq!(lookup_id(groups, "solder"), Some(998));
         assert_eq!(lookup_id(groups, "1000"), Some(1000));
+        assert_eq!(groups_of(groups, "me"), ["solder"]);
+        assert!(groups_of(groups, "m").is_empty());
         assert_eq!(
             [lookup_id(groups, "broken"), lookup_id(groups, "x"), lookup_id(groups, "")],
             [None; 3]

@@ -28,9 +28,11 @@ use solder_daemon::reload::{Request, Response};
 use solder_daemon::signals;
 
 use self::connection::{Connection, ConnectionError};
+use super::start_config;
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::{self, ConfigCopy, PersistError, RUNTIME_FILE};
 use crate::support::systemd::reload::{Outcome, reload_with_summary};
+use crate::support::systemd::service_user::ServiceUser;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report};
 
 /// systemd kills this command after 90 s, without an explanation.
@@ -143,6 +145,7 @@ fn reload(deadline: Instant) -> Result<String, ReloadError> {
     server.send(&Request {
         sources: edited.as_ref().ok().cloned().flatten(),
         changed_variables: changed_variables(copy.as_ref())?,
+        fallback_reason: copy.as_ref().and_then(remaining_fallback_reason),
     })?;
     let mut response = server.receive()?;
     if let Response::Failed { message } = response {
@@ -177,10 +180,20 @@ fn changed_variables(copy: Option<&ConfigCopy>) -> Result<Vec<String>, ConfigErr
     }
 }
 
+/// A fallback must last until a restart would succeed. The server cannot check that, because it
+/// reloads the files with the variables and flags of the fallback.
+fn remaining_fallback_reason(copy: &ConfigCopy) -> Option<String> {
+    copy.fallback_reason.as_ref()?;
+    start_config::current_error(&ServiceUser::of(Unit::find().as_ref()))
+}
+
 /// Replaces root's copy. At every step, the durable file includes the configuration in use.
 /// Returns a warning if that file cannot be written.
 fn commit(running: &ConfigCopy, edited: Sources) -> Result<Option<PersistError>, ReloadError> {
     if running.sources.has_same_files(&edited) {
+        if running.fallback_reason.is_some() {
+            running.replace(running.sources.clone()).map_err(ReloadError::Commit)?;
+        }
         // This writes only if an earlier attempt to save the copy has failed or was interrupted.
         return Ok(running.persist().err());
     }
