@@ -3,7 +3,7 @@
 # shellcheck disable=SC2034,SC2154 # parts.sh and run share these variables
 
 long_parts=(
-    tutorial backups recover upgrades automations services singleton first-boot
+    tutorial backups recover upgrades ansible automations services singleton first-boot
     replace-etcd kubernetes-import resolvers discovery busy-clients go-examples
     drivers boards thermostat zero
 )
@@ -17,7 +17,7 @@ long_dependencies_of() {
         tutorial | backups | recover | upgrades | automations | services | first-boot | drivers)
             echo amd64-package debian-image
             ;;
-        singleton) echo amd64-package debian-image previous-package ;;
+        ansible | singleton) echo amd64-package debian-image previous-package ;;
         replace-etcd) echo release debian-image ;;
         kubernetes-import | go-examples) echo release client-install ;;
         resolvers | discovery | busy-clients) echo release ;;
@@ -36,6 +36,12 @@ part_backups() { step tests/system/backups.sh "$amd64_package_dir"/*.deb; }
 part_recover() { step tests/system/recover.sh "$amd64_package_dir"/*.deb; }
 
 part_upgrades() { step tests/system/upgrades.sh "$amd64_package_dir"/*.deb; }
+
+part_ansible() {
+    local previous
+    previous=$(tests/tools/previous-package)
+    step tests/system/ansible.sh "$amd64_package_dir"/*.deb "$previous"
+}
 
 part_automations() { step tests/system/automations.sh "$amd64_package_dir"/*.deb; }
 
