@@ -56,7 +56,7 @@ power_cut() { "$host" kill $cellar && boot; }
 # expect_fallback TEXT: the board serves, and reports an error with this text.
 expect_fallback() {
     soon "$1" $cellar solder status
-    run 'solder get key; solder status -w json | grep -q "config-invalid[^}]*\"severity\":\"error\""'
+    run 'solder get key; solder status -w json 2>&1 | grep -q "config-invalid[^}]*\"severity\":\"error\""'
 }
 expect_no_fallback() { run 'solder copy-config --check; ! solder status | grep config-invalid'; }
 
@@ -171,13 +171,14 @@ expect "root 600 ${copy_before#root 600 }" $cellar "${describe_copy[@]}"
 
 # The copy must not create a new cluster. The relays are still on, so the boot must switch them off without a server.
 scenario 'a typo and missing data, then a power cut'
-add_typo
+run "sed -i '1i log-level = lound' $config"
 run 'mv /var/lib/solder/member.toml /root'
 power_cut
 expect_safe
-soon directon $cellar systemctl show --property StatusText solder
-soon server-down $cellar solder status
+soon lound $cellar systemctl show --property StatusText solder
+soon server-down $cellar solder status -w json
 run 'mv /root/member.toml /var/lib/solder'
+expect_fallback lound
 
 # Outputs that are no longer in the file must still be switched off, even if the first attempt fails.
 scenario 'removed devices and a relay that is slow to boot, then a power cut'

@@ -14,8 +14,8 @@ use crate::support::systemd::config_copy::ConfigCopy;
 use crate::support::systemd::exec_start;
 use crate::support::systemd::service_user::ServiceUser;
 
-/// Returns `None` if the files are unreadable and there is no fallback. Without a fallback, the
-/// result may also be invalid. The server then reports the error and exits.
+/// Returns `None` if the server cannot start, so that the previous copy must stay. If no valid
+/// configuration is known, the result may be invalid too. The server then reports the error.
 pub(super) fn select(user: &ServiceUser, previous: Option<&ConfigCopy>) -> Option<ConfigCopy> {
     // The server's flags come from the unit's `ExecStart`. They are unknown if a script starts it.
     let flags = exec_start::flags();
@@ -25,9 +25,9 @@ pub(super) fn select(user: &ServiceUser, previous: Option<&ConfigCopy>) -> Optio
         let sources = read(&flags.unwrap_or_default());
         if is_complete
             && let Some(error) = find_error(&sources)
-            && let Some(fallback) = previous.and_then(fallback)
+            && let Some((settings, fallback)) = previous.and_then(last_valid)
         {
-            return Some(ConfigCopy::fallback(fallback, error));
+            return keeps_cluster(&settings).then(|| ConfigCopy::fallback(fallback, error));
         }
         Some(ConfigCopy::new(sources.ok()?, is_complete))
     })
@@ -58,20 +58,21 @@ fn validate(sources: &Sources) -> CliResult<Settings> {
     Ok(settings)
 }
 
-/// Returns the newest valid configuration in `previous`, if it is safe to start with.
-fn fallback(previous: &ConfigCopy) -> Option<Sources> {
+/// Returns the newest valid configuration in `previous`.
+fn last_valid(previous: &ConfigCopy) -> Option<(Settings, Sources)> {
     if !previous.is_complete {
         return None;
     }
 
     // A reload does not open certificates, so an edit that waits for a restart may be invalid too.
     let newest = previous.next.as_ref().unwrap_or(&previous.sources);
-    let (settings, sources) = [newest.for_restart(), newest.clone()]
+    [newest.for_restart(), newest.clone()]
         .into_iter()
-        .find_map(|sources| Some((validate(&sources).ok()?, sources)))?;
+        .find_map(|sources| Some((validate(&sources).ok()?, sources)))
+}
 
-    // Outdated settings must never create a cluster. The invalid file may be the one that has the
-    // invite URL or the new place of the data, or that no longer has `force-new-cluster`.
-    let keeps_cluster = board::has_data(&settings.data_dir) && !settings.cluster.force_new_cluster;
-    keeps_cluster.then_some(sources)
+/// Outdated settings must never create a cluster. The invalid file may be the one that has the
+/// invite URL or the new place of the data, or that no longer has `force-new-cluster`.
+fn keeps_cluster(settings: &Settings) -> bool {
+    board::has_data(&settings.data_dir) && !settings.cluster.force_new_cluster
 }
