@@ -17,7 +17,8 @@
   register: solder_inspection
   check_mode: false
   changed_when: false
-  failed_when: false
+  # With run_once, an unreachable board ends the play unless both of these are set.
+  ignore_errors: true
   ignore_unreachable: true
   no_log: true
 
