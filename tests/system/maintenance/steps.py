@@ -71,15 +71,15 @@ def change_weather(house: House, is_cold: bool) -> None:
 
 
 def after_restart(house: House, board: Board) -> None:
-    """Updates the model after a restart. If a typo keeps the server from starting, checks that state and repairs it."""
+    """Updates the model after a restart. A board with a typo must serve and report it, until a reload corrects it."""
     # The pump has `longest-on`, and such an output always starts off. The heater has only `failsafe`, so it gets its
     # earlier level back once the board reaches the cluster. The boiler follows its thermostat again.
     board.requested.discard("pump")
     if board.config_before_typo is not None:
-        board.is_serving = False
-        check_all(house)
+        eventually(partial(check_reports, board, "config-invalid"))
+        check_login_required(board)
         board.fix_typo()
-        board.run("systemctl restart solder")
+        eventually(lambda: board.run("solder reload"))
     board.is_serving = True
 
 
