@@ -14,6 +14,7 @@ mod client_verifier;
 mod clock;
 mod files;
 mod filter;
+mod handover;
 mod pem;
 mod reload;
 mod rule;
@@ -30,6 +31,9 @@ pub use self::client_verifier::ClientVerifier;
 pub use self::clock::{Clock, FIXED_CLOCK};
 pub use self::files::{TlsFileError, read_certificates, read_private_key, read_public_key};
 pub use self::filter::{AllowedNames, CertificateFilter, CertificateRules};
+pub use self::handover::{
+    HANDOVERS_MAX, key_history, subject_key_hash, successor_name, verify_handover,
+};
 pub use self::pem::pem;
 pub use self::reload::{Expiry, Reloadable, expiries};
 pub use self::rule::{BOARD_NAME, UnknownBoard, roots, sha256};

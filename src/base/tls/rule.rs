@@ -15,10 +15,10 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, OtherError, RootCertStore};
 
 use super::clock::verification_time;
+use super::handover::key_history;
 
 /// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a
 /// client that trusts the cluster's CA verify any board, whatever its current address.
@@ -69,7 +69,7 @@ impl TrustRule {
                 if is_leaf_listed { Ok(()) } else { cas.verify(server, host) }
             }
             TrustRule::Pinned { pin } => verify_pinned(pin, server, host),
-            TrustRule::Known { key_hashes } => verify_known_key(key_hashes, server.leaf),
+            TrustRule::Known { key_hashes } => verify_known_key(key_hashes, server),
         }
     }
 }
@@ -99,10 +99,11 @@ fn verify_pinned(
     pinned_ca.verify(server, host)
 }
 
-/// Verifies that the leaf's public key has one of these hashes.
-fn verify_known_key(key_hashes: &[[u8; 32]], leaf: &CertificateDer<'_>) -> Result<(), Error> {
-    let public_key = ParsedCertificate::try_from(leaf)?.subject_public_key_info();
-    if !key_hashes.contains(&sha256(&public_key)) {
+/// Verifies that the leaf's public key, or a key that has handed over to it, has one of these
+/// hashes.
+fn verify_known_key(key_hashes: &[[u8; 32]], server: &Presented<'_>) -> Result<(), Error> {
+    let presented = key_history(server.leaf, server.chain)?;
+    if !presented.iter().any(|key| key_hashes.contains(key)) {
         return Err(OtherError(Arc::new(UnknownBoard)).into());
     }
     Ok(())
@@ -130,7 +131,11 @@ impl CaSet {
 
     /// Requires that one of the CAs has signed the leaf for `name`. This is the usual TLS check,
     /// except that a certificate is never rejected for not being valid *yet* (see `clock`).
-    fn verify(&self, server: &Presented<'_>, name: &ServerName<'_>) -> Result<(), Error> {
+    pub(super) fn verify(
+        &self,
+        server: &Presented<'_>,
+        name: &ServerName<'_>,
+    ) -> Result<(), Error> {
         let now = verification_time(server.now, server.leaf, server.chain);
         self.webpki.verify_server_cert(server.leaf, server.chain, name, server.ocsp, now)?;
         Ok(())

@@ -26,8 +26,8 @@ pub enum Trust {
     /// Servers whose certificate was signed by the CA with this SHA-256. The server must include
     /// the CA certificate in its chain. The wall clock is not used.
     Pinned([u8; 32]),
-    /// Servers whose public key has one of these SHA-256 hashes. Neither the issuer nor the dates
-    /// are checked.
+    /// Servers whose public key has one of these SHA-256 hashes, or succeeds such a key through
+    /// handovers. Neither the issuer nor the dates are checked.
     Known(Vec<[u8; 32]>),
 }
 

@@ -17,11 +17,11 @@ use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::ParsedCertificate;
-use solder_base::tls::subject_key_id;
+use solder_base::tls::{subject_key_hash, subject_key_id};
 use solder_base::types::NodeId;
 
 use super::error::{CertificateError, IdentityError};
-use super::{KeyHash, key_hash};
+use super::key_hash;
 use crate::tls::verifier::{self, MEMBER_NAME};
 
 const CA_NAME: &str = "solder cluster authority";
@@ -205,12 +205,6 @@ fn split_signature(ca: &[u8]) -> Option<(&[u8], &[u8])> {
     let (signed, rest) = body.split_at_checked(signed_bytes)?;
     let [0x03, _, 0, signature @ ..] = rest.strip_prefix(SIGNATURE_ALGORITHM)? else { return None };
     Some((signed, signature))
-}
-
-/// The hash of the key that a certificate is for.
-pub(crate) fn subject_key_hash(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    Ok(key_hash(&parsed.subject_public_key_info()))
 }
 
 /// Tells whether a certificate is for this key.

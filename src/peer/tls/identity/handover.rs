@@ -7,15 +7,11 @@
 //!                signed by key 1:   my successor is key 2
 //! ```
 //!
-//! A handover is a certificate that is self-signed by the older key. Its only name is the hash of
-//! the newer key in hexadecimal: `<32 digits>.<32 digits>.next.solder.internal`. In each handshake,
-//! the handovers follow the member's certificate, newest first.
+//! `solder_base::tls` describes the format of a handover, and verifies it.
 //!
 //! - A peer whose table lists an older key accepts the newer key. Once its table lists the newer
 //!   key, it rejects the older one. So a member can connect to all peers after a renewal, whether
 //!   or not they have learned of it.
-//! - Only the older key can sign a handover. If the CA signed handovers, a removed member that held
-//!   the CA key could impersonate any member.
 //! - A stolen older key can impersonate the member only to peers that have not learned of the
 //!   renewal.
 
@@ -23,16 +19,10 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
-use solder_base::types::hex;
+use solder_base::tls::{HANDOVERS_MAX, key_history, successor_name, verify_handover};
 
-use super::certificates::{params, subject_key_hash};
+use super::certificates::params;
 use super::{IdentityError, KeyHash, key_hash};
-use crate::tls::verifier;
-
-/// The most handovers in a chain. A peer that has missed more renewals cannot verify the member
-/// until it learns the newest key from a third member. Each handover adds about 400 bytes to a
-/// handshake.
-pub(super) const HANDOVERS_MAX: usize = 16;
 
 /// The subject of a handover, in place of a name.
 const SUBJECT: &str = "solder handover";
@@ -44,24 +34,12 @@ pub(crate) struct PresentedKeys(Arc<[KeyHash]>);
 
 impl PresentedKeys {
     /// Reads the certificates as received. The first is known to be signed by the CA; the rest are
-    /// not checked yet. Each valid handover that names the oldest key so far adds its signer to the
-    /// list. Other certificates are skipped. Returns `None` for an empty chain.
+    /// not checked yet. Returns `None` for an empty chain.
     pub(crate) fn from_chain(
         chain: &[CertificateDer<'_>],
     ) -> Result<Option<PresentedKeys>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
-        let mut oldest = subject_key_hash(first)?;
-        let mut keys = vec![oldest];
-
-        // Allow one extra certificate: the CA's. Files from an administrator may add several.
-        for certificate in rest.iter().take(HANDOVERS_MAX + 1) {
-            if let Some(predecessor) = verify_handover(certificate, &oldest) {
-                keys.push(predecessor);
-                oldest = predecessor;
-            }
-        }
-
-        Ok(Some(PresentedKeys(keys.into())))
+        Ok(Some(PresentedKeys(key_history(first, rest)?.into())))
     }
 
     /// Whether `listed`, a key hash from the member table, is the presented key or one of its
@@ -98,20 +76,6 @@ pub(super) fn valid_prefix(
         valid.push(handover);
     }
     valid
-}
-
-/// The key that has signed this handover, if it names `next` as its successor.
-fn verify_handover(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
-    // A handover is self-signed, so it serves as its own CA.
-    verifier::check_server(certificate, certificate, &successor_name(next)).ok()?;
-    subject_key_hash(certificate).ok()
-}
-
-fn successor_name(next: &KeyHash) -> String {
-    // A DNS label has at most 63 characters, so the 64 digits need two labels.
-    let digits = hex(next);
-    let (first, second) = digits.split_at(digits.len() / 2);
-    format!("{first}.{second}.next.solder.internal")
 }
 
 #[cfg(test)]

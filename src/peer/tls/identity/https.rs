@@ -26,11 +26,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, Serve
 use solder_base::tls::{BOARD_NAME, Validity, authority_key_id};
 use solder_base::types::Bytes;
 
+use super::files::Chain;
+use super::https_handover::read_handovers;
 use super::{CA_CERTIFICATE, IdentityError, KeyDir, TlsIdentity, certificates, https_ca};
 use crate::protocol::HttpsCertRequest;
 use crate::tls::verifier;
 
-const KEY_FILE: &str = "client.key";
+pub(super) const KEY_FILE: &str = "client.key";
 const CERTIFICATE_FILE: &str = "client.crt";
 
 /// Apple's devices accept no certificate that is valid for longer.
@@ -98,6 +100,7 @@ pub struct HttpsIdentity {
     key: KeyPair,
     ca: CertificateDer<'static>,
     certificate: Option<CertificateDer<'static>>,
+    handovers: Chain,
 }
 
 impl HttpsIdentity {
@@ -120,7 +123,8 @@ impl HttpsIdentity {
             _ => None,
         };
 
-        Ok(HttpsIdentity { dir, key, ca, certificate })
+        let handovers = read_handovers(&dir, &key);
+        Ok(HttpsIdentity { dir, key, ca, certificate, handovers })
     }
 
     /// Returns a request for a certificate that binds this key to `names`.
@@ -177,9 +181,11 @@ impl HttpsIdentity {
     }
 
     /// Returns the listener's chain and key. The chain includes the CA certificate, so that a
-    /// client can compare it with the fingerprint in its URL.
+    /// client can compare it with the fingerprint in its URL. Any handovers come last, where other
+    /// clients ignore them.
     pub fn chain_and_key(&self) -> Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
-        let chain = vec![self.certificate.clone()?, self.ca.clone()];
+        let mut chain = vec![self.certificate.clone()?, self.ca.clone()];
+        chain.extend_from_slice(&self.handovers);
         let key = PrivatePkcs8KeyDer::from(self.key.serialized_der().to_vec());
         Some((chain, key.into()))
     }

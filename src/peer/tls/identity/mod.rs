@@ -10,6 +10,7 @@
 //!   former-ca.crt   the CA certificate from before a recovery that created a new CA
 //!
 //!   client.key, client.crt          for serving HTTPS: see `https`
+//!   client-handovers.crt            exists after a restore: see `https_handover`
 //!   https-ca.key, https-ca.crt      a separate CA for HTTPS, if any: see `https_ca`
 //!   next.key, next.crt              exist during a key renewal: see `renewal`
 //! ```
@@ -41,6 +42,7 @@ mod files;
 mod handover;
 mod https;
 mod https_ca;
+mod https_handover;
 mod renewal;
 
 use std::collections::BTreeSet;
@@ -364,7 +366,7 @@ fn store_ca_key(
 
 /// Checks that `ca_key` is the private key of the certificate `ca`.
 fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), CaKeyError> {
-    let certified = certificates::subject_key_hash(ca)
+    let certified = solder_base::tls::subject_key_hash(ca)
         .map_err(|error| CaKeyError::UnreadableCa(error.into()))?;
     if certified != key_hash(&certificates::public_key(ca_key)) {
         return Err(CaKeyError::Mismatch);

@@ -24,10 +24,11 @@ use std::sync::Arc;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
+use solder_base::tls::HANDOVERS_MAX;
 use solder_base::types::{Bytes, crash_point};
 
 use super::files::{Chain, encode_chain};
-use super::handover::{HANDOVERS_MAX, sign_handover};
+use super::handover::sign_handover;
 use super::{
     IdentityError, KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash,
 };
