@@ -169,14 +169,7 @@ mkdir etc
 for file in prometheus.yml solder-alerts.yml; do
     sed -E "s/(_interval:) [0-9]+[sm]$/\1 ${interval_s}s/; s/( for:) [0-9]+m$/\1 ${delay_s}s/" "$shipped/$file" >"etc/$file"
 done
-# Prometheus needs an access token and the cluster's CA. `solder login` prints the token and saves the CA. The login is
-# then deleted, so that later commands do not use the read-only token.
-access_url=$(on b1 access new prometheus --read-only 2>/dev/null)
-log_in() { env -u SOLDER_ENDPOINTS "$solder" login <<<"$access_url" >login.log 2>&1; }
-expect '' log_in
-grep -o 'prometheus\.[0-9a-f]\+' login.log >etc/solder-token
-cp config/solder/ca.crt etc/solder-ca.crt
-rm -r config/solder
+on b1 access new prometheus --read-only --token-file "$PWD/etc/solder-token" --ca-file "$PWD/etc/solder-ca.crt" >/dev/null
 
 # Check the shipped files without the shortened times too.
 cp -r etc unchanged

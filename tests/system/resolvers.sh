@@ -203,11 +203,7 @@ END
 }
 
 test_strict_certificate_check() {
-    # The URL ends with #SECRET.FINGERPRINT.
-    # `access new` creates an access token, and `login` saves the cluster's CA certificate, which Python needs.
-    url=$("$binary" access new laptop 2>/dev/null)
-    secret=${url#*#}
-    retry_for 20 env -u SOLDER_ENDPOINTS "$binary" login "$url" || fail "solder login"
+    "$binary" access new app --token-file "$work/token" --ca-file "$work/ca.crt" >/dev/null || fail "solder access new"
     "$binary" put lamp on >/dev/null
     cat >"$work/strict.py" <<'END'
 import ssl, sys, urllib.request
@@ -217,8 +213,7 @@ assert context.verify_flags & ssl.VERIFY_X509_STRICT
 request = urllib.request.Request("https://10.0.0.5:2379/kv/lamp", headers={"Authorization": sys.argv[2]})
 print(urllib.request.urlopen(request, context=context, timeout=5).read().decode())
 END
-    # The last argument is the access token, NAME.SECRET, without the fingerprint.
-    strict=("$python" "$work/strict.py" "$work/.config/solder/ca.crt" "laptop.${secret%%.*}")
+    strict=("$python" "$work/strict.py" "$work/ca.crt" "$(cat "$work/token")")
     if retry_for 20 "${strict[@]}"; then
         say "$("$python" --version) reads a key by https: $("${strict[@]}")"
     else

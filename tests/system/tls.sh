@@ -7,8 +7,7 @@
 #
 # A recipe is a bash block in docs/operate/security.md or docs/use/integrations.md. The recipes use the address 10.0.0.5
 # and the data directory kitchen.data. An access token ("access" in commands) is Solder's own credential: a name and a
-# secret, which `solder access new` prints as a URL. `solder login URL` prints NAME:SECRET, and saves the token and the
-# cluster's CA in ~/.config/solder.
+# secret, which `solder access new --token-file` saves as NAME.SECRET.
 set -euo pipefail
 source "$(dirname "$0")/../tools/common.sh"
 if [ "${IN_NAMESPACE:-}" != yes ]; then
@@ -122,10 +121,11 @@ test_own_ca() {
         "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe 'Connect an API server')"
     check "TLS 1.2" '^on$' "${curl_lamp[@]}" "${laptop_cert_flags[@]}" --tls-max 1.2
     check "no credential" '^401$' "${curl_lamp[@]}" -o /dev/null -w '%{http_code}'
-    secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
-    solder login "$secret" >phone.log 2>&1 || die "$(cat phone.log)"
-    check "an access token beside --trusted-ca-file" '^on$' "${curl_lamp[@]}" -u "$(grep -o 'phone:[0-9a-f]*' phone.log | head -1)"
-    rm -r "$work/.config/solder"
+    create_token=(solder access new app --token-file app.token --ca-file app-ca.crt -w json)
+    check "a token in a file" '"changed":true' "${create_token[@]}"
+    check "the same token again" '"changed":false' "${create_token[@]}"
+    check "an access token beside --trusted-ca-file" '^on$' \
+        curl -sS --cacert app-ca.crt -H "Authorization: Bearer $(cat app.token)" https://10.0.0.5:2379/kv/lamp
     check "a certificate of another CA" 'alert' "${curl_lamp[@]}" --cert stranger.crt --key stranger.key
     check "the log names the other CA" 'not signed by a CA in --trusted-ca-file' cat own.log
     check "advice for a rejected certificate" 'Check --cert and --key' \
@@ -186,21 +186,18 @@ test_required_client_certificate() {
 test_access_tokens() {
     start_server board "solder serve"
     wait_until_ready http://127.0.0.1:2379
-    invited=$("$binary" access new laptop 2>/dev/null)
-    url=$(grep -o 'https://[^ ]*/access/laptop#[^ ]*' <<<"$invited" | head -1)
-    "$binary" login "$url" >"$work/login.log" 2>&1 || { cat "$work/login.log" >&2 && exit 1; }
-    secret=$(sed -n 's/.*laptop:\([0-9a-f]*\) .*/\1/p' "$work/login.log" | head -1)
-    board=$(sed -n 's/.*\(https:\/\/[0-9.]*:[0-9]*\)\/.*/\1/p' "$work/login.log" | head -1)
-    laptop=("$etcdctl" --command-timeout 3s --endpoints "$board" --cacert "$work/.config/solder/ca.crt")
-    check "an access" OK "${laptop[@]}" --user "laptop:$secret" put lamp on
-    check "an access" $'lamp\non' "${laptop[@]}" --user "laptop:$secret" get lamp
-    check "the recipe for curl" 'on$' bash -c "$(recipe 'curl and other programs' 1 | sed "s/SECRET/$secret/")"
-    check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe 'curl and other programs' 2 | sed "s/SECRET/$secret/")"
-    check_watch "a watch of an access" "${laptop[@]}" --user "laptop:$secret"
-    check "no access" 'user name is empty' "${laptop[@]}" get lamp
-    check "a wrong secret" 'invalid user ID or password' "${laptop[@]}" --user "laptop:${secret//[0-9]/0}" get lamp
-    "$binary" access revoke laptop
-    check "a revoked access" 'Error: ' "${laptop[@]}" --user "laptop:$secret" get lamp
+    bash -ec "$(recipe 'curl and other programs' 1)" >/dev/null
+    secret=$(cut -d. -f2 token)
+    app=("$etcdctl" --command-timeout 3s --endpoints https://10.0.0.5:2379 --cacert solder-ca.crt)
+    check "an access" OK "${app[@]}" --user "app:$secret" put lamp on
+    check "an access" $'lamp\non' "${app[@]}" --user "app:$secret" get lamp
+    check "the recipe for curl" 'on$' bash -c "$(recipe 'curl and other programs' 2)"
+    check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe 'curl and other programs' 3)"
+    check_watch "a watch of an access" "${app[@]}" --user "app:$secret"
+    check "no access" 'user name is empty' "${app[@]}" get lamp
+    check "a wrong secret" 'invalid user ID or password' "${app[@]}" --user "app:${secret//[0-9]/0}" get lamp
+    "$binary" access revoke app
+    check "a revoked access" 'Error: ' "${app[@]}" --user "app:$secret" get lamp
 }
 
 # The tests run in order, and share the certificates.

@@ -130,9 +130,8 @@ start_server() {
     curl -sf --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null http://127.0.0.1:2379/devices/kitchen/lamp ||
         die "the server did not start: $(cat server.log)"
     solder service add web --port 80 --check off >/dev/null
-    solder access new app 2>access.log | XDG_CONFIG_HOME=$work "$binary" login >login.log 2>&1 || die "$(cat access.log login.log)"
-    cp solder/ca.crt ca.crt
-    SECRET=$(grep -oP ' app:\K\w+' login.log) || die "solder login printed no secret: $(cat login.log)"
+    solder access new app --token-file token --ca-file ca.crt >access.log 2>&1 || die "$(cat access.log)"
+    SECRET=$(cut -d. -f2 token)
     export SECRET
     echo "$SECRET" >secret
 }
