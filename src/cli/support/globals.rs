@@ -21,14 +21,17 @@ use crate::{CliError, CliResult, Format, Status, values};
 
 const HEADING: &str = "Client options";
 
-/// etcdctl's global flags. No argument of a command may have the name of one of these fields: it
-/// would replace the flag's value.
+/// etcdctl's global flags, and `--login`. No argument of a command may have the name of one of
+/// these fields: it would replace the flag's value.
 #[derive(Args)]
 pub(crate) struct GlobalArgs {
     /// Client addresses of the members to connect to, tried in order
     /// [default: 127.0.0.1:2379, or the address of this board's server].
     #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
     pub(super) endpoints: Vec<Endpoints>,
+    /// The saved login to use instead of the selected login. See 'solder login --list'.
+    #[arg(long = "login", global = true, env = "SOLDER_LOGIN", value_name = "NAME", help_heading = HEADING)]
+    pub(crate) login_name: Option<String>,
     /// CA certificate for verifying HTTPS servers.
     #[arg(long, global = true, env = "SOLDER_CACERT", value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,

@@ -1,30 +1,19 @@
-//! The saved login: the access token that commands on this machine use to reach a cluster.
-//!
-//! ```text
-//!   ~/.config/solder/   0700
-//!     login.toml        0600   board addresses and key hashes, token name and secret, CA fingerprint
-//!     ca.crt                   the CA's certificate, for curl and other programs
-//! ```
+//! A login: an access token with which commands on this machine reach a cluster, and the boards
+//! that may receive its secret. `saved_logins` stores them.
 
-use std::fs::{self, DirBuilder};
-use std::io;
+use std::fmt;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use solder_base::input::{self, Url};
+use solder_base::input::Url;
 use solder_base::secret::Secret;
-use solder_base::system::{if_exists, write_atomic};
-use solder_base::tls::{Trust, pem};
-use solder_base::types::from_hex;
-use solder_client::client::{Client, Endpoint, Security};
+use solder_base::tls::Trust;
+use solder_base::types::{from_hex, hex};
+use solder_client::client::{Endpoint, Security};
 use solder_client::rpc::{KnownMember, KnownMembersResponse};
 use solder_cluster::access::{AccessUrl, AccessUrlError};
 use solder_cluster::board::distinct;
-
-use crate::{CliError, CliResult};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
@@ -33,86 +22,122 @@ const BOARDS_MAX: usize = 8;
 /// change.
 const NAMES_MAX: usize = 3;
 
-const FILE_HEADER: &str =
-    "# Made by `solder login`. Keep this file secret: anyone with a copy can use the cluster.\n";
+/// How much of the CA's fingerprint names a cluster in the list of logins.
+const CLUSTER_NAME_BYTES: usize = 4;
 
 /// Why an access token cannot be used to connect.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum LoginError {
     #[error(transparent)]
     Url(#[from] AccessUrlError),
-    #[error("login.toml contains an invalid board key")]
+    #[error("the saved login contains an invalid board key. Run `solder login --forget-boards`")]
     InvalidBoardKey,
     /// The client library rejected an address or the TLS settings, with this message.
     #[error("{0}")]
     Client(String),
 }
 
-/// The contents of `login.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "StoredLogin", into = "StoredLogin")]
 pub(crate) struct Login {
-    /// `host:port` of the boards.
-    pub(crate) boards: Vec<String>,
-    /// The part after `/access/` of the URL that `solder access new` printed.
-    #[serde(serialize_with = "Secret::serialize_exposed")]
-    access: Secret,
+    /// The token's URL, with the boards' latest addresses.
+    url: AccessUrl,
     /// Hex SHA-256 hashes of the boards' HTTPS keys. The secret is sent only to servers with one of
     /// these keys, because a removed or stolen board keeps its certificate. If empty, any
     /// certificate signed by the CA is trusted. That happens when a board runs version 0.1, which
     /// does not publish its key.
+    keys: Vec<String>,
+}
+
+/// A login in a file.
+#[derive(Serialize, Deserialize)]
+struct StoredLogin {
+    /// `host:port` of the boards.
+    boards: Vec<String>,
+    /// The part after `/access/` of the URL that `solder access new` printed.
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    access: Secret,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     keys: Vec<String>,
 }
 
+impl From<Login> for StoredLogin {
+    fn from(Login { url, keys }: Login) -> StoredLogin {
+        let AccessUrl { hosts, credential, pin } = url;
+        let access = format!("{}#{}.{}", credential.name, credential.secret.expose_hex(), hex(pin));
+        StoredLogin { boards: hosts, access: Secret::new(access), keys }
+    }
+}
+
+impl TryFrom<StoredLogin> for Login {
+    type Error = AccessUrlError;
+
+    fn try_from(stored: StoredLogin) -> Result<Login, AccessUrlError> {
+        let url = format!("https://{}/access/{}", stored.boards.join(","), stored.access.expose());
+        Ok(Login { url: AccessUrl::parse(&url)?, keys: stored.keys })
+    }
+}
+
+impl fmt::Display for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.full_name(), self.boards().join(", "))
+    }
+}
+
 impl Login {
-    /// Loads the saved login, or returns `None` if there is none. Fails if the file is unusable.
-    pub(crate) fn load() -> CliResult<Option<Login>> {
-        let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return Ok(None) };
-        let text = match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // The file belongs to another user, for example after `su`. Ignore it.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(None),
-            text => text.map_err(|error| CliError::file(&path, &error))?,
-        };
-
-        let unusable = |reason: &str| {
-            let path = path.display();
-            CliError::other(format!("cannot use {path}: {reason}. Run `solder login` again"))
-        };
-        let login: Login = toml::from_str(&text).map_err(|error| unusable(error.message()))?;
-        login.url().map_err(|error| unusable(&error.to_string()))?;
-        Ok(Some(login))
+    /// A login that trusts any board with a certificate from the CA.
+    pub(crate) fn new(url: AccessUrl) -> Login {
+        Login { url, keys: Vec::new() }
     }
 
-    /// `text` is the URL as the user gave it.
-    pub(crate) fn new(url: &AccessUrl, text: &str) -> Login {
-        let access = text.split_once("/access/").map_or("", |(_, access)| access);
-        Login { boards: url.hosts.clone(), access: access.into(), keys: Vec::new() }
+    pub(crate) fn url(&self) -> &AccessUrl {
+        &self.url
     }
 
-    /// Discards the key hashes, so that any board with a certificate from the CA is trusted.
-    pub(crate) fn without_keys(self) -> Login {
-        Login { keys: Vec::new(), ..self }
+    /// The name of the access token.
+    pub(crate) fn name(&self) -> &str {
+        &self.url.credential.name
     }
 
-    pub(crate) fn url(&self) -> Result<AccessUrl, AccessUrlError> {
-        AccessUrl::parse(&format!(
-            "https://{}/access/{}",
-            self.boards.join(","),
-            self.access.expose()
-        ))
+    /// `NAME@CLUSTER`. A cluster is named after its CA, because a restore changes the cluster's ID.
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}@{}", self.name(), hex(&self.url.pin[..CLUSTER_NAME_BYTES]))
     }
 
-    /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored,
-    /// because the old list is still usable.
-    pub(crate) async fn refresh(self, client: &Client) {
-        let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return };
-        let Ok(list) = client.known_members().await else { return };
+    /// `host:port` of the boards. There is at least one.
+    pub(crate) fn boards(&self) -> &[String] {
+        &self.url.hosts
+    }
 
-        let login = self.clone().with_members(&list);
-        if login != self {
-            let _ = write_atomic(&path, &login.to_toml());
+    /// Whether `typed` is this login's `NAME`, `NAME@CLUSTER` or `NAME@ADDRESS`. The address may
+    /// lack its port and `.local`.
+    pub(crate) fn matches(&self, typed: &str) -> bool {
+        let mut names = vec![self.name().to_owned(), self.full_name()];
+        for address in self.boards() {
+            let forms = [address.as_str(), host(address), host(address).trim_end_matches(".local")];
+            names.extend(forms.map(|form| format!("{}@{form}", self.name())));
         }
+        names.iter().any(|name| name.eq_ignore_ascii_case(typed))
+    }
+
+    pub(crate) fn has_token_of(&self, other: &Login) -> bool {
+        self.url.credential == other.url.credential
+    }
+
+    /// Whether `old` has the same cluster and name. If its secret differs, it is no longer valid.
+    pub(crate) fn replaces(&self, old: &Login) -> bool {
+        // Several clusters can have the same CA, such as the operator's own. Only a login's first
+        // address counts, because the last ones are guessed from the boards' names.
+        let shares_key = self.keys.iter().any(|key| old.keys.contains(key));
+        let shares_address =
+            old.boards().contains(&self.boards()[0]) || self.boards().contains(&old.boards()[0]);
+        let is_same_cluster = self.url.pin == old.url.pin && (shares_key || shares_address);
+        self.has_token_of(old) || (is_same_cluster && self.name() == old.name())
+    }
+
+    /// Whether this login knows the key of every board that `other` would connect to.
+    pub(crate) fn trusts_boards_of(&self, other: &Login) -> bool {
+        !other.keys.is_empty() && other.keys.iter().all(|key| self.keys.contains(key))
     }
 
     /// Updates the addresses and the trusted keys from the member list. The published keys replace
@@ -133,61 +158,24 @@ impl Login {
         // key soon.
         let use_published = !published.is_empty() && (all_published || !self.keys.is_empty());
         let keys = if use_published { published } else { self.keys };
-        Login { boards: boards(list, &self.boards), keys, access: self.access }
-    }
-
-    fn to_toml(&self) -> String {
-        format!("{FILE_HEADER}{}", toml::to_string(self).expect("a login serializes to TOML"))
+        let hosts = boards(list, &self.url.hosts);
+        Login { url: AccessUrl { hosts, ..self.url }, keys }
     }
 
     /// The TLS trust settings and credentials for this cluster's HTTPS endpoints.
     pub(crate) fn security(&self) -> Result<Security, LoginError> {
-        let url = self.url()?;
         if self.keys.is_empty() {
-            return security(&url);
+            return security(&self.url);
         }
 
         let keys: Option<Vec<[u8; 32]>> = self.keys.iter().map(|key| from_hex(key)).collect();
         let trust = Trust::Known(keys.ok_or(LoginError::InvalidBoardKey)?);
-        Security::new(&trust, None, Some(authorization(&url))).map_err(LoginError::Client)
+        Security::new(&trust, None, Some(authorization(&self.url))).map_err(LoginError::Client)
     }
 
     /// The saved boards as endpoints, with TLS settings and credentials.
     pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, LoginError> {
-        secure_endpoints(&self.url()?, self.security()?)
-    }
-
-    /// Saves the login and the CA certificate. Returns the path of the certificate.
-    pub(crate) fn save(&self, ca: &[u8]) -> CliResult<PathBuf> {
-        let dir = config_dir().ok_or_else(|| {
-            CliError::other("cannot save the login, because this user has no home directory")
-        })?;
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-        created.map_err(|error| CliError::file(&dir, &error))?;
-
-        let ca_path = dir.join("ca.crt");
-        write_atomic(&ca_path, &pem("CERTIFICATE", ca))
-            .and_then(|()| fs::set_permissions(&ca_path, fs::Permissions::from_mode(0o644)))
-            .map_err(|error| CliError::file(&ca_path, &error))?;
-
-        let path = dir.join("login.toml");
-        write_atomic(&path, &self.to_toml()).map_err(|error| CliError::file(&path, &error))?;
-        Ok(ca_path)
-    }
-
-    /// Deletes the saved login. Fails if there is none.
-    pub(crate) fn delete() -> CliResult {
-        let dir = config_dir().unwrap_or_default();
-        let path = dir.join("login.toml");
-        let removed =
-            if_exists(fs::remove_file(&path)).map_err(|error| CliError::file(&path, &error))?;
-        if removed.is_none() {
-            return Err(CliError::other("not logged in"));
-        }
-
-        // The CA certificate is not secret, so a failure to delete it does not matter.
-        let _ = fs::remove_file(dir.join("ca.crt"));
-        Ok(())
+        secure_endpoints(&self.url, self.security()?)
     }
 }
 
@@ -214,15 +202,6 @@ pub(crate) fn security(url: &AccessUrl) -> Result<Security, LoginError> {
 
 fn authorization(url: &AccessUrl) -> String {
     format!("Bearer {}", url.credential.to_token())
-}
-
-/// `$XDG_CONFIG_HOME/solder`, usually `~/.config/solder`.
-fn config_dir() -> Option<PathBuf> {
-    let base = match std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from) {
-        Some(path) if path.is_absolute() => path,
-        _ => input::home()?.join(".config"),
-    };
-    Some(base.join("solder"))
 }
 
 /// Builds the list of addresses to save, with IP addresses first and host names last. Within each
@@ -253,15 +232,37 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
 
 /// Whether `address` has a host name, such as `kitchen.local:2379`, rather than an IP address.
 fn has_host_name(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_matches(['[', ']']);
+    let host = host(address);
     let without_zone = host.split_once('%').map_or(host, |(ip, _)| ip);
     without_zone.parse::<IpAddr>().is_err()
+}
+
+/// Removes the port, and the brackets of an IPv6 address.
+fn host(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn url(hosts: &str, secret_byte: &str) -> AccessUrl {
+        let secret = secret_byte.repeat(16);
+        let text = format!("https://{hosts}/access/laptop#{secret}.{}", "a0".repeat(32));
+        AccessUrl::parse(&text).expect("a valid URL")
+    }
+
+    #[test]
+    fn clusters_that_share_a_ca_have_separate_logins() {
+        let home = Login::new(url("10.0.0.5:2379,pi.local:2379", "01"));
+        let cabin = Login::new(url("10.0.1.5:2379,pi.local:2379", "02"));
+        let renewed = Login::new(url("10.0.0.5:2379", "03"));
+
+        assert!(!cabin.replaces(&home));
+        assert!(renewed.replaces(&home));
+        assert!(cabin.matches("laptop@10.0.1.5") && !home.matches("laptop@10.0.1.5"));
+    }
 
     /// A board that was removed, or whose card was stolen, still has its certificate.
     #[test]
@@ -272,8 +273,7 @@ mod tests {
             ..KnownMember::default()
         };
         let login = |keys: &[&str]| Login {
-            boards: Vec::new(),
-            access: Secret::default(),
+            url: url("10.0.0.5:2379", "0f"),
             keys: keys.iter().map(|key| key.repeat(32)).collect(),
         };
         let learned = |known: &[&str], published: &[&str]| {
@@ -299,16 +299,9 @@ mod tests {
 
     #[test]
     fn a_login_as_it_is_kept() {
-        let given = format!(
-            "https://10.0.0.5:2379,10.0.0.6:2379/access/laptop#{}.{}",
-            "0f".repeat(16),
-            "a0".repeat(32)
-        );
-        let url = AccessUrl::parse(&given).expect("a valid URL");
-        let login = Login::new(&url, &given);
+        let login = Login::new(url("10.0.0.5:2379,10.0.0.6:2379", "0f"));
         let text = toml::to_string(&login).expect("a login serializes to TOML");
         assert_eq!(toml::from_str::<Login>(&text).as_ref(), Ok(&login));
-        assert_eq!(login.url(), Ok(url));
         let endpoints = login.endpoints().expect("valid endpoints");
         assert_eq!(
             endpoints.iter().map(ToString::to_string).collect::<Vec<_>>(),

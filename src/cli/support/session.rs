@@ -16,6 +16,7 @@ use solder_cluster::access::AccessUrl;
 
 use super::error::needs_diagnosis;
 use super::login::{self, Login};
+use super::saved_logins::SavedLogins;
 use crate::output::error_format;
 use crate::output::print::Style;
 use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Response, store};
@@ -46,7 +47,11 @@ impl Session {
     ) -> CliResult<Session> {
         let style = globals.style()?;
 
-        let saved_login = if needs_server { Login::load()? } else { None };
+        let saved_login = if needs_server {
+            SavedLogins::login_for_command(globals.login_name.as_deref())?
+        } else {
+            None
+        };
         let (endpoints, login) = if !globals.endpoints.is_empty() {
             // The login supplies at most the TLS settings and credentials for these endpoints.
             (globals.resolve_endpoints(saved_login)?, None)
@@ -115,14 +120,15 @@ impl Session {
     /// be long forgotten, or this machine may itself be a board.
     pub(crate) fn add_login_hint(&self, error: CliError) -> CliError {
         let is_unreachable = matches!(error.cause(), Some(ClientError::Unreachable(_)));
-        if !is_unreachable || !self.has_login() {
+        // A certificate error has its own advice.
+        if !is_unreachable || !self.has_login() || error.kind().is_server_certificate() {
             return error;
         }
 
         error.map_message(|message| {
             format!(
-                "{message} (these boards were saved by `solder login`. Run `solder logout` to \
-                 forget them, or pass --endpoints to use other boards)"
+                "{message} (these boards were saved by `solder login`. To use other boards, see \
+                 `solder login --list`, pass --endpoints, or run `solder logout`)"
             )
         })
     }
@@ -142,10 +148,17 @@ impl Session {
         }
     }
 
-    /// Updates the saved login's list of boards. Call this after a successful command.
+    /// Updates the saved list of boards, and stops trusting removed boards. Call this after a
+    /// successful command. Errors are ignored, because the old list is still usable.
     pub(crate) async fn refresh_login(&self) {
-        if let Some(login) = self.login.clone() {
-            login.refresh(&self.client).await;
+        let Some(login) = &self.login else { return };
+        let Ok(list) = self.client.known_members().await else { return };
+
+        if login.clone().with_members(&list) != *login {
+            let _ = SavedLogins::update(|saved| {
+                saved.learn_members(login, &list);
+                Ok(())
+            });
         }
     }
 

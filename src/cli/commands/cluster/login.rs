@@ -1,28 +1,42 @@
-//! `login` and `logout`: save and delete the access token that commands on this machine use to
-//! reach a cluster.
+//! `login` and `logout`: save, list, select and delete the access tokens that commands on this
+//! machine use to reach clusters.
 
 use clap::Args;
 use serde::Serialize;
-use solder_base::tls::sha256;
 use solder_client::client::Client;
-use solder_client::rpc::KnownMembersResponse;
 use solder_cluster::access::AccessUrl;
 
+use super::access_ca;
 use crate::support::login::{Login, endpoints};
 use crate::support::prompt;
+use crate::support::saved_logins::SavedLogins;
 use crate::{CliError, CliResult, ErrorCode, Format, GlobalArgs, Output, Printer, Report};
 
 #[derive(Args)]
+#[group(multiple = false)]
 pub(crate) struct LoginArgs {
     /// The URL from 'solder access new'. Omit it to keep the secret out of your shell history:
     /// Solder then prompts for the URL or reads it from standard input.
     #[arg(hide = true)]
     url: Option<String>,
     /// Replace the saved list of boards. To get the new list, Solder trusts any board with a
-    /// certificate from the cluster's CA, this time only. Use this after all boards were restored
-    /// or replaced.
-    #[arg(long, conflicts_with = "url")]
+    /// certificate from the cluster's CA, this time only. Use this if a command reports that it
+    /// knows none of the boards.
+    #[arg(long)]
     forget_boards: bool,
+    /// List the saved logins, without their secrets.
+    #[arg(long)]
+    list: bool,
+    /// Select a saved login for later commands. If several clusters have a login with this name,
+    /// give NAME@CLUSTER as in the list, or NAME@ADDRESS with a board's address.
+    #[arg(long = "use", value_name = "NAME")]
+    select: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct LogoutArgs {
+    /// The login to delete, as for 'solder login --use' [default: the selected login].
+    name: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -33,6 +47,7 @@ struct LoginReport<'a> {
     ca_file: String,
     /// The secret for `Authorization: Bearer`. The text report leaves it out.
     token: &'a str,
+    changed: bool,
 }
 
 impl Report for LoginReport<'_> {
@@ -48,94 +63,186 @@ impl Report for LoginReport<'_> {
 #[derive(Serialize)]
 struct BoardsReport<'a> {
     boards: &'a [String],
+    changed: bool,
 }
 
 impl Report for BoardsReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        output.line(format_args!("updated the list of boards: {}", self.boards.join(", ")));
+        let outcome = if self.changed {
+            "updated the list of boards"
+        } else {
+            "the list of boards is up to date"
+        };
+        output.line(format_args!("{outcome}: {}", self.boards.join(", ")));
+    }
+}
+
+#[derive(Serialize)]
+struct ListReport<'a> {
+    logins: Vec<ListedLogin<'a>>,
+}
+
+#[derive(Serialize)]
+struct ListedLogin<'a> {
+    /// `NAME@CLUSTER`.
+    login: String,
+    name: &'a str,
+    selected: bool,
+    boards: &'a [String],
+}
+
+impl Report for ListReport<'_> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        if self.logins.is_empty() {
+            errln!("There are no logins. To add one, run `solder login`");
+            return;
+        }
+
+        let mut rows = vec![["LOGIN", "SELECTED", "BOARDS"].map(str::to_owned)];
+        for listed in &self.logins {
+            let selected = if listed.selected { "yes" } else { "no" };
+            rows.push([listed.login.clone(), selected.to_owned(), listed.boards.join(", ")]);
+        }
+        output.list(&rows, format);
+    }
+}
+
+#[derive(Serialize)]
+struct SelectReport {
+    selected: String,
+    changed: bool,
+}
+
+impl Report for SelectReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        let when = if self.changed { "now" } else { "already" };
+        output.line(format_args!("commands on this machine {when} use {}", self.selected));
     }
 }
 
 #[derive(Serialize)]
 struct LogoutReport {
     logged_out: bool,
+    deleted: Option<String>,
+    /// The login that commands use from now on.
+    selected: Option<String>,
+    changed: bool,
 }
 
 impl Report for LogoutReport {
     fn write_text(&self, output: &mut Output, _: Format) {
-        output.line(
-            "logged out. To also revoke the access token, run `solder access revoke` on a board",
-        );
+        match &self.deleted {
+            Some(login) => output.line(format_args!(
+                "logged out of {login}. To also revoke the access token, run `solder access \
+                 revoke` on a board"
+            )),
+            None => output.line("found no login to delete. See `solder login --list`"),
+        }
+        if let Some(login) = &self.selected {
+            output.line(format_args!("commands on this machine use {login}"));
+        }
     }
+}
+
+pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> CliResult {
+    match args {
+        LoginArgs { forget_boards: true, .. } => forget_boards(globals, printer),
+        LoginArgs { list: true, .. } => list(printer),
+        LoginArgs { select: Some(name), .. } => select(&name, printer),
+        LoginArgs { url, .. } => log_in(url, globals, printer),
+    }
+}
+
+/// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and
+/// saves and selects the login.
+fn log_in(url: Option<String>, globals: &GlobalArgs, printer: Printer) -> CliResult {
+    let prompt = "Login URL (run `solder access new` on a board)";
+    let given = prompt::secret_url(url, prompt, |text| AccessUrl::parse(text).is_ok())?;
+    let url = AccessUrl::parse(&given)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
+
+    let (login, ca) = async_io::block_on(connect(&url, globals))?;
+    let (previous, changed) = SavedLogins::update(|saved| {
+        let previous = saved.selected().filter(|old| !login.replaces(old)).map(Login::full_name);
+        Ok((previous, saved.select(login.clone(), Some(&ca))))
+    })?;
+
+    let name = login.name();
+    let boards = login.boards();
+    let ca_file = SavedLogins::ca_path()?.display().to_string();
+    let token = &url.credential.to_token();
+    printer.print(&LoginReport { name, boards, ca_file: ca_file.clone(), token, changed })?;
+    errln!(
+        "with curl: curl --cacert {ca_file} -u {name}:{} https://{}/kv/KEY\nwith other programs: \
+         send the token {token} in the Authorization header\nto log out, run `solder logout`",
+        url.credential.secret.expose_hex(),
+        boards[0]
+    );
+    if let Some(previous) = previous {
+        errln!("to return to your previous login, run `solder login --use {previous}`");
+    }
+    Ok(())
 }
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login
 /// would.
 fn forget_boards(globals: &GlobalArgs, printer: Printer) -> CliResult {
-    let login = Login::load()?.ok_or_else(|| {
+    let old = SavedLogins::login_for_command(globals.login_name.as_deref())?.ok_or_else(|| {
         CliError::other("not logged in. Run `solder login`").with_code(ErrorCode::LoginRequired)
     })?;
-    let login = login.without_keys();
-    let url = login.url()?;
 
-    let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
-    let login = login.with_members(&list);
-    login.save(&ca)?;
-    printer.print(&BoardsReport { boards: &login.boards })
-}
-
-/// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and
-/// saves the login.
-pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> CliResult {
-    if args.forget_boards {
-        return forget_boards(globals, printer);
-    }
-
-    let prompt = "Login URL (run `solder access new` on a board)";
-    let given = prompt::secret_url(args.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
-    let url = AccessUrl::parse(&given)
-        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
-
-    let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
-    let login = Login::new(&url, &given).with_members(&list);
-    let ca_path = login.save(&ca)?;
-
-    let board = &login.boards[0];
-    let credential = &url.credential;
-    let ca_file = ca_path.display().to_string();
-    let token = &credential.to_token();
-    printer.print(&LoginReport {
-        name: &credential.name,
-        boards: &login.boards,
-        ca_file,
-        token,
+    let (login, _) = async_io::block_on(connect(old.url(), globals))?;
+    SavedLogins::update(|saved| {
+        saved.replace_boards(&login);
+        Ok(())
     })?;
-    errln!(
-        "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nwith other programs: send \
-         the token {token} in the Authorization header\nto log out, run `solder logout`",
-        ca_path.display(),
-        credential.name,
-        credential.secret.expose_hex()
-    );
-    Ok(())
+    printer.print(&BoardsReport { boards: login.boards(), changed: login != old })
 }
 
-/// Fetches the cluster's members and its CA certificate.
-async fn fetch_cluster(
-    url: &AccessUrl,
-    globals: &GlobalArgs,
-) -> CliResult<(KnownMembersResponse, Vec<u8>)> {
+/// Returns a login that knows the cluster's current boards, and the cluster's CA certificate.
+async fn connect(url: &AccessUrl, globals: &GlobalArgs) -> CliResult<(Login, Vec<u8>)> {
     let client = Client::new(globals.options(endpoints(url)?));
-    let chain = client.certificates().await?;
-    let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
-    let ca = ca.ok_or_else(|| {
-        CliError::other("the board's certificates do not match the fingerprint in the URL")
-            .with_code(ErrorCode::Certificate)
-    })?;
-    Ok((client.known_members().await?, ca))
+    let ca = access_ca::with_fingerprint(&client, &url.pin).await?;
+    let members = client.known_members().await?;
+    Ok((Login::new(url.clone()).with_members(&members), ca))
 }
 
-pub(crate) fn logout(printer: Printer) -> CliResult {
-    Login::delete()?;
-    printer.print(&LogoutReport { logged_out: true })
+fn list(printer: Printer) -> CliResult {
+    let saved = SavedLogins::load()?;
+    let logins = saved.all().map(|login| ListedLogin {
+        login: login.full_name(),
+        name: login.name(),
+        selected: saved.selected() == Some(login),
+        boards: login.boards(),
+    });
+    printer.print(&ListReport { logins: logins.collect() })
+}
+
+fn select(name: &str, printer: Printer) -> CliResult {
+    let report = SavedLogins::update(|saved| {
+        let login = saved.get(name)?;
+        Ok(SelectReport { selected: login.full_name(), changed: saved.select(login, None) })
+    })?;
+    printer.print(&report)
+}
+
+pub(crate) fn logout(args: LogoutArgs, globals: &GlobalArgs, printer: Printer) -> CliResult {
+    let name = args.name.or_else(|| globals.login_name.clone());
+    let report = SavedLogins::update(|saved| {
+        let login = match &name {
+            Some(name) => saved.find(name)?,
+            None => saved.selected().cloned(),
+        };
+        if let Some(login) = &login {
+            saved.remove(login);
+        }
+
+        Ok(LogoutReport {
+            logged_out: true,
+            deleted: login.as_ref().map(Login::full_name),
+            selected: saved.selected().map(Login::full_name),
+            changed: login.is_some(),
+        })
+    })?;
+    printer.print(&report)
 }
