@@ -5,7 +5,7 @@ use test_support::Cli;
 use super::help_text::Help;
 
 /// The number of flags that all client commands share, such as `--endpoints`.
-const CLIENT_OPTION_COUNT: usize = 13;
+const CLIENT_OPTION_COUNT: usize = 14;
 
 #[test]
 fn the_main_help_starts_with_the_commands_for_new_users() {

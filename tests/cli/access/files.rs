@@ -52,12 +52,12 @@ fn creates_no_token_if_a_file_is_unusable() {
         ("--token-file missing/token", "Create its directory"),
         ("--token-file token --ca-file missing/ca.crt", "Create its directory"),
         ("--token-file .", "not a regular file"),
-        ("--token-file token --ca-file ./token", "different files"),
         ("--token-file other", "already exists"),
         ("--ca-file other", "already exists"),
     ] {
         assert_contains(&cli.fails(format!("access new app {flags}")), problem);
     }
+    assert_eq!(cli.error_code("access new app --token-file token --ca-file ./token"), "usage");
 
     assert_eq!(cli.ok("access list"), "");
     assert_eq!(read(&dir, "other"), "another secret");

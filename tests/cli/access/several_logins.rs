@@ -89,7 +89,7 @@ fn keeps_one_login_for_each_cluster_and_name() {
 
     assert_eq!(laptop.logins(), ["guest", "guest"]);
     assert_eq!(cli.ok("get site"), "");
-    assert_contains(&cli.fails("logout guest"), "several logins match");
+    assert_eq!(cli.error_code("logout guest"), "usage");
 
     let select_home = format!("login --use guest@{}", home.address());
     assert_eq!(cli.json(&select_home)["changed"], true);
