@@ -46,6 +46,7 @@ struct Entry {
     #[serde(flatten)]
     login: Login,
     /// The CA certificate as PEM.
+    #[serde(skip_serializing_if = "Option::is_none")]
     ca: Option<String>,
 }
 
