@@ -152,10 +152,16 @@ enum Command {
     /// The command checks the CA's fingerprint in the URL, and saves the boards' addresses and
     /// public keys. Later commands update that list, and send the token's secret only to those
     /// boards. They try the next board if one is unreachable, and find boards with new addresses by
-    /// name. None of this depends on the boards' clocks.
+    /// name. None of this depends on the boards' clocks. A board that was restored from a full
+    /// backup is accepted too, because its old key has signed its new key.
+    ///
+    /// Solder keeps one login for each cluster and token name. The new login becomes the selected
+    /// login, which commands use unless you pass --login NAME.
     Login(login::LoginArgs),
-    /// Delete the credentials that 'solder login' saved.
-    Logout,
+    /// Delete one login that 'solder login' saved
+    ///
+    /// If you delete the selected login, commands return to the login that was selected before it.
+    Logout(login::LogoutArgs),
     /// Validate the server's settings
     ///
     /// Also shows where each value comes from. Warns about missing hardware and programs, and about
@@ -419,7 +425,7 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
         Command::Restore(args) => restore::run(&args, printer),
         Command::Recover(args) => restore::recover::run(&args, printer),
         Command::Login(login_args) => login::run(login_args, &args.globals, printer),
-        Command::Logout => login::logout(printer),
+        Command::Logout(logout_args) => login::logout(logout_args, &args.globals, printer),
         Command::Reload => reload::run(printer),
         Command::CopyConfig(args) => copy_config::run(&args, printer).map_err(CliError::daemon),
         Command::CheckDowngrade(args) => check_downgrade::run(&args, printer),

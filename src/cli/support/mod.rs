@@ -14,6 +14,7 @@ pub(crate) mod globals;
 pub(crate) mod login;
 pub(crate) mod problem;
 pub(crate) mod prompt;
+pub(crate) mod saved_logins;
 pub(crate) mod secrets;
 pub(crate) mod session;
 pub(crate) mod store;

@@ -4,8 +4,10 @@
 //! cluster's CA.
 
 mod certificate;
+mod files;
 mod login;
 mod scopes;
+mod several_logins;
 #[cfg(feature = "gpio")]
 mod switching;
 mod tokens;

@@ -130,6 +130,8 @@ const ADMIN_STEPS: &[Step] = &[
     Client("access list"),
     Local("login $TOKEN"),
     Local("login --forget-boards"),
+    Local("login --list"),
+    Local("login --use laptop"),
     Local("logout"),
     Client("access revoke laptop"),
     Client("backup backup.db"),

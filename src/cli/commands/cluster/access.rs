@@ -14,6 +14,7 @@ use solder_client::rpc::{
 };
 use solder_cluster::auth::{Rights, Scope};
 
+use super::access_files::{AccessFiles, FileArgs};
 use crate::output::qr;
 use crate::{
     CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, store, values,
@@ -80,6 +81,8 @@ pub(crate) struct NewArgs {
     /// Expire the token after this time. With 0, the token is valid until you revoke it.
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::duration)]
     ttl: Duration,
+    #[command(flatten)]
+    files: FileArgs,
 }
 
 impl NewArgs {
@@ -132,13 +135,20 @@ async fn new(args: NewArgs, session: &Session) -> CliResult {
     let name = &args.name;
     let wanted = WantedToken { name, rights: args.rights()?, ttl_s: input::ceil_seconds(args.ttl) };
 
-    match wanted.ensure(session).await? {
+    let files = AccessFiles::check(&args.files, name, session).await?;
+    let created = wanted.ensure(session).await?;
+    let changed = files.save(created.as_ref()).await?;
+    if let Some(report) = files.report(changed) {
+        return session.printer().print(&report);
+    }
+
+    match created {
         Some(created) => {
             session.print(&Response::AccessCreated(&created))?;
             print_instructions(name, &created.page);
         }
         None => {
-            session.printer().print(&TokenUnchanged { name, changed: false })?;
+            session.printer().print(&TokenUnchanged { name, changed })?;
             errln!(
                 "access token {name} already exists with these rights. Its secret cannot be shown \
                  again\nfor a new secret, run `solder access revoke {name}` and repeat this command"

@@ -1,6 +1,8 @@
 //! Commands that manage the cluster: members, users, backups and health.
 
 pub(crate) mod access;
+mod access_ca;
+mod access_files;
 pub(crate) mod admin;
 mod card;
 pub(crate) mod check;

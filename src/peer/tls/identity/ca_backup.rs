@@ -12,6 +12,8 @@
 //!   -----BEGIN PRIVATE KEY-----    ca.key
 //!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 stops before it
 //!   -----BEGIN PRIVATE KEY-----    https-ca.key
+//!   board: -----BEGIN PRIVATE ..   client.key and client-handovers.crt, if the board has them.
+//!                                  The prefix of each line hides them from older versions
 //! ```
 //!
 //! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose
@@ -33,6 +35,7 @@ use solder_base::types::{Bytes, ClusterId};
 
 use super::error::{BackupError, IdentityError};
 use super::files::{FILE_BYTES_MAX, parse_key};
+use super::https_handover::SavedHttpsKey;
 use super::{
     CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, certificates, check_ca_key, fingerprint,
 };
@@ -41,6 +44,7 @@ const HEADER: &str = "# Keep this file secret: anyone who has it can admit board
 
 const CLUSTER_PREFIX: &str = "cluster: ";
 const IDENTITY_PREFIX: &str = "identity: ";
+const BOARD_PREFIX: &str = "board: ";
 
 /// A backup of a cluster's CA certificates and keys.
 pub struct CaBackup {
@@ -51,6 +55,8 @@ pub struct CaBackup {
     key: Arc<KeyPair>,
     /// The separate CA for HTTPS, if one was created after a voter's SD card was stolen.
     https: Option<HttpsAuthority>,
+    /// The key by which clients know the board that made the backup.
+    board_key: Option<SavedHttpsKey>,
 }
 
 impl CaBackup {
@@ -74,6 +80,7 @@ impl CaBackup {
             ca: identity.ca.ok_or_else(no_ca_key)?,
             key: identity.ca_key.ok_or_else(no_ca_key)?,
             https: identity.https,
+            board_key: SavedHttpsKey::read(&identity.dir)?,
         };
         Ok((backup, member_key_hash))
     }
@@ -99,7 +106,8 @@ impl CaBackup {
         check_ca(&ca, &key)?;
 
         let https = CaBackup::parse_https_ca(bytes)?;
-        Ok(CaBackup { cluster, cluster_identity, ca, key: Arc::new(key), https })
+        let board_key = parse_board_key(&text);
+        Ok(CaBackup { cluster, cluster_identity, ca, key: Arc::new(key), https, board_key })
     }
 
     /// Parses the second certificate and key, if the file has them.
@@ -123,6 +131,9 @@ impl CaBackup {
         text += &encode_ca(&self.ca, &self.key);
         if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
             text += &encode_ca(ca, key);
+        }
+        if let Some(key) = &self.board_key {
+            text.extend(key.to_pem().lines().map(|line| format!("{BOARD_PREFIX}{line}\n")));
         }
 
         write_atomic(path, &text)
@@ -172,10 +183,17 @@ impl CaBackup {
         if let Some(https) = &self.https {
             https.save(&identity.dir)?;
         }
+        self.hand_over_https_key(dir)?;
 
         // Reload the directory, so that this CA signs the board's certificate.
         let mut identity = TlsIdentity::open(dir)?.unwrap_or(identity);
         identity.found_cluster()
+    }
+
+    /// Creates an HTTPS key in the key directory `dir`, which clients accept in place of the key of
+    /// the backup's board.
+    pub fn hand_over_https_key(&self, dir: &Path) -> Result<(), IdentityError> {
+        self.board_key.as_ref().map_or(Ok(()), |key| key.hand_over(dir))
     }
 }
 
@@ -213,6 +231,12 @@ fn parse_cluster_identity(text: &str) -> Result<BTreeSet<u64>, BackupError> {
         .split_whitespace()
         .map(|number| u64::from_str_radix(number, 16).map_err(BackupError::ClusterIdentity))
         .collect()
+}
+
+fn parse_board_key(text: &str) -> Option<SavedHttpsKey> {
+    let lines: Vec<&str> =
+        text.lines().filter_map(|line| line.strip_prefix(BOARD_PREFIX)).collect();
+    SavedHttpsKey::from_pem(lines.join("\n").as_bytes())
 }
 
 /// Returns the rest of the first line that starts with `prefix`.

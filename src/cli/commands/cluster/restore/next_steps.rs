@@ -120,9 +120,8 @@ impl RestoreOutcome<'_> {
 
         if !kept.is_empty() {
             errln!(
-                "These access tokens are still valid: {}. After the boards have joined, run \
-                 `solder login --forget-boards` on each laptop. If that fails, give the laptop a \
-                 new token",
+                "These access tokens are still valid: {}. If a laptop reports that it knows none \
+                 of the boards, run `solder login --forget-boards` there",
                 kept.join(", ")
             );
         }
