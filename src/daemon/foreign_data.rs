@@ -9,7 +9,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::DISCOVERY_IGNORED;
 use solder_cluster::board::DataDir;
 use solder_cluster::join::{JoinUrl, KeyOrigin};
-use solder_cluster::startup::{StoreUse, find_store_use};
+use solder_cluster::startup::{StoreUse, find_store_use, was_founded_with};
 use solder_config::Settings;
 use solder_peer::TlsIdentity;
 
@@ -38,9 +38,10 @@ pub(super) fn decide(
         return Ok(DataDecision::Serve);
     }
 
+    let has_certificate = tls.as_ref().is_some_and(TlsIdentity::has_certificate);
     // A certificate without the CA's key was issued by another member, so this cluster has had
     // other members.
-    let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
+    let has_joined = has_certificate && tls.is_some_and(|tls| !tls.has_ca_key());
     let Some(store_use) = store_use(settings, url, has_joined) else {
         dir_lock.clear()?;
         log::warn!(
@@ -51,11 +52,14 @@ pub(super) fn decide(
         return Ok(DataDecision::Join);
     };
 
-    // A board that has joined with an invitation has no token to compare with a discovery URL, so
-    // the URL may belong to this same cluster.
+    // An invited or restored board has no token of its own. Unless the store shows otherwise, a
+    // discovery URL may be the URL that has founded this cluster.
     let is_discovery_url = url.ca_fingerprint().is_none();
-    let joined_by_invitation = has_joined && token.is_empty();
-    if is_discovery_url && joined_by_invitation && matches!(store_use, StoreUse::OtherMembers) {
+    if is_discovery_url
+        && has_certificate
+        && token.is_empty()
+        && was_founded_with(&settings.data_dir, &url.token) != Some(false)
+    {
         return Ok(DataDecision::Serve);
     }
 

@@ -16,6 +16,29 @@ pub(crate) trait Report: Serialize {
     /// Writes the result for people. A list passes `format` on to `Output::list`, which draws
     /// borders for `-w table`. Other results look the same in all text formats.
     fn write_text(&self, output: &mut Output, format: Format);
+
+    /// Replaces `write_text` if a setup command had nothing to do. The default suits a text that
+    /// describes a state, and not an action.
+    fn write_unchanged(&self, output: &mut Output, format: Format) {
+        self.write_text(output, format);
+    }
+}
+
+#[derive(Serialize)]
+struct Change<'a, R> {
+    #[serde(flatten)]
+    report: &'a R,
+    changed: bool,
+}
+
+impl<R: Report> Report for Change<'_, R> {
+    fn write_text(&self, output: &mut Output, format: Format) {
+        if self.changed {
+            self.report.write_text(output, format);
+        } else {
+            self.report.write_unchanged(output, format);
+        }
+    }
 }
 
 /// Prints reports in the format that `--write-out` selects.
@@ -33,6 +56,12 @@ impl Printer {
     /// keeps running can print one report for each event.
     pub(crate) fn print(self, report: &impl Report) -> CliResult {
         self.write(report, &mut Output::new())
+    }
+
+    /// Prints the result of a setup command, which does nothing when it is repeated. The JSON gets
+    /// the field `changed`.
+    pub(crate) fn print_change(self, report: &impl Report, changed: bool) -> CliResult {
+        self.print(&Change { report, changed })
     }
 
     /// Like `print`, but does not flush. This is for a long series of reports.

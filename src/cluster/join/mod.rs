@@ -11,6 +11,7 @@ pub use self::cluster::{
     InvitationInfo, InvitationOptions, InviteError, JoinRole, Joining, NewInvitation,
 };
 pub use self::new_board::decision::{JoinStep, RegisteredBoard, Registrations, next_step};
+pub use self::new_board::discovery_client::registered_boards;
 pub use self::new_board::error::{JoinFailure, JoinFileError};
 pub use self::new_board::founder::FounderState;
 pub use self::new_board::origin::KeyOrigin;

@@ -38,9 +38,10 @@ use crate::engine::opened::OpenedMember;
 /// Rows of the `members` table that describe the cluster. No member has these IDs.
 pub(super) const SETTINGS_ROW: NodeId = NodeId(0);
 const IDENTITY_ROW: NodeId = NodeId(u64::MAX - 1);
+pub(super) const FOUNDING_TOKEN_ROW: NodeId = NodeId(u64::MAX - 2);
 
-/// The first byte of the identity row.
-const TAG: u8 = 0xff;
+/// The first byte of the rows that older versions must ignore.
+pub(super) const TAG: u8 = 0xff;
 
 /// The stored part of a cluster's identity.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

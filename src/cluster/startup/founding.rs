@@ -16,6 +16,7 @@ use solder_base::types::{
 use solder_raft_store::store::{Store, StoreError};
 
 use super::cluster_identity::{IdentityRow, SETTINGS_ROW};
+use super::founding_token;
 use crate::board::data_dir::random_id;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
@@ -44,6 +45,9 @@ pub(super) fn init_store(
     let is_only_founder = membership.members().eq([identity.member]);
     if is_only_founder {
         rows.push(IdentityRow::founded_by(identity.incarnation).encode());
+    }
+    if let Bootstrap::Discovery(formation) = &options.start {
+        rows.push(founding_token::encode(&formation.token));
     }
     store.init_with(identity.cluster, membership, &rows)
 }

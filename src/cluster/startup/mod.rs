@@ -8,6 +8,7 @@ mod database;
 mod defragment;
 mod force_new_cluster;
 mod founding;
+mod founding_token;
 mod identity_repair;
 mod inherited;
 mod lineage;
@@ -21,6 +22,7 @@ pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_
 pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
 pub use self::force_new_cluster::{RECOVERY_BUMP, recover};
+pub use self::founding_token::{was_founded_alone, was_founded_with};
 pub use self::identity_repair::check_identity;
 pub use self::inherited::{InheritedTokens, Predecessor};
 pub use self::lineage::BackupRelation;

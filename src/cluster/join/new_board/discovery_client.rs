@@ -19,7 +19,7 @@ use solder_base::input::percent_encode;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, send_plain};
 use solder_peer::token_label;
 
-use crate::join::{JoinUrl, RegisteredBoard, Registrations};
+use crate::join::{Discovery, JoinUrl, RegisteredBoard, Registrations};
 
 /// The timeout for one host, after which the next host is tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -225,6 +225,14 @@ impl<'a> DiscoveryClient<'a> {
             }
         })
     }
+}
+
+/// Lists the boards that have registered with a discovery URL. Returns `None` if the service is
+/// unreachable or no longer knows the URL.
+pub async fn registered_boards(url: &JoinUrl) -> Option<Vec<RegisteredBoard>> {
+    let Discovery::Service { hosts } = &url.discovery else { return None };
+    let registrations = DiscoveryClient::new(hosts, url).registrations().await.ok()?;
+    Some(registrations.boards)
 }
 
 /// Whether the response shows that the host does not know the token, or is not a discovery service.

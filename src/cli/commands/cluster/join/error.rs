@@ -33,6 +33,10 @@ impl JoinError {
         JoinError::DataConflict { reason, reason_mentions_fresh: false }
     }
 
+    pub(super) fn other_cluster() -> JoinError {
+        JoinError::foreign_data("and not to the cluster that the URL leads to")
+    }
+
     /// Classifies a message from the server. A server that has failed leaves only a status text
     /// with systemd, and that text may quote a member that runs an older version.
     pub(super) fn from_server(reason: String) -> JoinError {

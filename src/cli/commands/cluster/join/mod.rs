@@ -7,11 +7,15 @@
 //!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
+//! If the board is already a member of the URL's cluster, none of this happens: see `membership`.
+//!
 //! The join protocol is in `solder_cluster::join`. The server runs it at every start while
 //! `discovery` is set.
 
 mod config_file;
 mod error;
+mod membership;
+mod url_cluster;
 mod wait;
 
 use clap::Args;
@@ -22,6 +26,7 @@ use solder_config::Settings;
 
 use self::config_file::ConfigFiles;
 use self::error::JoinError;
+use self::membership::Membership;
 use self::wait::Joined;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
@@ -43,7 +48,8 @@ pub(crate) struct JoinArgs {
     /// member is still running, this board joins under another name.
     #[arg(long, value_name = "NAME")]
     replace: Option<String>,
-    /// Join without this board's existing data. The data is moved to a backup, not deleted.
+    /// Join without this board's existing data. The data is moved to a backup, not deleted. A
+    /// running member of the URL's cluster keeps its data.
     #[arg(long)]
     fresh: bool,
 }
@@ -60,6 +66,11 @@ struct JoinReport {
 impl Report for JoinReport {
     fn write_text(&self, output: &mut Output, _: Format) {
         output.line(&self.message);
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(&self.message);
+        output.line("Nothing was changed, because this board had already joined");
     }
 }
 
@@ -83,20 +94,25 @@ pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
         .with_code(ErrorCode::InvalidInput));
     }
 
+    let mut is_fresh = args.fresh;
+    match membership::check(&unit, &parsed, replaces.as_deref(), is_fresh) {
+        Membership::Member(joined) => return print_result(joined, None, false, printer),
+        Membership::OtherCluster if !is_fresh => {
+            confirm_fresh(JoinError::other_cluster())
+                .map_err(|error| explain_failure(&error, false))?;
+            is_fresh = true;
+        }
+        Membership::OtherCluster | Membership::NeedsJoin => {}
+    }
+
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let mut backup = None;
-    match join(&unit, &settings, args.fresh, &mut backup) {
-        Ok(Joined { message, is_forming, replace_error }) => {
+    match join(&unit, &settings, is_fresh, &mut backup) {
+        Ok(joined) => {
             // `commit` deletes the backup, and returns `None`, if no client ever used that data.
             let old_data =
                 backup.and_then(Replacement::commit).map(|old| old.display().to_string());
-            let report = JoinReport { joined: !is_forming, message, old_data };
-            printer.print(&report)?;
-            if let Some(old) = &report.old_data {
-                errln!("This board's old data is in {old}. Delete it when you no longer need it");
-            }
-            // If only `--replace` has failed, the board is a member, so nothing is rolled back.
-            replace_error.map_or(Ok(()), Err)
+            print_result(joined, old_data, true, printer)
         }
         Err(error) => {
             let had_backup = backup.is_some();
@@ -104,6 +120,22 @@ pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
             Err(explain_failure(&error, had_backup))
         }
     }
+}
+
+fn print_result(
+    joined: Joined,
+    old_data: Option<String>,
+    changed: bool,
+    printer: Printer,
+) -> CliResult {
+    let report = JoinReport { joined: !joined.is_forming, message: joined.message, old_data };
+    printer.print_change(&report, changed)?;
+    if let Some(old) = &report.old_data {
+        errln!("This board's old data is in {old}. Delete it when you no longer need it");
+    }
+
+    // If only `--replace` has failed, the board is a member, so nothing is rolled back.
+    joined.replace_error.map_or(Ok(()), Err)
 }
 
 /// Restores the data and the config file. Restarts the service even if the data cannot be restored.
@@ -151,16 +183,22 @@ fn join(
         done => return done,
     };
 
-    let question = format!("{conflict}\nMove this board's data to a backup and join without it?");
-    match prompt::confirm(&question) {
-        Some(true) => *backup = Some(back_up_data(unit, dir)?),
-        Some(false) => return Err(JoinError::Declined),
-        // There is no terminal on which to ask.
-        None => return Err(conflict),
-    }
+    confirm_fresh(conflict)?;
+    *backup = Some(back_up_data(unit, dir)?);
 
     let had_data = false;
     wait::restart_and_wait(unit, settings, had_data)
+}
+
+/// Fails unless the user agrees to join without the board's data.
+fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
+    let question = format!("{conflict}\nMove this board's data to a backup and join without it?");
+    match prompt::confirm(&question) {
+        Some(true) => Ok(()),
+        Some(false) => Err(JoinError::Declined),
+        // There is no terminal on which to ask.
+        None => Err(conflict),
+    }
 }
 
 fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {

@@ -1,14 +1,15 @@
 //! Restarts the service for `solder join`, and polls the server until it has joined the cluster or
 //! cannot join.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use solder_client::client::{Client, ClientError};
-use solder_client::rpc::{Condition, MemberListResponse, conditions};
-use solder_cluster::join::Discovery;
+use solder_client::rpc::{Condition, conditions};
 use solder_config::Settings;
 
 use super::error::JoinError;
+use super::url_cluster::{ClusterQuery, UrlCluster};
 use crate::CliError;
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
@@ -27,6 +28,45 @@ pub(super) struct Joined {
 impl Joined {
     fn new(message: String) -> Joined {
         Joined { message, is_forming: false, replace_error: None }
+    }
+
+    pub(super) fn forming(forming: &Condition) -> Joined {
+        let message = format!("This board has started a new cluster, which is {forming}");
+        Joined { is_forming: true, ..Joined::new(message) }
+    }
+
+    /// `members` maps IDs to names. `replaces` is the name from `--replace`. The replacement has
+    /// succeeded if this board now has that name. `not_replaced` is the server's explanation, if it
+    /// has any.
+    pub(super) fn member(
+        members: &BTreeMap<u64, String>,
+        own_id: u64,
+        replaces: Option<&str>,
+        not_replaced: Option<&Condition>,
+    ) -> Joined {
+        let own_name = members.get(&own_id).map(String::as_str);
+        let mut names: Vec<&str> = members.values().map(String::as_str).collect();
+        names.sort();
+        let message = format!(
+            "{} is a member of the cluster: {}",
+            own_name.unwrap_or("This board"),
+            names.join(", ")
+        );
+
+        let Some(name) = replaces else { return Joined::new(message) };
+        if own_name == Some(name) {
+            let note = not_replaced.map(|condition| format!("\n{condition}"));
+            return Joined::new(message + &note.unwrap_or_default());
+        }
+
+        let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
+        format!(
+            "{name} was not replaced, because this board was already a member. If {name} is \
+                 permanently lost, run `solder member remove {name}` and set `name = \"{name}\"` for \
+                 this board"
+        )
+    });
+        Joined { replace_error: Some(CliError::other(reason)), ..Joined::new(message) }
     }
 }
 
@@ -75,9 +115,14 @@ async fn poll_status(
     started: Instant,
 ) -> Result<PollResult<Result<Joined, JoinError>>, ClientError> {
     let status = match client.status().await {
-        // Authentication is enabled in the cluster's data, so this error shows that the board has
-        // that data.
+        // Authentication is enabled in a cluster's data, so the board has such data.
         Err(error) if needs_login(&error) => {
+            // Without a certificate, the board has never joined by URL.
+            let is_standalone = ClusterQuery::new(settings).is_none();
+            if had_data && (is_standalone || is_in_other_cluster(settings).await) {
+                return Ok(PollResult::Done(Err(JoinError::other_cluster())));
+            }
+
             let message = "This board is a member of the cluster. To list the members, run \
                  `solder --user NAME member list`";
             let joined = Joined::new(message.to_owned());
@@ -96,8 +141,7 @@ async fn poll_status(
         return Ok(PollResult::Done(Err(error)));
     }
     if let Some(forming) = find(conditions::FORMING) {
-        let message = format!("This board has started a new cluster, which is {forming}");
-        return Ok(PollResult::Done(Ok(Joined { is_forming: true, ..Joined::new(message) })));
+        return Ok(PollResult::Done(Ok(Joined::forming(forming))));
     }
 
     // A local view is a member list that no leader has confirmed.
@@ -113,64 +157,22 @@ async fn poll_status(
         return Ok(PollResult::Pending(reason));
     }
 
-    if had_data && is_invitation_unknown(client, settings).await? {
-        let error = JoinError::foreign_data(
-            "or the URL is no longer valid. This board's current cluster does not recognize the \
-             URL",
-        );
-        return Ok(PollResult::Done(Err(error)));
+    if had_data && is_in_other_cluster(settings).await {
+        return Ok(PollResult::Done(Err(JoinError::other_cluster())));
     }
 
     let own_id = status.header.map_or(0, |header| header.member_id);
     let not_replaced = find(conditions::NOT_REPLACED);
-    let joined = join_result(&list, own_id, settings.cluster.replaces.as_deref(), not_replaced);
+    let names = list.members.into_iter().map(|member| (member.id, member.name)).collect();
+    let joined = Joined::member(&names, own_id, settings.cluster.replaces.as_deref(), not_replaced);
     Ok(PollResult::Done(Ok(joined)))
 }
 
-/// Whether the URL is an invitation that the board's current cluster does not know. A cluster
-/// restored from a backup can have the same CA as the original, and then only the invitation tells
-/// the two apart.
-async fn is_invitation_unknown(client: &Client, settings: &Settings) -> Result<bool, ClientError> {
-    let url = match &settings.cluster.discovery {
-        Some(url) if matches!(url.discovery, Discovery::Members { .. }) => url,
-        _ => return Ok(false),
-    };
-
-    let invitations = client.invites().await?.invites;
-    Ok(invitations.iter().all(|invitation| invitation.id != url.token))
-}
-
-/// Builds the result for a board that is a member. `replaces` is the name from `--replace`. The
-/// replacement has succeeded if this board now has that name. `not_replaced` is the server's
-/// explanation, if it has any.
-fn join_result(
-    list: &MemberListResponse,
-    own_id: u64,
-    replaces: Option<&str>,
-    not_replaced: Option<&Condition>,
-) -> Joined {
-    let own_name =
-        list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
-    let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
-    names.sort();
-    let message = format!(
-        "{} is a member of the cluster: {}",
-        own_name.unwrap_or("This board"),
-        names.join(", ")
-    );
-
-    let Some(name) = replaces else { return Joined::new(message) };
-    if own_name == Some(name) {
-        let note = not_replaced.map(|condition| format!("\n{condition}"));
-        return Joined::new(message + &note.unwrap_or_default());
-    }
-
-    let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
-        format!(
-            "{name} was not replaced, because this board was already a member. If {name} is \
-             permanently lost, run `solder member remove {name}` and set `name = \"{name}\"` for \
-             this board"
-        )
-    });
-    Joined { replace_error: Some(CliError::other(reason)), ..Joined::new(message) }
+/// Whether the server runs in another cluster than the URL's. The server cannot notice that if both
+/// clusters have the same CA.
+async fn is_in_other_cluster(settings: &Settings) -> bool {
+    let Some(url) = &settings.cluster.discovery else { return false };
+    let Some(query) = ClusterQuery::new(settings) else { return false };
+    let Some(own) = query.own_view().await else { return false };
+    matches!(query.identify(url, &own.list).await, UrlCluster::Other)
 }
