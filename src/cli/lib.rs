@@ -87,7 +87,7 @@ enum Command {
     ///
     /// The command saves the URL in the config file, restarts the service, and exits when the board
     /// is a member. Until then, 'systemctl status solder' shows what the board is waiting for, and
-    /// clients get status 503.
+    /// clients get status 503. On a running member of the URL's cluster, the command does nothing.
     Join(join::JoinArgs),
     /// Back up the whole store to a snapshot file
     ///

@@ -52,3 +52,7 @@ pub use self::saved::{
 };
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{SingletonHolder, SingletonKeys, SingletonState, singletons};
+
+/// Ends the first line of the response to `PUT /services/NAME` if the instance already had that
+/// definition. Released clients accept no other status, and print any further line as a warning.
+pub const UNCHANGED_MARKER: &str = " (unchanged)";

@@ -126,10 +126,10 @@ fn prints_one_line_of_json_for_each_change() {
     assert_fields(&removed, &lamp);
     assert_eq!(removed["removed"], true);
 
-    // The command fails for an unreadable sensor. It keeps the file, so it also prints a result.
+    // An unreadable sensor is defined anyway, and the result shows that it has failed.
     let missing = service.path("missing");
     let output = cli.run(format!("gpio add lost --sensor {} -w json", missing.display()));
-    assert_eq!(output.code, Some(1), "{output:?}");
+    assert!(output.is_success(), "{output:?}");
     assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
     assert_fields(&output.json(), &json!({"changed": true, "health": "failed", "value": null}));
 }
@@ -155,8 +155,11 @@ fn keeps_an_unreadable_sensor_and_explains_how_to_remove_it() {
     let service = start();
     let command = format!("gpio add lost --sensor {}", service.path("missing").display());
 
-    assert_fails(&service, "error", &command);
+    let output = service.cli().run(command);
 
+    assert!(output.is_success(), "{output:?}");
+    assert_contains(&output.stderr, "lost is defined, but does not work");
+    assert_contains(&output.stderr, "sudo solder gpio remove lost");
     assert_eq!(drop_ins(&service), ["lost.toml"]);
 }
 
@@ -203,7 +206,6 @@ fn a_rejected_command_writes_nothing() {
         ("hidden file", "gpio add .fan --virtual"),
         ("replace in the main file", "gpio add lamp --virtual --replace"),
         ("remove from the main file", "gpio remove lamp"),
-        ("remove unknown device", "gpio remove fan"),
         ("other server", &on_other_server),
     ] {
         assert_fails(&service, label, command);

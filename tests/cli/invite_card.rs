@@ -140,7 +140,7 @@ fn installs_through_vendor_data_and_keeps_the_cloud_init_files() {
 }
 
 #[test]
-fn a_second_run_replaces_only_the_invitation() {
+fn another_lifetime_replaces_only_the_invitation() {
     const LAMP: &str = "[devices.lamp]\nline = \"GPIO17\"\ndirection = \"output\"\n";
     let card = CardFixture::new(CLOUD_INIT_IMAGE);
     // The config file comes from Windows: UTF-16 with a byte order mark and CRLF.
@@ -150,7 +150,7 @@ fn a_second_run_replaces_only_the_invitation() {
 
     let mut first_files =
         card.invite_and_read_files(&format!("{INSTALL_ARM64} --config shed.toml"));
-    let mut second_files = card.invite_and_read_files(INSTALL_ARM64);
+    let mut second_files = card.invite_and_read_files(&format!("{INSTALL_ARM64} --ttl 7d"));
 
     // Only the config file changes, and it keeps the settings of the first run.
     let first_config = first_files.remove("solder.toml").unwrap();

@@ -140,7 +140,7 @@ fn errors_have_specific_codes() {
         ("gpio get attic/lamp", "not-found"),
         // No command is pending, and no such wire exists.
         ("gpio cancel hall/lamp", "not-found"),
-        ("gpio wires remove hall/button hall/lamp", "not-found"),
+        ("gpio wire hall/button hall/lamp --pause", "not-found"),
         // The button is an input, so nothing can switch it.
         ("gpio set hall/button on", "rejected"),
         ("gpio wire hall/lamp hall/button", "rejected"),
@@ -181,9 +181,9 @@ fn editing_a_rule_returns_the_same_fields_as_listing_it() {
     assert_eq!(cli.json("gpio schedule hall/lamp --pause")["paused"], true);
 
     let mode = |mode: &str| json!({"output": "hall/lamp", "combine": mode});
-    assert_eq!(cli.json("gpio combine hall/lamp any"), mode("any"));
+    assert_fields(&cli.json("gpio combine hall/lamp any"), &mode("any"));
     assert_eq!(cli.json("gpio combine hall/lamp"), mode("any"));
-    assert_eq!(cli.json("gpio automations remove combine hall/lamp"), mode("latest"));
+    assert_fields(&cli.json("gpio automations remove combine hall/lamp"), &mode("latest"));
 
     for input in ["hall/temp", "schedule"] {
         let removed = cli.json(format!("gpio automations remove {input} hall/lamp"));

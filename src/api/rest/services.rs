@@ -15,7 +15,8 @@ use solder_cluster::auth::Need;
 use solder_http::Exchange;
 use solder_services::views::listing;
 use solder_services::{
-    InstanceId, Query, SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name,
+    InstanceId, Query, SERVICES_PREFIX, ServiceError, ServiceRequest, UNCHANGED_MARKER, key,
+    validate_name,
 };
 
 use super::service_description::parse_description;
@@ -139,8 +140,10 @@ pub(super) async fn change(
     }
 
     let mut response = format!("{id} {} on {board}", operation.confirmation());
+    let previous =
+        if operation == Operation::Register { agent.definition(&id).await } else { None };
     if let ServiceRequest::Add(replacement) = &request
-        && let Some(previous) = agent.definition(&id).await
+        && let Some(previous) = &previous
     {
         // The values are left out, because the client may lack the permission to read them.
         let dropped = previous.settings_dropped_by(replacement).join(", ");
@@ -156,6 +159,9 @@ pub(super) async fn change(
         ServiceError::NotFound { .. } => missing(error),
         _ => bad_request(error),
     })?;
+    if previous.is_some() && previous == agent.definition(&id).await {
+        response = format!("{id} {} on {board}{UNCHANGED_MARKER}", operation.confirmation());
+    }
     send_line(exchange, response).await
 }
 

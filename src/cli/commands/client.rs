@@ -9,6 +9,7 @@ use super::keys::trace::Traceable;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
 use super::service;
 use super::tools::{mirror, queue, render};
+use crate::support::if_needed::IfNeeded;
 use crate::{CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
@@ -138,8 +139,7 @@ pub(crate) enum ClientCommand {
     #[command(subcommand)]
     Alarm(admin::AlarmCommand),
     /// List, add, update or remove members.
-    #[command(subcommand)]
-    Member(member::MemberCommand),
+    Member(IfNeeded<member::MemberCommand>),
     /// Show or change cluster-wide settings.
     #[command(subcommand)]
     Cluster(admin::ClusterCommand),
@@ -154,11 +154,9 @@ pub(crate) enum ClientCommand {
     #[command(subcommand)]
     Auth(users::AuthCommand),
     /// Manage users and their passwords.
-    #[command(subcommand)]
-    User(users::UserCommand),
+    User(IfNeeded<users::UserCommand>),
     /// Manage roles and their permissions.
-    #[command(subcommand)]
-    Role(users::RoleCommand),
+    Role(IfNeeded<users::RoleCommand>),
     /// Read and switch lamps, relays and buttons on any board
     ///
     /// A rule switches an output on ('rule'), a limit keeps it off ('limit'), a command overrides

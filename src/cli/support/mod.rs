@@ -11,6 +11,7 @@ pub(crate) mod error_code;
 pub(crate) mod etcd_snapshot;
 pub(crate) mod flags;
 pub(crate) mod globals;
+pub(crate) mod if_needed;
 pub(crate) mod login;
 pub(crate) mod problem;
 pub(crate) mod prompt;

@@ -68,10 +68,10 @@ impl MembershipHandle<'_> {
         if let Some(size) = change.size {
             self.set_formation_size(size).await?;
         }
-        if let Some(change) = autopilot {
+        if let Some(change) = autopilot.filter(|change| !is_in_effect(change, &current)) {
             self.propose(Command::Autopilot(change)).await?;
         }
-        if timeouts.is_some() {
+        if timeouts.is_some_and(|timeouts| timeouts != self.engine.cluster_settings().timeouts) {
             self.propose(Command::UpdateCluster(ClusterChange { timeouts, level: None })).await?;
         }
 
@@ -137,6 +137,12 @@ impl ClusterSettingsChange {
         }
         Ok(Some(change))
     }
+}
+
+fn is_in_effect(change: &AutopilotChange, current: &ClusterRow) -> bool {
+    change.voters_max.is_none_or(|voters| voters == current.voters_max)
+        && change.replace_after_s.is_none_or(|seconds| seconds == current.replace_after_s)
+        && change.learners_max.is_none_or(|learners| learners == current.learners_max)
 }
 
 fn check_range(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Result<(), Error> {

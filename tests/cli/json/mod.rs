@@ -4,6 +4,7 @@
 
 mod commands;
 mod errors;
+mod repeats;
 mod results;
 mod script;
 

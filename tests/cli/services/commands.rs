@@ -67,7 +67,7 @@ fn a_service_stays_registered_across_a_restart_until_it_is_removed() {
 
     assert_message("removed", &cli.ok("service rm web"));
     wait::until("the service is removed", || !cli.run("service resolve web").is_success());
-    assert_eq!(cli.error_code("service rm web"), "not-found");
+    assert_eq!(cli.json("service rm web")["changed"], false);
 }
 
 #[test]

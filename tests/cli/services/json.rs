@@ -41,7 +41,7 @@ fn resolve_returns_each_distinct_address_and_port() {
     assert_eq!(cli.ok("service resolve web -w fields"), "192.0.2.7:80\n[2001:db8::7]:81\n");
 
     let removed = cli.json("service remove web --id v6");
-    assert_eq!(removed, json!({ "service": "web", "id": "v6", "removed": true }));
+    assert_eq!(removed, json!({ "service": "web", "id": "v6", "removed": true, "changed": true }));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn errors_have_specific_codes() {
     let mut server = start_hall_board();
     let cli = server.cli();
 
-    for verb in ["resolve", "remove", "pass", "drain"] {
+    for verb in ["resolve", "pass", "drain"] {
         assert_eq!(error_code(&cli, &format!("service {verb} web")), "not-found", "{verb}");
     }
     assert_eq!(error_code(&cli, "service resolve web --wait 100ms"), "timeout");

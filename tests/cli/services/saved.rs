@@ -83,9 +83,9 @@ fn repeating_a_request_retries_a_failed_save() {
     fs::create_dir(&file).unwrap();
     assert_contains(&cli.fails("service remove web"), "services.toml");
 
-    // The second removal fails because the service is not registered, but it writes the file.
+    // The second removal finds no registered service, but it writes the file.
     fs::remove_dir(&file).unwrap();
-    cli.fails("service remove web");
+    cli.ok("service remove web");
     assert!(!read_services_file(&server).contains("web"));
 }
 

@@ -8,7 +8,8 @@ use solder_base::types::limits;
 use solder_client::client::ErrorKind;
 use solder_client::rpc::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest,
-    CompactionRequest, MemberListRequest, MoveLeaderRequest, RelayAction,
+    ClusterSettingsResponse, CompactionRequest, Condition, MemberListRequest, MoveLeaderRequest,
+    RelayAction, conditions,
 };
 
 use super::member_id;
@@ -77,11 +78,13 @@ pub(crate) struct CompactionArgs {
 }
 
 pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> CliResult {
-    let response = match command {
-        AlarmCommand::List => list_alarms(session).await?,
-        AlarmCommand::Disarm => disarm(session).await?,
-    };
-    session.print(&Response::Alarms(&response))
+    match command {
+        AlarmCommand::List => session.print(&Response::Alarms(&list_alarms(session).await?)),
+        AlarmCommand::Disarm => {
+            let disarmed = disarm(session).await?;
+            session.print_change(&Response::Alarms(&disarmed), !disarmed.alarms.is_empty())
+        }
+    }
 }
 
 /// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that
@@ -121,27 +124,60 @@ async fn disarm(session: &Session) -> CliResult<AlarmResponse> {
 }
 
 pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliResult {
-    let response = match command {
-        ClusterCommand::Get => session.client.cluster_settings().await?,
-        ClusterCommand::Set(settings) => {
-            // In the request, 0 leaves a setting unchanged. So `--voters 0` (operators choose) is
-            // sent as -1.
-            let request = ClusterSetRequest {
-                heartbeat_interval: settings.heartbeat_interval.unwrap_or(0),
-                election_timeout: settings.election_timeout.unwrap_or(0),
-                voters: match settings.voters {
-                    None => 0,
-                    Some(0) => -1,
-                    Some(voters) => voters.into(),
-                },
-                replace_after: settings.replace_after.unwrap_or(0),
-                max_learners: settings.max_learners.unwrap_or(0),
-                size: settings.size.unwrap_or(0),
-            };
-            session.client.cluster_set(&request).await?
+    match command {
+        ClusterCommand::Get => {
+            session.print(&Response::ClusterSettings(&session.client.cluster_settings().await?))
         }
-    };
-    session.print(&Response::ClusterSettings(&response))
+        ClusterCommand::Set(settings) => set_cluster(&settings, session).await,
+    }
+}
+
+async fn set_cluster(args: &ClusterSetArgs, session: &Session) -> CliResult {
+    let client = &session.client;
+    let mut request = args.request();
+    let before = client.cluster_settings().await?;
+
+    // The server rejects a size once the cluster has formed, even a size that it has reached.
+    let mut forming = None;
+    if let Some(size) = args.size {
+        forming = forming_state(session).await?;
+        if forming.is_none() && session.members().await?.members.len() >= size as usize {
+            request.size = 0;
+        }
+    }
+    if request == ClusterSetRequest::default() {
+        return session.print_change(&Response::ClusterSettings(&before), false);
+    }
+
+    let after = client.cluster_set(&request).await?;
+    let has_new_size = forming.is_some() && forming_state(session).await.ok() != Some(forming);
+    let has_new_settings =
+        after != ClusterSettingsResponse { header: after.header.clone(), ..before };
+    session.print_change(&Response::ClusterSettings(&after), has_new_size || has_new_settings)
+}
+
+/// Returns `None` unless the cluster waits for founding boards.
+async fn forming_state(session: &Session) -> CliResult<Option<Condition>> {
+    let all = session.client.conditions().await?;
+    Ok(all.into_iter().find(|condition| condition.is(conditions::FORMING)))
+}
+
+impl ClusterSetArgs {
+    /// In the request, 0 leaves a setting unchanged. So `--voters 0` (operators choose) is -1.
+    fn request(&self) -> ClusterSetRequest {
+        ClusterSetRequest {
+            heartbeat_interval: self.heartbeat_interval.unwrap_or(0),
+            election_timeout: self.election_timeout.unwrap_or(0),
+            voters: match self.voters {
+                None => 0,
+                Some(0) => -1,
+                Some(voters) => voters.into(),
+            },
+            replace_after: self.replace_after.unwrap_or(0),
+            max_learners: self.max_learners.unwrap_or(0),
+            size: self.size.unwrap_or(0),
+        }
+    }
 }
 
 /// An invalid value for a cluster setting.
@@ -210,7 +246,8 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
     if session.as_etcdctl {
         return session.print(&Response::LeaderMoved { from, to });
     }
-    session.printer().print(&LeaderMoved { from: format!("{from:x}"), to: format!("{to:x}") })
+    let report = LeaderMoved { from: format!("{from:x}"), to: format!("{to:x}") };
+    session.printer().print_change(&report, from != to)
 }
 
 /// Transfers the leadership, and returns the ID of the previous leader.

@@ -6,10 +6,11 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 use solder_base::input;
 use solder_base::input::{Rounding, format_duration};
+use solder_base::types::from_hex;
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest};
 
 use super::card::{self, CardArgs};
-use crate::{CliError, CliResult, Format, Output, Report, Response, Session, values};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, values};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -93,12 +94,21 @@ pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
             );
             session.print(&Response::Invites(&list))
         }
-        InviteCommand::Remove { id } => {
-            let id = parse_id(&id);
-            session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-            session.printer().print(&InviteRevoked { id })
-        }
+        InviteCommand::Remove { id } => remove(parse_id(&id), session).await,
     }
+}
+
+async fn remove(id: String, session: &Session) -> CliResult {
+    // A truncated ID must not look revoked. An invitation has 8 bytes, and a discovery token 16.
+    let is_well_formed = from_hex::<8>(&id).is_some() || from_hex::<16>(&id).is_some();
+
+    let result = session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await;
+    let changed = match result.map_err(CliError::from) {
+        Ok(_) => true,
+        Err(error) if is_well_formed && error.code() == ErrorCode::NotFound => false,
+        Err(error) => return Err(error),
+    };
+    session.printer().print_change(&InviteRevoked { id }, changed)
 }
 
 #[derive(Serialize)]
@@ -107,6 +117,10 @@ struct InviteRevoked {
 }
 
 impl Report for InviteRevoked {
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("there is no invitation {}. Nothing was changed", self.id));
+    }
+
     fn write_text(&self, output: &mut Output, _: Format) {
         output.line(format_args!("invitation {} revoked", self.id));
     }
@@ -125,7 +139,7 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
     }
 
     let response = session.client.invite(&request).await?;
-    session.print(&Response::Invited(&response))?;
+    session.print_change(&Response::Invited(&response), true)?;
     print_instructions(&request, &response);
     Ok(())
 }

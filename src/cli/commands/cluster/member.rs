@@ -1,18 +1,23 @@
 //! `member list|add|remove|update|promote|renew-key`: manages the members of the cluster.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use solder_base::input;
 use solder_base::secret::SecretUrl;
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
-    MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
+    MemberEndResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    MemberUpdateRequest,
 };
 
 use super::targets::name_and_id;
 use super::{member_id, peer_url};
 use crate::output::print::MemberListing;
-use crate::{CliError, CliResult, ErrorCode, Format, Output, Response, Session, go};
+use crate::support::if_needed::IfNeeded;
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
@@ -80,21 +85,61 @@ pub(crate) struct MemberAddArgs {
 }
 
 /// In etcdctl mode (the binary was invoked as `etcdctl`), prints exactly what etcdctl prints.
-pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult {
+pub(crate) async fn run(args: IfNeeded<MemberCommand>, session: &Session) -> CliResult {
+    let IfNeeded { command, if_needed } = args;
     match command {
         MemberCommand::List { positions, .. } => list(positions, session).await,
-        MemberCommand::Add(args) => add(args, session).await,
-        MemberCommand::Remove { member, stolen } => remove(&member, stolen, session).await,
+        MemberCommand::Add(args) => add(args, if_needed, session).await,
+        MemberCommand::Remove { member, stolen } => match remove(&member, stolen, session).await {
+            // An unknown name must not suggest that a stolen board is locked out.
+            Err(error) if if_needed && !stolen && error.code() == ErrorCode::NotFound => {
+                session.printer().print_change(&NoSuchMember { name: member.concat() }, false)
+            }
+            result => result,
+        },
         MemberCommand::Update { member, peer_urls } => update(&member, peer_urls, session).await,
-        MemberCommand::Promote { member } => promote(&member, session).await,
+        MemberCommand::Promote { member } => promote(&member, if_needed, session).await,
         MemberCommand::RenewKey { member: None } => renew_key(session).await,
         MemberCommand::RenewKey { member: Some(member) } => {
             // Any member can ask another member to renew its key.
             let id = member_id::resolve(&member, session).await?;
             let response = session.client.member_renew_key_of(id).await?;
-            session.print(&Response::KeyRenewed(id, &response))
+            session.print_change(&Response::KeyRenewed(id, &response), true)
         }
     }
+}
+
+#[derive(Serialize)]
+struct NoSuchMember {
+    #[serde(skip)]
+    name: String,
+}
+
+impl Report for NoSuchMember {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("The cluster has no member {}. Nothing was changed", self.name));
+    }
+}
+
+async fn current_members(session: &Session) -> Result<MemberListResponse, ClientError> {
+    session.client.member_list(&MemberListRequest { linearizable: true }).await
+}
+
+/// `done` completes the sentence "Member ID ... cluster ID".
+fn print_unchanged(
+    member: &Member,
+    done: &'static str,
+    list: &MemberListResponse,
+    session: &Session,
+) -> CliResult {
+    let MemberListResponse { header, members } = list;
+    let response =
+        Response::MemberChanged { id: member.id, done, added: Some(member), header, members };
+    session.print_change(&response, false)
+}
+
+fn has_peer_urls(member: &Member, urls: &[String]) -> bool {
+    BTreeSet::from_iter(&member.peer_urls) == BTreeSet::from_iter(urls)
 }
 
 async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult {
@@ -105,13 +150,16 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
     };
 
     let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
-    session.print(&Response::MemberChanged {
-        id,
-        done: "removed from",
-        added: None,
-        header: &response.header,
-        members: &response.members,
-    })?;
+    session.print_change(
+        &Response::MemberChanged {
+            id,
+            done: "removed from",
+            added: None,
+            header: &response.header,
+            members: &response.members,
+        },
+        true,
+    )?;
 
     if !session.as_etcdctl {
         warn_about_card(id, stolen, &response);
@@ -119,17 +167,27 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
     Ok(())
 }
 
-async fn promote(member: &[String], session: &Session) -> CliResult {
+async fn promote(member: &[String], if_needed: bool, session: &Session) -> CliResult {
     let id = resolve_id(member, session).await?;
+    if if_needed {
+        let list = current_members(session).await?;
+        if let Some(voter) = list.members.iter().find(|it| it.id == id && !it.is_learner) {
+            return print_unchanged(voter, "is already a voter in", &list, session);
+        }
+    }
+
     let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
 
-    session.print(&Response::MemberChanged {
-        id,
-        done: "promoted in",
-        added: None,
-        header: &response.header,
-        members: &response.members,
-    })
+    session.print_change(
+        &Response::MemberChanged {
+            id,
+            done: "promoted in",
+            added: None,
+            header: &response.header,
+            members: &response.members,
+        },
+        true,
+    )
 }
 
 /// Renews the key of the member at the endpoint, which must be the only endpoint. This request
@@ -145,7 +203,7 @@ async fn renew_key(session: &Session) -> CliResult {
 
     let response = session.client.member_renew_key().await?;
     let id = response.header.as_ref().map_or(0, |header| header.member_id);
-    session.print(&Response::KeyRenewed(id, &response))
+    session.print_change(&Response::KeyRenewed(id, &response), true)
 }
 
 /// Parses the argument as an ID without a lookup. A member that is already removed is no longer in
@@ -238,30 +296,45 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     session.print(&Response::Members(&MemberListing { list: members, roles, positions }))
 }
 
-async fn add(args: MemberAddArgs, session: &Session) -> CliResult {
+async fn add(args: MemberAddArgs, if_needed: bool, session: &Session) -> CliResult {
     let name = single_name(&args.name)?;
     let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let url_list = peer_urls.join(",");
+
+    if if_needed {
+        let list = current_members(session).await?;
+        // A member has no name until it starts.
+        let mut named = list.members.iter().filter(|it| it.name.is_empty() || it.name == name);
+        if let Some(member) = named.find(|member| has_peer_urls(member, &peer_urls)) {
+            print_unchanged(member, "is already in", &list, session)?;
+            if session.prints_plain_text() {
+                print_environment(name, member.id, &url_list, &list.members, session);
+            }
+            return Ok(());
+        }
+    }
 
     let request = MemberAddRequest { peer_urls, is_learner: args.learner };
     let response = session.client.member_add(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
 
     let id = response.member.as_ref().map_or(0, |member| member.id);
-    session.print(&Response::MemberChanged {
-        id,
-        done: "added to",
-        added: response.member.as_ref(),
-        header: &response.header,
-        members: &response.members,
-    })?;
+    session.print_change(
+        &Response::MemberChanged {
+            id,
+            done: "added to",
+            added: response.member.as_ref(),
+            header: &response.header,
+            members: &response.members,
+        },
+        true,
+    )?;
 
     if session.prints_plain_text() {
         // List the members again, because the names of the other members may have changed.
-        let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
-        // The prefix of the variables that the new board's server reads.
-        let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
-        print_environment(prefix, name, id, &url_list, &listed.members);
+        // That fails if the new voter is needed for a quorum, but the member is added anyway.
+        let members = current_members(session).await.map_or(response.members, |list| list.members);
+        print_environment(name, id, &url_list, &members, session);
     }
     Ok(())
 }
@@ -280,7 +353,10 @@ fn single_name(names: &[String]) -> CliResult<&str> {
 }
 
 /// Prints the settings with which to start the new board.
-fn print_environment(prefix: &str, name: &str, id: u64, peer_urls: &str, members: &[Member]) {
+fn print_environment(name: &str, id: u64, peer_urls: &str, members: &[Member], session: &Session) {
+    // The prefix of the variables that the new board's server reads.
+    let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
+
     let mut cluster = Vec::new();
     for member in members {
         // The new member has no name until it starts.
@@ -301,17 +377,28 @@ async fn update(member: &[String], peer_urls: Option<String>, session: &Session)
     let id = resolve_id(member, session).await?;
     let peer_urls = parse_peer_urls(&peer_urls.unwrap_or_default(), session.as_etcdctl)?;
 
+    if !session.as_etcdctl {
+        let list = current_members(session).await?;
+        let member = list.members.iter().find(|member| member.id == id);
+        if let Some(member) = member.filter(|member| has_peer_urls(member, &peer_urls)) {
+            return print_unchanged(member, "updated in", &list, session);
+        }
+    }
+
     let request = MemberUpdateRequest { id, peer_urls };
     let response = session.client.member_update(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
 
-    session.print(&Response::MemberChanged {
-        id,
-        done: "updated in",
-        added: None,
-        header: &response.header,
-        members: &response.members,
-    })
+    session.print_change(
+        &Response::MemberChanged {
+            id,
+            done: "updated in",
+            added: None,
+            header: &response.header,
+            members: &response.members,
+        },
+        true,
+    )
 }
 
 /// If an add or update failed because another member already has one of the peer URLs, names that

@@ -2,8 +2,6 @@
 //! messages. If the binary was invoked as `etcdctl` (`as_etcdctl`), these commands leave out
 //! Solder's extra warnings and checks.
 
-use std::fmt::Display;
-
 use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer, ser};
 use serde_json::Value;
@@ -13,12 +11,13 @@ use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
-    AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, Permission, PermissionType,
-    UserAddOptions,
+    AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, Permission,
+    PermissionType, ResponseHeader, UserAddOptions,
 };
 use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::error::needs_login;
+use crate::support::if_needed::IfNeeded;
 use crate::support::{prompt, systemd};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, values};
 
@@ -41,7 +40,8 @@ pub(crate) enum AuthCommand {
 pub(crate) enum UserCommand {
     /// Add a user
     ///
-    /// By default, Solder prompts for the password.
+    /// By default, Solder prompts for the password. With --if-needed, an existing user keeps the
+    /// current password.
     Add {
         /// The user's name. NAME:PASSWORD also sets the password, but leaves it in your shell
         /// history.
@@ -260,9 +260,8 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         AuthCommand::Enable => {
-            client.auth_enable().await?;
-            session.etcdctl_text_printer().print(&AuthSwitched { enabled: true })?;
-            if !session.as_etcdctl {
+            let changed = switch_auth(true, session).await?;
+            if changed && !session.as_etcdctl {
                 errln!(
                     "every client now needs credentials, including scripts on the boards. Use \
                      --user NAME:PASSWORD, SOLDER_USER, or an access token from `solder --user \
@@ -271,14 +270,27 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
             }
         }
         AuthCommand::Disable => {
-            client.auth_disable().await?;
-            session.etcdctl_text_printer().print(&AuthSwitched { enabled: false })?;
+            switch_auth(false, session).await?;
         }
         AuthCommand::Status => {
             return session.print(&Response::AuthStatus(&client.auth_status().await?));
         }
     }
     Ok(())
+}
+
+/// Enables or disables authentication, and returns whether that was a change.
+async fn switch_auth(enabled: bool, session: &Session) -> CliResult<bool> {
+    let client = &session.client;
+    let changed = session.as_etcdctl || client.auth_status().await?.enabled != enabled;
+    if changed && enabled {
+        client.auth_enable().await?;
+    } else if changed {
+        client.auth_disable().await?;
+    }
+
+    session.etcdctl_text_printer().print_change(&AuthSwitched { enabled }, changed)?;
+    Ok(changed)
 }
 
 /// Changes a password without a login, which root on a board may do (see `prove_console`). Returns
@@ -297,16 +309,17 @@ async fn change_via_console(
     Some(response)
 }
 
-pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
+pub(crate) async fn user(args: IfNeeded<UserCommand>, session: &Session) -> CliResult {
+    let IfNeeded { command, if_needed } = args;
     let client = &session.client;
     match command {
         UserCommand::Add { name, new_user_password, no_password, input } => {
-            add_user(name, new_user_password, no_password, &input, session).await
+            add_user(name, new_user_password, no_password, &input, if_needed, session).await
         }
         UserCommand::Delete { name } => {
-            let response =
-                client.user_delete(&AuthUserDeleteRequest { name: name.clone() }).await?;
-            print_change(session, &response, format_args!("User {name} deleted"))
+            let line = format!("User {name} deleted");
+            let result = client.user_delete(&AuthUserDeleteRequest { name }).await;
+            print_result(result, if_needed.then_some(AuthError::UserNotFound), &line, session)
         }
         UserCommand::Get { name, detail } => {
             let response = client.user_get(&AuthUserGetRequest { name: name.clone() }).await?;
@@ -317,18 +330,30 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             show_user_details(name, response.roles, session).await
         }
         UserCommand::List => session.print(&Response::Users(&client.users().await?)),
-        UserCommand::Passwd { name, input } => change_password(name, &input, session).await,
-        UserCommand::GrantRole { user, role } => {
-            let line = format!("Role {role} is granted to user {user}");
-            let request = AuthUserGrantRoleRequest { user, role };
-            print_change(session, &client.user_grant_role(&request).await?, line)
+        UserCommand::Passwd { name, input } => {
+            change_password(name, &input, if_needed, session).await
         }
+        UserCommand::GrantRole { user, role } => grant_role(user, role, session).await,
         UserCommand::RevokeRole { user, role } => {
             let line = format!("Role {role} is revoked from user {user}");
             let request = AuthUserRevokeRoleRequest { name: user, role };
-            print_change(session, &client.user_revoke_role(&request).await?, line)
+            let result = client.user_revoke_role(&request).await;
+            print_result(result, if_needed.then_some(AuthError::RoleNotGranted), &line, session)
         }
     }
+}
+
+async fn grant_role(user: String, role: String, session: &Session) -> CliResult {
+    let line = format!("Role {role} is granted to user {user}");
+    if !session.as_etcdctl {
+        let current = session.client.user_get(&AuthUserGetRequest { name: user.clone() }).await?;
+        if current.roles.contains(&role) {
+            return print_unchanged(&line, current.header, session);
+        }
+    }
+
+    let response = session.client.user_grant_role(&AuthUserGrantRoleRequest { user, role }).await?;
+    print_change(&line, &response, session)
 }
 
 async fn add_user(
@@ -336,6 +361,7 @@ async fn add_user(
     new_user_password: Option<String>,
     no_password: bool,
     input: &PasswordArgs,
+    if_needed: bool,
     session: &Session,
 ) -> CliResult {
     // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is
@@ -358,8 +384,9 @@ async fn add_user(
 
     let options = Some(UserAddOptions { no_password });
     let request = AuthUserAddRequest { name: name.clone(), password, options };
-    let response = session.client.user_add(&request).await?;
-    print_change(session, &response, format_args!("User {name} created"))?;
+    let result = session.client.user_add(&request).await;
+    let line = format!("User {name} created");
+    print_result(result, if_needed.then_some(AuthError::UserExists), &line, session)?;
 
     if !no_password
         && !session.as_etcdctl
@@ -373,8 +400,19 @@ async fn add_user(
     Ok(())
 }
 
-async fn change_password(name: String, input: &PasswordArgs, session: &Session) -> CliResult {
+async fn change_password(
+    name: String,
+    input: &PasswordArgs,
+    if_needed: bool,
+    session: &Session,
+) -> CliResult {
     let password = prompt::new_password(&name, input.interactive)?;
+
+    // Only a login can compare the password, so this needs authentication to be enabled.
+    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
+    if if_needed && let Ok(response) = session.client.call(&login).await {
+        return print_unchanged("The password is unchanged", response.header, session);
+    }
     let request = AuthUserChangePasswordRequest { name, password };
 
     // If the server requires a login and none was given, retry as the board's
@@ -389,20 +427,22 @@ async fn change_password(name: String, input: &PasswordArgs, session: &Session) 
         }
         response => response?,
     };
-    print_change(session, &response, "Password updated")
+    print_change("Password updated", &response, session)
 }
 
-pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
+pub(crate) async fn role(args: IfNeeded<RoleCommand>, session: &Session) -> CliResult {
+    let IfNeeded { command, if_needed } = args;
     let client = &session.client;
     match command {
         RoleCommand::Add { name } => {
-            let response = client.role_add(&AuthRoleAddRequest { name: name.clone() }).await?;
-            print_change(session, &response, format_args!("Role {name} created"))
+            let line = format!("Role {name} created");
+            let result = client.role_add(&AuthRoleAddRequest { name }).await;
+            print_result(result, if_needed.then_some(AuthError::RoleExists), &line, session)
         }
         RoleCommand::Delete { name } => {
-            let response =
-                client.role_delete(&AuthRoleDeleteRequest { role: name.clone() }).await?;
-            print_change(session, &response, format_args!("Role {name} deleted"))
+            let line = format!("Role {name} deleted");
+            let result = client.role_delete(&AuthRoleDeleteRequest { role: name }).await;
+            print_result(result, if_needed.then_some(AuthError::RoleNotFound), &line, session)
         }
         RoleCommand::Get { name } => show_role(session, name).await,
         RoleCommand::List => session.print(&Response::Roles(&client.roles().await?)),
@@ -410,7 +450,7 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
             grant_permission(role, &kind, &keys, session).await
         }
         RoleCommand::RevokePermission { role, keys } => {
-            revoke_permission(role, &keys, session).await
+            revoke_permission(role, &keys, if_needed, session).await
         }
     }
 }
@@ -442,11 +482,7 @@ async fn grant_permission(
     }
 
     let KeyRange { key, range_end } = range;
-    let line = format!("Role {role} updated");
-    let perm = Some(Permission { perm_type, key, range_end });
-    let request = AuthRoleGrantPermissionRequest { name: role, perm };
-    let response = session.client.role_grant_permission(&request).await?;
-    print_change(session, &response, line)?;
+    store_permission(role, Permission { perm_type, key, range_end }, session).await?;
 
     if !session.as_etcdctl
         && let Some(warning) = keys.warning()
@@ -456,7 +492,25 @@ async fn grant_permission(
     Ok(())
 }
 
-async fn revoke_permission(role: String, keys: &KeyRangeArgs, session: &Session) -> CliResult {
+async fn store_permission(role: String, permission: Permission, session: &Session) -> CliResult {
+    let line = format!("Role {role} updated");
+    if !session.as_etcdctl {
+        let current = session.client.role_get(&AuthRoleGetRequest { role: role.clone() }).await?;
+        if current.perm.contains(&permission) {
+            return print_unchanged(&line, current.header, session);
+        }
+    }
+
+    let request = AuthRoleGrantPermissionRequest { name: role, perm: Some(permission) };
+    print_change(&line, &session.client.role_grant_permission(&request).await?, session)
+}
+
+async fn revoke_permission(
+    role: String,
+    keys: &KeyRangeArgs,
+    if_needed: bool,
+    session: &Session,
+) -> CliResult {
     let KeyRange { key, range_end } = keys.range()?;
     let first = &keys.key;
     let end = String::from_utf8_lossy(&range_end).into_owned();
@@ -467,8 +521,8 @@ async fn revoke_permission(role: String, keys: &KeyRangeArgs, session: &Session)
     };
 
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-    let response = session.client.role_revoke_permission(&request).await?;
-    print_change(session, &response, line)
+    let result = session.client.role_revoke_permission(&request).await;
+    print_result(result, if_needed.then_some(AuthError::PermissionNotGranted), &line, session)
 }
 
 /// A user, and the permissions of each of its roles.
@@ -514,7 +568,26 @@ async fn show_role(session: &Session, name: String) -> CliResult {
     session.print(&Response::Role(&name, &response))
 }
 
-/// Prints the result of a change. The `simple` format prints `line`.
-fn print_change(session: &Session, response: &AuthChangeResponse, line: impl Display) -> CliResult {
-    session.print(&Response::AuthChanged(&line.to_string(), response))
+/// Prints the result of a request. The error `tolerated` means that the change was already made.
+fn print_result(
+    result: Result<AuthChangeResponse, ClientError>,
+    tolerated: Option<AuthError>,
+    line: &str,
+    session: &Session,
+) -> CliResult {
+    match result {
+        Err(error) if tolerated.map(ErrorKind::Auth) == Some(error.kind()) => {
+            print_unchanged(&format!("Nothing was changed ({error})"), None, session)
+        }
+        result => print_change(line, &result?, session),
+    }
+}
+
+/// The `simple` format prints `line`.
+fn print_change(line: &str, response: &AuthChangeResponse, session: &Session) -> CliResult {
+    session.print_change(&Response::AuthChanged(line, response), true)
+}
+
+fn print_unchanged(line: &str, header: Option<ResponseHeader>, session: &Session) -> CliResult {
+    session.print_change(&Response::AuthChanged(line, &AuthChangeResponse { header }), false)
 }

@@ -69,23 +69,23 @@ pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
 
     overview.check_mode(&output, mode).map_err(rejected)?;
     let key = OutputKey::read(output, KeyPart::Combine, session).await?;
-    key.put(&mode.to_string(), session).await?;
-    print_edit(key.output.to_string(), mode, session)
+    let changed = key.set(Some(&mode.to_string()), session).await?;
+    print_edit(key.output.to_string(), mode, changed, session)
 }
 
 /// Deletes the stored mode, so that the default applies.
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
-    key.delete(session).await?;
+    let changed = key.set(None, session).await?;
     let mode = state_after(key, None, overview).map(|state| state.mode());
-    print_edit(key.output.to_string(), mode.unwrap_or_default(), session)
+    print_edit(key.output.to_string(), mode.unwrap_or_default(), changed, session)
 }
 
 pub(super) fn put_op(output: &DeviceName, mode: Combine) -> RequestOp {
     store::put(output.key(&KeyPart::Combine), mode.to_string().as_str(), 0)
 }
 
-fn print_edit(output: String, combine: Combine, session: &Session) -> CliResult {
-    session.printer().print(&CombineReport { output, combine, is_edit: true })
+fn print_edit(output: String, combine: Combine, changed: bool, session: &Session) -> CliResult {
+    session.printer().print_change(&CombineReport { output, combine, is_edit: true }, changed)
 }
 
 pub(super) fn describe_mode(output: &str, mode: Combine) -> String {

@@ -53,7 +53,7 @@ struct RuleReport<'a> {
     /// The rule competes with another rule, and the user has not chosen how they combine.
     needs_combine: bool,
     #[serde(skip)]
-    source: String,
+    key: &'a OutputKey,
     /// The mode that the user has chosen at the prompt.
     #[serde(skip)]
     chosen_mode: Option<Combine>,
@@ -69,15 +69,24 @@ impl<'a> RuleReport<'a> {
             removed: does.is_none(),
             paused: false,
             needs_combine: false,
-            source: source(key),
+            key,
             chosen_mode: None,
         }
     }
 }
 
 impl Report for RuleReport<'_> {
+    fn write_unchanged(&self, output: &mut Output, format: Format) {
+        if self.removed {
+            output.line(format_args!("{}. Nothing was changed", self.key.describe_absence()));
+        } else {
+            self.write_text(output, format);
+        }
+    }
+
     fn write_text(&self, output: &mut Output, _: Format) {
-        let RuleReport { source, output: device, .. } = self;
+        let source = source(self.key);
+        let device = &self.output;
         match self.does {
             Some(rule) => output.line(format_args!("{source} switches {device}: {rule}")),
             None => output.line(format_args!("{source} no longer switches {device}")),
@@ -104,14 +113,13 @@ pub(super) fn stored_conditions(key: &OutputKey) -> Vec<Gate> {
 /// Deletes the rule, and prints the result.
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     let mut ops = Vec::new();
-    if combine::is_lost_by_removal(key, overview) {
+    if key.value.is_some() && combine::is_lost_by_removal(key, overview) {
         ops.push(combine::put_op(&key.output, Combine::Any));
     }
-    ops.push(key.delete_op()?);
-    key.commit(ops, session).await?;
-    session.printer().print(&RuleReport::new(key, None))?;
+    let changed = key.set_with(ops, None, session).await?;
+    session.printer().print_change(&RuleReport::new(key, None), changed)?;
 
-    if !stored(key).is_ok_and(|automation| automation.is_button()) {
+    if changed && !stored(key).is_ok_and(|automation| automation.is_button()) {
         combine::explain_withdrawal(key, None, overview);
     }
     warn_if_level_remains(key, overview);
@@ -165,16 +173,16 @@ pub(super) async fn write(
     } else if overview.must_store_any(output, &key.part, automation) {
         ops.push(combine::put_op(output, Combine::Any));
     }
-    ops.push(key.put_op(&text));
-    key.commit(ops, session).await?;
+    let changed = key.set_with(ops, Some(&text), session).await?;
 
     let needs_combine = needs_mode && mode.is_none();
-    session.printer().print(&RuleReport {
+    let report = RuleReport {
         paused: automation.is_paused,
         needs_combine,
         chosen_mode: mode,
         ..RuleReport::new(key, Some(&text))
-    })?;
+    };
+    session.printer().print_change(&report, changed)?;
 
     if needs_combine {
         combine::warn(output, overview);

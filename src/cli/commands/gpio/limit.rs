@@ -66,6 +66,14 @@ impl<'a> LimitReport<'a> {
 }
 
 impl Report for LimitReport<'_> {
+    fn write_unchanged(&self, output: &mut Output, format: Format) {
+        if self.removed {
+            output.line(format_args!("{} has no limit. Nothing was changed", self.output));
+        } else {
+            self.write_text(output, format);
+        }
+    }
+
     fn write_text(&self, output: &mut Output, _: Format) {
         let device = &self.output;
         output.line(match self.limit {
@@ -129,18 +137,28 @@ async fn add_conditions(
     for _ in 0..attempts {
         let key = OutputKey::read(output.clone(), KeyPart::Limit, session).await?;
         let starts_empty = args.replace || key.value.is_none();
-        let mut gates = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
-        gates.retain(|stored| !added.iter().any(|gate| gate.same_subject(stored)));
-        gates.extend_from_slice(&added);
+        let stored = if starts_empty { Vec::new() } else { stored_conditions(&key)? };
 
-        let limit = Limit { gates };
+        let limit = Limit { gates: merge(stored, &added) };
         overview.check_limit(&output, &limit).map_err(rejected)?;
-        if key.try_commit(vec![key.put_op(&encode(&limit)?)], session).await? {
+        let text = encode(&limit)?;
+        if let Some(changed) = key.try_set_with(Vec::new(), Some(&text), session).await? {
             note_virtual_inputs(&added, overview);
-            return confirm(&key, &limit, overview, session).await;
+            return confirm(&key, &limit, changed, overview, session).await;
         }
     }
     Err(conflict())
+}
+
+/// A repeated condition keeps its place, so that a script with several commands changes nothing.
+fn merge(mut gates: Vec<Gate>, added: &[Gate]) -> Vec<Gate> {
+    gates.retain(|old| added.contains(old) || !added.iter().any(|new| new.same_subject(old)));
+    for gate in added {
+        if !gates.contains(gate) {
+            gates.push(gate.clone());
+        }
+    }
+    gates
 }
 
 /// Editing a limit needs unrestricted access, but writing a virtual device does not.
@@ -160,18 +178,14 @@ async fn remove_conditions(
     session: &Session,
 ) -> CliResult {
     let key = OutputKey::read(lookup_stored(name, overview)?, KeyPart::Limit, session).await?;
-    if typed.is_empty() {
+    if typed.is_empty() || key.value.is_none() {
         return remove(&key, overview, session).await;
     }
 
     let removed = conditions::resolve(typed, |name| lookup_stored(name, overview))?;
     let mut limit = Limit { gates: stored_conditions(&key)? };
-    if let Some(missing) = removed.iter().find(|gate| !limit.gates.contains(gate)) {
-        return Err(CliError::other(format!(
-            "the limit of {} has no condition '{missing}'. It is: {limit}",
-            key.output
-        ))
-        .with_code(ErrorCode::NotFound));
+    for missing in removed.iter().filter(|gate| !limit.gates.contains(gate)) {
+        errln!("Note: the limit of {} has no condition '{missing}'.", key.output);
     }
 
     // The rest is not validated, so that broken conditions can be removed one at a time.
@@ -179,8 +193,8 @@ async fn remove_conditions(
     if limit.gates.is_empty() {
         remove(&key, overview, session).await
     } else {
-        key.put(&encode(&limit)?, session).await?;
-        confirm(&key, &limit, overview, session).await
+        let changed = key.set(Some(&encode(&limit)?), session).await?;
+        confirm(&key, &limit, changed, overview, session).await
     }
 }
 
@@ -205,6 +219,7 @@ fn encode(limit: &Limit) -> CliResult<String> {
 async fn confirm(
     key: &OutputKey,
     limit: &Limit,
+    changed: bool,
     overview: &Overview,
     session: &Session,
 ) -> CliResult {
@@ -217,7 +232,8 @@ async fn confirm(
     }
     conditions::warn_about_changes(&previous, &limit.gates, overview);
     if !can_confirm(output, overview) {
-        return session.printer().print(&LimitReport::unconfirmed(output, Some(&text)));
+        let report = LimitReport::unconfirmed(output, Some(&text));
+        return session.printer().print_change(&report, changed);
     }
 
     let is_confirmed = |control: &Control| {
@@ -232,11 +248,12 @@ async fn confirm(
         .with_code(ErrorCode::OutcomeUnknown));
     };
 
-    session.printer().print(&LimitReport {
+    let report = LimitReport {
         confirmed: true,
         limits: &control.limits,
         ..LimitReport::unconfirmed(output, Some(&control.limit))
-    })?;
+    };
+    session.printer().print_change(&report, changed)?;
     for GateStatus { condition, holds } in &control.limits {
         match holds {
             Some(true) => {}
@@ -259,7 +276,7 @@ fn extends_edit(reported: &str, previous: &[Gate], written: &[Gate]) -> bool {
 /// Deletes the limit, waits for the board, and prints the result.
 pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Session) -> CliResult {
     let output = &key.output;
-    key.delete(session).await?;
+    let changed = key.set(None, session).await?;
     conditions::warn_about_changes(&stored_conditions(key).unwrap_or_default(), &[], overview);
 
     let has_no_limit =
@@ -273,7 +290,8 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
         ))
         .with_code(ErrorCode::OutcomeUnknown));
     }
-    session.printer().print(&LimitReport { confirmed, ..LimitReport::unconfirmed(output, None) })
+    let report = LimitReport { confirmed, ..LimitReport::unconfirmed(output, None) };
+    session.printer().print_change(&report, changed)
 }
 
 /// Whether the output exists, and both its board and the server are new enough to report limits.

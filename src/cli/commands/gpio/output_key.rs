@@ -1,7 +1,7 @@
 //! Reads and edits one key of an output: an automation, the limit or the `combine` mode.
 //!
 //! An edit succeeds only if the key is unchanged since it was read, so two users cannot overwrite
-//! each other's conditions.
+//! each other's conditions. An edit that changes nothing writes nothing.
 
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::{RequestOp, TxnRequest};
@@ -34,54 +34,58 @@ impl OutputKey {
 
     /// Returns the value that was read, or an error if the key did not exist.
     pub(super) fn require_value(&self) -> CliResult<&str> {
+        let missing = || CliError::other(self.describe_absence()).with_code(ErrorCode::NotFound);
+        self.value.as_deref().ok_or_else(missing)
+    }
+
+    pub(super) fn describe_absence(&self) -> String {
         let output = &self.output;
-        self.value.as_deref().ok_or_else(|| {
-            CliError::other(match &self.part {
-                KeyPart::Wire(input) => format!("{input} is not wired to {output}"),
-                KeyPart::Rule(name) => format!("{output} has no rule {name}"),
-                KeyPart::Limit => format!("{output} has no limit"),
-                KeyPart::Combine => format!("{output} has no combine mode"),
-                _ => format!("{output} has no schedule"),
-            })
-            .with_code(ErrorCode::NotFound)
-        })
+        match &self.part {
+            KeyPart::Wire(input) => format!("{input} is not wired to {output}"),
+            KeyPart::Rule(name) => format!("{output} has no rule {name}"),
+            KeyPart::Limit => format!("{output} has no limit"),
+            KeyPart::Combine => format!("{output} has no combine mode"),
+            _ => format!("{output} has no schedule"),
+        }
     }
 
-    pub(super) async fn put(&self, value: &str, session: &Session) -> CliResult {
-        self.commit(vec![self.put_op(value)], session).await
+    /// Stores `value`, or deletes the key if it is `None`. Returns whether that was a change.
+    pub(super) async fn set(&self, value: Option<&str>, session: &Session) -> CliResult<bool> {
+        self.set_with(Vec::new(), value, session).await
     }
 
-    pub(super) async fn delete(&self, session: &Session) -> CliResult {
-        self.commit(vec![self.delete_op()?], session).await
-    }
-
-    /// Fails if the key did not exist.
-    pub(super) fn delete_op(&self) -> CliResult<RequestOp> {
-        self.require_value()?;
-        Ok(store::delete(self.key()))
-    }
-
-    pub(super) fn put_op(&self, value: &str) -> RequestOp {
-        store::put(self.key(), value, 0)
-    }
-
-    /// Runs `ops` in one transaction, unless this key has changed since `read`.
-    pub(super) async fn commit(&self, ops: Vec<RequestOp>, session: &Session) -> CliResult {
-        if self.try_commit(ops, session).await? { Ok(()) } else { Err(conflict()) }
-    }
-
-    /// Like `commit`, but returns `false` if the key has changed.
-    pub(super) async fn try_commit(
+    /// Like `set`, but first runs `ops` in the same transaction.
+    pub(super) async fn set_with(
         &self,
         ops: Vec<RequestOp>,
+        value: Option<&str>,
         session: &Session,
     ) -> CliResult<bool> {
+        self.try_set_with(ops, value, session).await?.ok_or_else(conflict)
+    }
+
+    /// Like `set_with`, but returns `None` if another client has changed the key since `read`.
+    pub(super) async fn try_set_with(
+        &self,
+        mut ops: Vec<RequestOp>,
+        value: Option<&str>,
+        session: &Session,
+    ) -> CliResult<Option<bool>> {
+        let is_stored = self.value.as_deref() == value;
+        let changed = !is_stored || !ops.is_empty();
+        ops.push(match value {
+            // Without a leader, `read` returns a stale value. This read needs a quorum.
+            _ if is_stored => RequestOp::Range(store::keys_at(KeyRange::single(self.key()), 0)),
+            Some(value) => store::put(self.key(), value, 0),
+            None => store::delete(self.key()),
+        });
+
         let request = TxnRequest {
             compare: vec![store::mod_revision_is(&self.key(), self.mod_revision)],
             success: ops,
             failure: Vec::new(),
         };
-        Ok(session.client.txn(&request).await?.succeeded)
+        Ok(session.client.txn(&request).await?.succeeded.then_some(changed))
     }
 
     fn key(&self) -> Bytes {

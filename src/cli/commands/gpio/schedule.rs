@@ -53,25 +53,23 @@ impl ScheduleArgs {
         Window::new(from, to, self.days.unwrap_or(Days::ALL)).map(Some).map_err(CliError::usage)
     }
 
-    /// Adds `window` unless it exists. With `--remove`, removes the first matching window instead.
-    fn edit_windows(&self, windows: &mut Vec<Window>, window: Window) -> CliResult {
+    /// Adds `window` unless it exists. With `--remove`, removes the matching windows instead.
+    fn edit_windows(&self, windows: &mut Vec<Window>, window: Window) {
         if !self.change.remove {
             if !windows.contains(&window) {
                 windows.push(window);
             }
-            return Ok(());
+            return;
         }
 
         // Without `--days`, any days match.
         let matches = |stored: &Window| {
             *stored == Window { days: self.days.unwrap_or(stored.days), ..window }
         };
-        let Some(index) = windows.iter().position(matches) else {
-            return Err(CliError::other(format!("{} has no window {window}", self.output))
-                .with_code(ErrorCode::NotFound));
-        };
-        windows.remove(index);
-        Ok(())
+        if !windows.iter().any(matches) {
+            errln!("Warning: {} has no window {window}.", self.output);
+        }
+        windows.retain(|stored| !matches(stored));
     }
 }
 
@@ -90,7 +88,7 @@ pub(super) async fn run(args: ScheduleArgs, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
     let output = args.change.lookup(&args.output, overview)?;
     let key = OutputKey::read(output, KeyPart::Schedule, session).await?;
-    if removes_all {
+    if removes_all || (remove && key.value.is_none()) {
         return edit::remove(&key, overview, session).await;
     }
     if pause || resume {
@@ -118,7 +116,7 @@ async fn update(
     if let Some(window) = window
         && let Form::Schedule(windows) = &mut automation.form
     {
-        args.edit_windows(windows, window)?;
+        args.edit_windows(windows, window);
         if windows.is_empty() {
             return edit::remove(key, overview, session).await;
         }

@@ -66,6 +66,10 @@ pub(crate) struct PutArgs {
     /// key.
     #[arg(long, conflicts_with_all = ["if_absent", "if_value", "if_rev", "ignore_value", "ignore_lease", "prev_kv"])]
     in_order: bool,
+    /// Succeed without writing if the key already has this value and lease.
+    #[arg(long, conflicts_with_all = ["ttl", "in_order", "ignore_value", "ignore_lease", "prev_kv"])]
+    #[arg(conflicts_with_all = ["if_absent", "if_value", "if_rev", "if_locked"])]
+    if_needed: bool,
 }
 
 pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
@@ -76,6 +80,11 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
         lock: args.if_locked.then(HeldLock::from_environment).transpose()?,
     };
     let mut request = args.basic.request(Some(&mut std::io::stdin()))?;
+    if args.if_needed
+        && let Some(response) = find_written(&request, session).await?
+    {
+        return session.print_change(&Response::Put(&response), false);
+    }
 
     let lease = match args.ttl {
         Some(ttl) => Some(store::grant(&session.client, input::ceil_seconds(ttl).max(1)).await?),
@@ -98,9 +107,21 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
     }
 
     match result.map_err(|error| explain_too_large(error, bytes, session.as_etcdctl))? {
+        Written::Put(response) if args.if_needed => {
+            session.print_change(&Response::Put(&response), true)
+        }
         Written::Put(response) => session.print(&Response::Put(&response)),
         Written::InOrder { key, response } => print_created(&key, response, session),
     }
+}
+
+/// Returns a response in place of the write if the key already has the request's value and lease.
+async fn find_written(request: &PutRequest, session: &Session) -> CliResult<Option<PutResponse>> {
+    let read = RangeRequest { key: request.key.clone(), ..RangeRequest::default() };
+    let found = session.client.range(&read).await?;
+    let is_written =
+        found.kvs.iter().any(|kv| kv.value == request.value && kv.lease == request.lease);
+    Ok(is_written.then_some(PutResponse { header: found.header, prev_kv: None }))
 }
 
 /// The response to a successful write.

@@ -17,7 +17,7 @@ use solder_services::{Instance, InstanceId, dns_label, validate_id, validate_nam
 use super::instance::InstanceEntry;
 use super::listing::{ServiceListing, from_keys, key_range, on_board, parse_json};
 use super::local_board::LocalBoard;
-use crate::{CliError, CliResult, Format, Output, Report, Session, store};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,11 +64,13 @@ impl DrainTarget {
 }
 
 /// An item of `GET /drains`.
-#[derive(Deserialize)]
+#[derive(Deserialize, PartialEq)]
 struct RecordedDrain {
     board: String,
     /// `None` for a whole board.
     id: Option<String>,
+    #[serde(default)]
+    reason: String,
 }
 
 impl RecordedDrain {
@@ -148,6 +150,7 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
     server.require_support("drains").await?;
 
     let target = find_target(args, &board, session).await?;
+    let before = visible_drains(&server, &board, &target, session).await;
     let text = send(&server, &board, &target, action).await?;
 
     // The change is recorded, so nothing that follows may fail the command.
@@ -155,11 +158,13 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
     let waiting = wait_for_owner(&board, &target, action, &mut listed, session);
     let outcome = within(CONFIRMATION_TIMEOUT, waiting).await;
 
-    session.printer().print(&DrainReport {
+    let after = visible_drains(&server, &board, &target, session).await;
+    let report = DrainReport {
         confirmed: matches!(outcome, Some(Ok(()))),
         text,
         ..DrainReport::new(&board, &target, action, &listed)
-    })?;
+    };
+    session.printer().print_change(&report, before.is_none() || before != after)?;
     match outcome {
         Some(Ok(())) => warn_about_singletons(&board, &listed),
         Some(Err(error)) => {
@@ -226,7 +231,34 @@ async fn send(
             ("PUT", format!("/services/{service}/{verb}?board={board}&id={id}"))
         }
     };
-    server.send(method, &path, reason).await
+    let ends_instance = matches!((action, target), (DrainAction::End, DrainTarget::Instance(_)));
+    match server.send(method, &path, reason).await {
+        // The drain has outlasted its instance, and now neither exists.
+        Err(error) if ends_instance && error.code() == ErrorCode::NotFound => {
+            Ok(format!("Nothing was changed: {error}"))
+        }
+        result => result,
+    }
+}
+
+/// Lists the drains of `board`. A token for one service sees them only in that service's instances.
+async fn visible_drains(
+    server: &LocalBoard<'_>,
+    board: &str,
+    target: &DrainTarget,
+    session: &Session,
+) -> Option<Vec<RecordedDrain>> {
+    if let Ok(body) = server.send("GET", "/drains", "").await {
+        let mut drains: Vec<RecordedDrain> = parse_json(&body).ok()?;
+        drains.retain(|drain| drain.board.eq_ignore_ascii_case(board));
+        return Some(drains);
+    }
+
+    let listed = listed_on(board, target.service(), session).await.ok()?;
+    let drains = listed.into_iter().filter_map(|(id, instance)| {
+        Some(RecordedDrain { board: board.to_owned(), id: Some(id.id), reason: instance.drained? })
+    });
+    Some(drains.collect())
 }
 
 /// Waits until the board's keys show the same drains as the catalog. Keeps the catalog's latest

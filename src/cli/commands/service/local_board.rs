@@ -10,7 +10,7 @@ use serde_json::json;
 use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
 use solder_client::client::{Endpoint, ErrorKind, PlainError, PlainRequest, send_plain};
-use solder_services::{Instance, InstanceId};
+use solder_services::{Instance, InstanceId, UNCHANGED_MARKER};
 
 use super::description::Description;
 use crate::support::systemd::server_down;
@@ -82,8 +82,9 @@ impl LocalBoard<'_> {
         Ok(())
     }
 
-    /// Adds or replaces an instance, and prints the board's warnings.
-    pub(super) async fn add(&self, description: &Description) -> CliResult {
+    /// Adds or replaces an instance, and prints the board's warnings. Returns whether that was a
+    /// change, which is assumed for a board with version 0.3 or older.
+    pub(super) async fn add(&self, description: &Description) -> CliResult<bool> {
         let body = match description.definition.released_pairs() {
             Some(pairs) => json!(pairs).to_string(),
             None => {
@@ -97,7 +98,7 @@ impl LocalBoard<'_> {
         for warning in response.lines().skip(1) {
             errln!("{warning}");
         }
-        Ok(())
+        Ok(!response.ends_with(UNCHANGED_MARKER))
     }
 
     pub(super) async fn send_heartbeat(&self, id: &InstanceId) -> CliResult {

@@ -77,7 +77,7 @@ pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
 
     let board = LocalBoard::find(session).await?;
     let previous = board.published(&description.id).await;
-    board.add(&description).await?;
+    let changed = board.add(&description).await?;
 
     // The board checks an unhealthy instance again, so its published error may be out of date.
     if let Some(previous) = previous
@@ -89,25 +89,27 @@ pub(super) async fn add(args: &ServiceArgs, session: &Session) -> CliResult {
 
     let board_name = board.name().await?;
     let instance = board.wait_for_first_check(&description.id).await;
-    session.printer().print(&AddReport {
+    let report = AddReport {
         entry: InstanceEntry::new(&description.id, &board_name, instance.as_ref()),
         published: instance.is_some(),
-    })
+    };
+    session.printer().print_change(&report, changed)
 }
 
 pub(super) async fn remove(args: &InstanceArgs, session: &Session) -> CliResult {
     let board = LocalBoard::find(session).await?;
     let instance = args.parse()?;
-    let confirmation = match board.remove(&instance).await {
+    let (confirmation, changed) = match board.remove(&instance).await {
         Err(error) if error.code() == ErrorCode::NotFound => {
             let hint = other_boards_hint(&instance, &board, session).await.unwrap_or_default();
-            return Err(error.map_message(|message| format!("{message}{hint}")));
+            (format!("Nothing was changed: {error}{hint}"), false)
         }
-        result => result?,
+        result => (result?, true),
     };
 
     let InstanceId { service, id } = instance;
-    session.printer().print(&RemoveReport { service, id, removed: true, confirmation })
+    let report = RemoveReport { service, id, removed: true, confirmation };
+    session.printer().print_change(&report, changed)
 }
 
 /// Names the other boards that have the instance. Without an ID, any instance of the service counts.

@@ -80,7 +80,7 @@ async fn keep_registered<T>(board: &LocalBoard<'_>, description: &Description) -
 
         if !is_added {
             match board.add(description).await {
-                Ok(()) => is_added = true,
+                Ok(_) => is_added = true,
                 Err(error) if error.to_string() == last_printed => {}
                 Err(error) => {
                     last_printed = error.to_string();

@@ -82,6 +82,12 @@ pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
     }
 }
 
+/// Appends the field `changed` to an object. The other fields keep etcdctl's order.
+pub(super) fn with_changed(mut object: String, changed: bool) -> String {
+    assert_eq!(object.pop(), Some('}'), "the response to a change is an object");
+    ObjectWriter(object).raw("changed", changed).end()
+}
+
 /// Encodes messages as Go encodes protobuf structs: 64-bit integers and enums are JSON numbers.
 struct GoFormat;
 

@@ -206,6 +206,11 @@ impl Style {
         if self.hex { (go::hex(bytes) + "\n").into_bytes() } else { [bytes, b"\n"].concat() }
     }
 
+    /// Formats the response of a setup command as JSON, with the field `changed`.
+    pub(crate) fn render_change(&self, printable: &Response<'_>, changed: bool) -> String {
+        json::with_changed(json::text(printable, self), changed)
+    }
+
     /// Formats a response. Fails if the format does not support this kind of response.
     pub(crate) fn render(&self, printable: &Response<'_>) -> CliResult<Vec<u8>> {
         let mut out = Vec::new();

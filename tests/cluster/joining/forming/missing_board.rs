@@ -83,7 +83,8 @@ fn reducing_the_size_completes_the_cluster() {
         assert_contains(&(output.stdout + &output.stderr), PROGRESS);
     }
 
-    lan.cli(1).ok("cluster set --size 2");
+    assert_eq!(lan.cli(1).json("cluster set --size 2")["changed"], true);
     lan.assert_one_healthy_cluster_of(&[0, 1], Voters(1));
-    assert_golden("already formed", &lan.cli(1).fails("cluster set --size 2"));
+    assert_eq!(lan.cli(1).json("cluster set --size 2")["changed"], false);
+    assert_golden("already formed", &lan.cli(1).fails("cluster set --size 3"));
 }

@@ -28,7 +28,7 @@ fn rejects_revoked_and_expired_invitations() {
     let revoke = format!("invite --revoke {}", InviteUrl::parse(&revoked).id);
     lan.cli(0).ok(&revoke);
     assert_golden("revoked", &lan.expect_rejection_and_wipe(1, &["--discovery", &revoked]));
-    assert_golden("revoked twice", &lan.cli(0).fails(&revoke));
+    assert_golden("revoked twice", &lan.cli(0).ok(&revoke));
 
     let expired = lan.invite(0, &["--ttl=1s"]);
     wait::until("the invitation expires", || list_entry(&lan, &expired).is_none());

@@ -63,7 +63,7 @@ fn reports_the_service_of_an_offline_board() {
     let key = "services/web/m2";
     let port = add_service(&fixture);
     wait::until("the service is published", || fixture.cluster.value("m0", key).is_some());
-    assert_contains(&fixture.cluster.cli("m0").fails("service remove web"), "registered on m2");
+    assert_contains(&fixture.cluster.cli("m0").ok("service remove web"), "registered on m2");
 
     fixture.cluster.kill("m2");
     wait::until("the key has expired", || fixture.cluster.value("m0", key).is_none());

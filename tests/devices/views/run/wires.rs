@@ -23,7 +23,7 @@ const WIRE_MOVE_TIME: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// `gpio wire --remove` fails with this phrase if the wire does not exist.
+/// `gpio wire --remove` prints this phrase if the wire does not exist.
 const NO_SUCH_WIRE_MARKER: &str = "is not wired";
 
 impl Run {
@@ -114,6 +114,7 @@ impl Run {
         let mut missing_since = None;
         loop {
             let error = match self.run_command(via, command) {
+                Outcome::Applied(text) if text.contains(NO_SUCH_WIRE_MARKER) => text,
                 Outcome::Applied(_) => return Ok(()),
                 Outcome::Rejected(error) | Outcome::Unknown(error) => error,
             };

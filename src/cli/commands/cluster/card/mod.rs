@@ -22,7 +22,8 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input;
 use solder_base::system::{if_exists, rename_durably};
-use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
+use solder_client::rpc::{InviteRequest, InviteRevokeRequest, InviteStatus};
+use solder_cluster::join::JoinUrl;
 use solder_config::{Flags, HostInfo, Settings, Sources};
 
 use crate::output::print::time_left;
@@ -98,33 +99,73 @@ pub(super) async fn prepare(
     let invites = session.client.invites().await?.invites;
 
     // A full or write-protected card fails here, before there is an invitation.
+    let mut changed = false;
     if let Some(package) = package {
-        write(card, "solder.deb", &package)?;
-        write(card, "solder-install.sh", include_bytes!("install.sh"))?;
+        changed |= write(card, "solder.deb", &package)?;
+        changed |= write(card, "solder-install.sh", include_bytes!("install.sh"))?;
     }
 
-    let invitation = session.client.invite(&InviteRequest { uses: 1, ..*request }).await?;
-    if let Err(failure) = write_invitation(card, &text, &invitation.url, &hooks) {
-        return Err(revoke_unwritten(&invitation.id, failure, session).await);
-    }
-
-    // If the card was prepared before, its unused invitation has just been overwritten, so revoke
-    // it. An invitation for several boards may also be on other cards, and stays valid.
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
-    for old in invites {
-        if old.uses == 1 && old.used == 0 && previous.contains(&old.id) {
-            session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
-            errln!("Revoked the card's previous invitation, {}", old.id);
+    let (id, ttl_s) = if let Some(kept) = reusable_invitation(&previous, &text, request, &invites) {
+        changed |= write_hooks(card, &hooks)?;
+        (kept.id.clone(), kept.ttl)
+    } else {
+        let invitation = session.client.invite(&InviteRequest { uses: 1, ..*request }).await?;
+        if let Err(failure) = write_invitation(card, &text, &invitation.url, &hooks) {
+            return Err(revoke_unwritten(&invitation.id, failure, session).await);
         }
-    }
+        revoke_overwritten(&previous, &invites, session).await?;
+        changed = true;
+        // A new invitation reports an unlimited TTL as 0, but a listed invitation as -1.
+        (invitation.id, if invitation.ttl == 0 { -1 } else { invitation.ttl })
+    };
 
-    // A new invitation reports an unlimited TTL as 0, but a listed invitation as -1.
-    let ttl_s = if invitation.ttl == 0 { -1 } else { invitation.ttl };
-    session.printer().print(&CardReport { name, id: &invitation.id, ttl_s })?;
+    session.printer().print_change(&CardReport { name, id: &id, ttl_s }, changed)?;
     errln!(
         "Eject the card and boot the board. If it does not join, read solder-status.txt on the card"
     );
     Ok(true)
+}
+
+/// Returns the card's invitation if its config file needs no other change, and the invitation has at
+/// least half of the requested lifetime left.
+fn reusable_invitation<'a>(
+    previous: &str,
+    config: &str,
+    request: &InviteRequest,
+    invites: &'a [InviteStatus],
+) -> Option<&'a InviteStatus> {
+    let table: toml::Table = previous.parse().ok()?;
+    let url = table.get("discovery")?.as_str()?;
+    if solder_config::with_setting(config.as_bytes(), "discovery", url).ok()? != previous {
+        return None;
+    }
+
+    let id = JoinUrl::parse(url).ok()?.token;
+    let invite = invites.iter().find(|invite| invite.id == id && is_for_one_card(invite))?;
+    let has_lifetime = match request.ttl {
+        0 => invite.ttl == -1,
+        ttl_s => (ttl_s / 2..=ttl_s).contains(&invite.ttl),
+    };
+    (has_lifetime && invite.replica == request.replica).then_some(invite)
+}
+
+/// An invitation for several boards may also be on other cards.
+fn is_for_one_card(invite: &InviteStatus) -> bool {
+    invite.uses == 1 && invite.used == 0
+}
+
+/// Revokes the unused invitation in the config file that the card had before.
+async fn revoke_overwritten(
+    previous: &str,
+    invites: &[InviteStatus],
+    session: &Session,
+) -> CliResult {
+    for old in invites.iter().filter(|old| is_for_one_card(old) && previous.contains(&old.id)) {
+        session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
+        errln!("Revoked the card's previous invitation, {}", old.id);
+    }
+    Ok(())
 }
 
 /// Writes the config file with the invite URL, and the hooks that install the package.
@@ -134,10 +175,17 @@ fn write_invitation(card: &Path, config: &str, url: &str, hooks: &[(&str, String
 
     // The hooks come last. A board that installed the package without a config file would start its
     // own cluster.
-    for (name, text) in hooks {
-        write(card, name, text.as_bytes())?;
-    }
+    write_hooks(card, hooks)?;
     Ok(())
+}
+
+/// Returns whether a file has changed.
+fn write_hooks(card: &Path, hooks: &[(&str, String)]) -> CliResult<bool> {
+    let mut changed = false;
+    for (name, text) in hooks {
+        changed |= write(card, name, text.as_bytes())?;
+    }
+    Ok(changed)
 }
 
 /// Revokes the invitation of a card that could not be written. Returns the error to report.
@@ -190,9 +238,13 @@ fn read_if_exists(path: &Path) -> CliResult<Option<Vec<u8>>> {
 }
 
 /// Replaces a file atomically and durably. It sets the mode only at creation, because FAT rejects
-/// `chmod`.
-fn write(card: &Path, name: &str, content: &[u8]) -> CliResult {
+/// `chmod`. Returns false if the file already has this content.
+fn write(card: &Path, name: &str, content: &[u8]) -> CliResult<bool> {
     let path = card.join(name);
+    if fs::read(&path).is_ok_and(|old| old == content) {
+        return Ok(false);
+    }
+
     let temporary = card.join(format!("{name}.new"));
     let mode = if name.ends_with(".sh") { 0o700 } else { 0o600 };
 
@@ -214,5 +266,6 @@ fn write(card: &Path, name: &str, content: &[u8]) -> CliResult {
         let advice = "Check that the card is writable and has free space";
         CliError::other(format!("cannot write {}: {error}. {advice}", path.display()))
             .with_code(ErrorCode::of_io(&error))
-    })
+    })?;
+    Ok(true)
 }

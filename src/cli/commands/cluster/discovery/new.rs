@@ -55,7 +55,7 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     let DiscoveryUrl { host, token } = url;
     let secret = hex(board::random_secret());
     let url = format!("http://{host}/{token}#{secret}");
-    session.printer().print(&DiscoveryReport { url, size: args.size })?;
+    session.printer().print_change(&DiscoveryReport { url, size: args.size }, true)?;
     if let Some(warning) = warning {
         errln!("Warning: {warning}");
     }

@@ -41,8 +41,6 @@ pub(crate) struct AddArgs {
 struct AddReport {
     device: String,
     path: String,
-    /// False if the file already had these settings.
-    changed: bool,
     /// The service is running, and so has loaded the definition.
     running: bool,
     value: Option<f64>,
@@ -61,17 +59,9 @@ impl AddReport {
         let state = self.state.as_ref().filter(|state| state.number.is_none())?;
         (!state.is_known() && !state.reason.is_empty()).then_some(state.reason.as_str())
     }
-}
 
-impl Report for AddReport {
-    fn write_text(&self, output: &mut Output, _: Format) {
-        let AddReport { device, path, .. } = self;
-        if self.changed {
-            output.line(format_args!("Wrote {path}"));
-        } else {
-            output.line(format_args!("{path} is unchanged"));
-        }
-
+    fn write_state(&self, output: &mut Output) {
+        let device = &self.device;
         if !self.running {
             output.line(
                 "The service is stopped. To use the device, run `sudo systemctl start solder`",
@@ -86,6 +76,18 @@ impl Report for AddReport {
         } else if !self.is_unreadable && self.failure().is_none() {
             output.line(format_args!("{device} has no state yet. Check with `solder gpio list`"));
         }
+    }
+}
+
+impl Report for AddReport {
+    fn write_text(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("Wrote {}", self.path));
+        self.write_state(output);
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("{} is unchanged", self.path));
+        self.write_state(output);
     }
 }
 
@@ -124,7 +126,6 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     let mut report = AddReport {
         device: format!("{}/{}", server.board, file.name),
         path: file.path.display().to_string(),
-        changed,
         running: files.unit.is_running,
         value: None,
         state: None,
@@ -137,13 +138,16 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
         add_first_state(&mut report, &server).await;
     }
 
-    session.printer().print(&report)?;
-    match report.failure() {
-        Some(reason) => {
-            Err(DefineError::DeviceFailed { name: file.name, reason: reason.to_owned() }.coded())
-        }
-        None => Ok(()),
+    session.printer().print_change(&report, changed)?;
+    if let Some(reason) = report.failure() {
+        errln!(
+            "Warning: {} is defined, but does not work: {reason}\nCorrect the problem, or remove \
+             the device with `sudo solder gpio remove {}`",
+            file.name,
+            quote(&file.name)
+        );
     }
+    Ok(())
 }
 
 fn require_hardware(

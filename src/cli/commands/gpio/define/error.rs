@@ -78,12 +78,6 @@ pub(super) enum DefineError {
          `sudo systemctl restart solder`"
     )]
     NotServing { path: PathBuf },
-    #[error(
-        "{name} is defined, but does not work: {reason}\nCorrect the problem, or remove the device \
-         with `sudo solder gpio remove {}`",
-        shlex::try_quote(name).unwrap_or_default()
-    )]
-    DeviceFailed { name: String, reason: String },
     #[error("a rename cannot move a device from {own} to another board. Omit the new name's board")]
     MovesBoard { own: String },
     #[error("the device is already named {name}. Choose another name")]
@@ -161,9 +155,7 @@ impl DefineError {
             | Self::NameTaken { .. }
             | Self::NameRunning { .. } => ErrorCode::AlreadyExists,
             Self::NotDefined { .. } => ErrorCode::NotFound,
-            Self::NotServing { .. } | Self::DeviceFailed { .. } | Self::NotMoved { .. } => {
-                ErrorCode::Unavailable
-            }
+            Self::NotServing { .. } | Self::NotMoved { .. } => ErrorCode::Unavailable,
         };
         CliError::other(self).with_code(code)
     }

@@ -3,7 +3,6 @@
 use serde::Serialize;
 use solder_device_logic::DeviceName;
 
-use super::error::DefineError;
 use super::files::ServiceFiles;
 use super::local_server::LocalServer;
 use super::{cleanup, parse_name};
@@ -12,8 +11,8 @@ use crate::{CliResult, Format, Output, Report, Session};
 #[derive(Serialize)]
 struct RemoveReport {
     device: String,
-    /// The file that was deleted.
-    path: String,
+    /// The file that was deleted, if there was one.
+    path: Option<String>,
     /// The service is running, and so has applied the change.
     running: bool,
     /// False if another file still defines the device.
@@ -23,9 +22,15 @@ struct RemoveReport {
 }
 
 impl Report for RemoveReport {
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("No config file defines {}. Nothing was changed", self.device));
+    }
+
     fn write_text(&self, output: &mut Output, _: Format) {
         let device = &self.device;
-        output.line(format_args!("Deleted {}", self.path));
+        if let Some(path) = &self.path {
+            output.line(format_args!("Deleted {path}"));
+        }
         output.line(match &self.defined_in {
             _ if !self.running => "The service is stopped, so nothing was switched".to_owned(),
             Some(other) => format!("{device} is still defined in {other}"),
@@ -37,7 +42,9 @@ impl Report for RemoveReport {
 pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     let (board, name) = parse_name(name)?;
     let mut files = ServiceFiles::lock("gpio remove")?;
-    let file = files.find(&name)?.ok_or_else(|| DefineError::NotDefined { name }.coded())?;
+    let Some(file) = files.find(&name)? else {
+        return finish_removal(&files, board, &name, session).await;
+    };
 
     files.stage(&file, None);
     let settings = files.settings()?;
@@ -49,18 +56,44 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     files.commit(&file)?;
 
     let device = DeviceName::new(&server.board, &file.name);
-    session.printer().print(&RemoveReport {
+    let report = RemoveReport {
         device: device.to_string(),
-        path: file.path.display().to_string(),
+        path: Some(file.path.display().to_string()),
         running,
         removed,
         defined_in: other_file.map(|path| path.display().to_string()),
-    })?;
+    };
+    session.printer().print_change(&report, true)?;
 
     if running && removed {
         print_remaining_rules(&device, &server).await;
     }
     Ok(())
+}
+
+/// Handles a device without a file. An earlier command may have been interrupted before its reload.
+async fn finish_removal(
+    files: &ServiceFiles,
+    board: Option<&str>,
+    name: &str,
+    session: &Session,
+) -> CliResult {
+    let server = LocalServer::find(session, &files.unit, &files.settings()?, board).await?;
+    let device = DeviceName::new(&server.board, name).to_string();
+    let runs_device = async || {
+        let devices = server.own_devices().await.ok()?.devices;
+        Some(devices.keys().any(|known| known.to_lowercase() == device.to_lowercase()))
+    };
+
+    let running = files.unit.is_running;
+    let before = if running { runs_device().await } else { Some(false) };
+    if before != Some(false) {
+        files.reload()?;
+    }
+    let changed = before == Some(true) && runs_device().await != Some(true);
+
+    let report = RemoveReport { device, path: None, running, removed: true, defined_in: None };
+    session.printer().print_change(&report, changed)
 }
 
 async fn print_remaining_rules(device: &DeviceName, server: &LocalServer) {

@@ -185,7 +185,7 @@ async fn write_once(template: &Template<'_>, target: &OutputFile, printer: Print
     text?;
     let is_written = installed?;
 
-    printer.print(&RenderReport::new(target, is_written, revision))
+    printer.print_change(&RenderReport::new(target, is_written, revision), is_written)
 }
 
 /// Waits for the boot to finish, if systemd has started this process.

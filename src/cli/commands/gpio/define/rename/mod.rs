@@ -52,13 +52,20 @@ pub(crate) async fn run(args: &RenameArgs, session: &Session) -> CliResult {
     let mut rename = Rename::begin(args, session).await?;
     let before = rename.running_state(&rename.old).await;
 
-    let path = match rename.files.definition(&rename.old.name)? {
-        Some(file) => rename.change_config(&file).await?,
-        None => rename.resume()?,
+    // After a change of letter case, the old name still finds the device.
+    let has_new_case = rename.old == rename.new && parse_name(&args.old)?.1 != rename.new.name;
+    let (path, changed) = match rename.files.definition(&rename.old.name)? {
+        Some(file) if has_new_case => (file.path, false),
+        Some(file) => (rename.change_config(&file).await?, true),
+        None => rename.resume(before.is_some())?,
     };
 
     let running = rename.files.unit.is_running;
-    let has_moved = running && rename.wait_for_move().await?;
+    let has_moved = if running && !has_new_case {
+        rename.wait_for_move().await?
+    } else {
+        !rename.is_pending()?
+    };
     let state = if running { rename.first_state().await } else { None };
     let report = RenameReport {
         device: rename.new.to_string(),
@@ -70,8 +77,10 @@ pub(crate) async fn run(args: &RenameArgs, session: &Session) -> CliResult {
         state,
     };
 
-    session.printer().print(&report)?;
-    report.print_notes(before.as_ref());
+    session.printer().print_change(&report, changed)?;
+    if changed {
+        report.print_notes(before.as_ref());
+    }
     Ok(())
 }
 
@@ -97,14 +106,19 @@ impl Rename {
         Ok(Rename { files, settings, server, old, new })
     }
 
-    /// Continues an earlier command that has changed the config. Returns the device's file.
-    fn resume(&self) -> CliResult<PathBuf> {
+    /// Continues an earlier command that has changed the config. Returns the device's file, and
+    /// whether the server had yet to apply the change.
+    fn resume(&self, runs_old_name: bool) -> CliResult<(PathBuf, bool)> {
         let is_pending = self.is_pending()?;
-        let Some(file) = self.files.definition(&self.new.name)?.filter(|_| is_pending) else {
+        let file = self.files.definition(&self.new.name)?;
+        let Some(file) = file.filter(|_| is_pending || !runs_old_name) else {
             return Err(DefineError::NotDefined { name: self.old.name.clone() }.coded());
         };
-        self.files.reload()?;
-        Ok(file.path)
+
+        if is_pending {
+            self.files.reload()?;
+        }
+        Ok((file.path, runs_old_name))
     }
 
     /// Returns the device's file, which may have a new name too.

@@ -43,6 +43,14 @@ impl RenameReport {
 }
 
 impl Report for RenameReport {
+    fn write_unchanged(&self, output: &mut Output, format: Format) {
+        if self.pending {
+            self.write_text(output, format);
+        } else {
+            output.line(format_args!("{} already has that name. Nothing was changed", self.device));
+        }
+    }
+
     fn write_text(&self, output: &mut Output, _: Format) {
         let RenameReport { device, renamed_from, path, .. } = self;
         output.line(format_args!("Wrote {path}"));

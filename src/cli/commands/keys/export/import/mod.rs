@@ -58,7 +58,7 @@ pub(crate) async fn run(args: ImportArgs, session: &Session) -> CliResult {
 
     // A dry run lists the changes even if the import lacks a flag or a permission.
     if args.dry_run {
-        printer.print(&ImportReport::dry_run(&plan))?;
+        printer.print_change(&ImportReport::dry_run(&plan), false)?;
     }
     if !args.remove_limits {
         reject_weakened_limits(&plan.changes)?;
@@ -69,10 +69,14 @@ pub(crate) async fn run(args: ImportArgs, session: &Session) -> CliResult {
     }
 
     match transactions::commit(&client, &batches).await {
-        Ok(()) => printer.print(&ImportReport::applied(&plan, plan.changes.len(), 0)),
+        Ok(()) => {
+            let report = ImportReport::applied(&plan, plan.changes.len(), 0);
+            printer.print_change(&report, !plan.changes.is_empty())
+        }
         Err(failure) => {
             if failure.applied + failure.uncertain > 0 {
-                printer.print(&ImportReport::applied(&plan, failure.applied, failure.uncertain))?;
+                let report = ImportReport::applied(&plan, failure.applied, failure.uncertain);
+                printer.print_change(&report, true)?;
             }
             Err(failure.into_error(plan.changes.len()))
         }
