@@ -67,8 +67,8 @@ pub(crate) struct PutArgs {
     #[arg(long, conflicts_with_all = ["if_absent", "if_value", "if_rev", "ignore_value", "ignore_lease", "prev_kv"])]
     in_order: bool,
     /// Succeed without writing if the key already has this value and lease.
-    #[arg(long, conflicts_with_all = ["ttl", "in_order", "ignore_value", "ignore_lease", "prev_kv"])]
-    #[arg(conflicts_with_all = ["if_absent", "if_value", "if_rev", "if_locked"])]
+    #[arg(long, conflicts_with_all = ["ttl", "in_order", "ignore_value", "ignore_lease"])]
+    #[arg(conflicts_with_all = ["prev_kv", "if_absent", "if_value", "if_rev", "if_locked"])]
     if_needed: bool,
 }
 

@@ -127,8 +127,8 @@ pub(super) async fn prepare(
     Ok(true)
 }
 
-/// Returns the card's invitation if its config file needs no other change, and the invitation has at
-/// least half of the requested lifetime left.
+/// Returns the card's invitation if its config file needs no other change, and the invitation has
+/// at least half of the requested lifetime left.
 fn reusable_invitation<'a>(
     previous: &str,
     config: &str,

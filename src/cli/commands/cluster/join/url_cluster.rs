@@ -1,8 +1,8 @@
 //! Finds out whether a join URL leads to the cluster that this board belongs to.
 //!
 //! The CA alone cannot tell, because a restore or a recovery may keep it. Neither can the
-//! invitation, which expires. So this module asks the URL's boards for their cluster ID. It uses the
-//! peer protocol, which needs no quorum and no login.
+//! invitation, which expires. So this module asks the URL's boards for their cluster ID. It uses
+//! the peer protocol, which needs no quorum and no login.
 
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
