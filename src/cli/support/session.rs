@@ -256,6 +256,15 @@ impl Session {
         Ok(())
     }
 
+    /// Like `Printer::print_change`, for a response in one of etcdctl's formats.
+    pub(crate) fn print_change(&self, response: &Response<'_>, changed: bool) -> CliResult {
+        if self.as_etcdctl || self.style.format != Format::Json {
+            return self.print(response);
+        }
+        outln!("{}", self.style.render_change(response, changed));
+        Ok(())
+    }
+
     /// Prints a hint about an empty list to standard error, unless the output format is meant for
     /// programs.
     pub(crate) fn hint_if(&self, is_empty: bool, hint: &str) {

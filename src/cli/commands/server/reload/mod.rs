@@ -96,7 +96,12 @@ fn ask_systemd(printer: Printer) -> CliResult {
             .with_code(ErrorCode::PermissionDenied));
     }
 
-    printer.print(&ReloadReport { summary: reload_with_summary()? })?;
+    let before = ConfigCopy::current();
+    let report = ReloadReport { summary: reload_with_summary()? };
+    // Without root's copy, nothing shows that the server already had these files.
+    let copies = before.zip(ConfigCopy::current());
+    let changed = copies.is_none_or(|(old, new)| !old.sources.has_same_files(&new.sources));
+    printer.print_change(&report, changed)?;
 
     // The reload has succeeded, even if the files have become invalid since.
     let _ = super::check_config::warn_of_missing_hardware();
