@@ -18,7 +18,7 @@ use async_io::{Async, Timer};
 use futures_lite::future::yield_now;
 
 use super::exchange::join::JoinSession;
-use super::exchange::{ca_key, certificate, lost_certificates, member_query};
+use super::exchange::{ca_key, certificate, credentials, lost_certificates, member_query};
 use super::link::{
     Greetings, PeerEvent, PeerListener, Shared, error_text, read_greeting, session, write_greeting,
 };
@@ -112,6 +112,9 @@ async fn serve(
             } else {
                 with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await;
             }
+        }
+        Purpose::Credentials => {
+            with_timeout(timeout, credentials::serve(&shared, stream, &theirs)).await;
         }
         Purpose::MemberList => {
             with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await;

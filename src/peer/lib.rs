@@ -11,7 +11,7 @@
 //! - `peers` is the public interface. `accept` accepts connections, and dispatches each by the
 //!   purpose in its greeting.
 //! - `exchange` has the short-lived connections for one request: the member list, the CA key, a
-//!   certificate, or joining.
+//!   certificate, credentials, or joining.
 //! - `link` has the long-lived connections: dialling, queues and sessions.
 //! - `tls` stores keys and certificates, verifies certificates, and runs handshakes on a dedicated
 //!   thread.
@@ -70,21 +70,23 @@ pub use solder_base::input::Url as PeerUrl;
 pub use solder_base::tls::Validity;
 use solder_base::types::{Bytes, NodeId};
 
+pub use self::exchange::credentials::{CredentialsClient, CredentialsError, CredentialsResponse};
 pub use self::exchange::error::ExchangeError;
+pub use self::exchange::former_peer::GreetedBoard;
 pub use self::exchange::join::{
     JoinClient, JoinConnection, JoinCredentials, JoinError, JoinErrorKind,
 };
 pub use self::exchange::member_query::MemberListClient;
 pub use self::link::{
-    AcceptMetrics, JoinHandler, ListenError, LocalBoxFuture, PeerEvent, PeerListener, PeerMetrics,
-    PeerReachability, RoundTrips,
+    AcceptMetrics, CredentialSource, JoinHandler, ListenError, LocalBoxFuture, PeerEvent,
+    PeerListener, PeerMetrics, PeerReachability, RoundTrips,
 };
 pub use self::peers::{Options, Peers};
 pub use self::protocol::join_proof::JoinVerifier;
 pub use self::protocol::{
     CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, GREETING_BYTES, Greeting,
     GreetingError, HttpsCertRequest, JoinFrame, JoinRequest, JoinResponse, Limits, ListedMember,
-    MemberList, PeerRejection, ProofRejection, Purpose, token_label,
+    MemberList, PeerRejection, ProofRejection, Purpose, StoredCredentials, token_label,
 };
 pub use self::tls::{
     CaBackup, HttpsIdentity, IdentityError, KeyFile, PeerTlsError, ReplacementCertificates,

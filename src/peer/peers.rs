@@ -20,16 +20,16 @@ use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft_store::replica::PeerMessage;
 
-use super::exchange::{ca_key, certificate, lost_certificates};
+use super::exchange::{ca_key, certificate, former_peer, lost_certificates};
 use super::link::{
-    AcceptMetrics, JoinHandler, LocalMember, Peer, PeerEvent, PeerListener, PeerMetrics,
-    PeerReachability, Shared, dial,
+    AcceptMetrics, CredentialSource, JoinHandler, LocalMember, Peer, PeerEvent, PeerListener,
+    PeerMetrics, PeerReachability, Shared, dial,
 };
 use super::protocol::{
     BYE_TIMEOUT, CloseReason, Frame, HttpsCertRequest, IDLE_TICKS, Limits, Purpose, with_timeout,
 };
 use super::tls::{Handshaker, ReplacementCertificates, Tls, TlsIdentity};
-use super::{ExchangeError, MemberAddress, PeerTable, PeerTlsError, accept};
+use super::{ExchangeError, GreetedBoard, MemberAddress, PeerTable, PeerTlsError, PeerUrl, accept};
 
 /// How often `Peers::stop` checks whether all connections have closed.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -180,6 +180,16 @@ impl Peers {
         lost_certificates::request(self.shared.clone(), identity)
     }
 
+    /// Exchanges greetings with the board at a URL of the cluster in which this board was member
+    /// `former_id`. Returns `None` if no board responds.
+    pub fn greet_former_peer(
+        &self,
+        url: PeerUrl,
+        former_id: NodeId,
+    ) -> impl Future<Output = Option<GreetedBoard>> + use<> {
+        former_peer::greet(self.shared.clone(), url, former_id)
+    }
+
     /// Queues a message for its recipient without blocking. Any message may be lost. A message for
     /// an unknown member is dropped.
     pub fn send(&self, message: PeerMessage) {
@@ -237,6 +247,11 @@ impl Peers {
     /// later.
     pub fn set_join_handler(&self, handler: Rc<dyn JoinHandler>) {
         *self.shared.incoming.join_handler.borrow_mut() = Some(handler);
+    }
+
+    /// Starts serving requests for credentials.
+    pub fn set_credential_source(&self, source: Rc<dyn CredentialSource>) {
+        *self.shared.incoming.credential_source.borrow_mut() = Some(source);
     }
 
     /// Applies the current member table. Connects to new members, and notifies and disconnects

@@ -13,7 +13,8 @@ use solder_client::rpc::{Condition, conditions};
 
 use crate::engine::{Departure, Engine};
 
-/// A board of the old cluster tries to connect every two seconds.
+/// A board of the old cluster tries to connect every two seconds. If it cannot, `former_peers`
+/// finds it at least every nine seconds.
 const FORMER_PEER_TTL: Duration = Duration::from_secs(15);
 
 /// Bounds the memory for former peers. Only one is reported at a time.
@@ -100,7 +101,7 @@ impl SplitDetector {
         }
     }
 
-    /// Records a connection from a board of the old cluster. Logs an error if the address is new,
+    /// Records a connection with a board of the old cluster. Logs an error if the address is new,
     /// or if that board has gained a leader, because both clusters then accept writes.
     pub(super) fn record_former_peer(&mut self, address: IpAddr, has_leader: bool) {
         if self.former_peers.len() >= FORMER_PEERS_MAX {

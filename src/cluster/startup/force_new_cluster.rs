@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{
-    ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
-    Payload, ProposalId,
+    Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership,
+    NodeId, Payload, ProposalId, Revision,
 };
 use solder_peer::TlsIdentity;
 use solder_raft_store::replica::boot::{self, RecoveredLog};
@@ -28,39 +28,40 @@ use solder_raft_store::snapshot::{self, SnapshotError};
 use solder_raft_store::store::{ApplyStatus, Backend, Lmdb, Store};
 use solder_raft_store::wal::{StoreCheckpoint, Wal};
 
+use super::cluster_identity::ClusterSummary;
 use super::founding::initial_identity;
 use super::inherited::carry_over_tokens;
 use super::open::open_disk;
 use super::storage::log_wal_findings;
 use crate::board::DeviceKeys;
 use crate::board::data_dir::{DataDir, lock_data_dir, random_id};
+use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::open_error::{OpenError, UnusableStore};
 use crate::board::options::Options;
 use crate::engine::member_table::MemberTable;
 
-/// Clients may have seen revisions that only the lost boards had. Skipping this many revisions
-/// ensures that those are not reused. etcd's manual suggests the same number.
-pub const RECOVERY_BUMP: i64 = 1_000_000_000;
-
-/// Which command has requested the conversion.
-#[derive(Clone, Copy)]
-enum Mode<'a> {
-    /// Keeps the revision, and all access tokens that operators have created.
-    ForceNewCluster,
-    /// Raises the revision by `RECOVERY_BUMP`, and keeps only the named access tokens.
-    Recover { kept_tokens: &'a [String] },
+/// What `solder recover` changes in addition. `--force-new-cluster` behaves as in etcd: it keeps
+/// the revision, and all access tokens that operators have created.
+pub struct Recovery<'a> {
+    /// The names of the access tokens that stay valid.
+    pub kept_tokens: &'a [String],
+    /// The new revision. The history before it is compacted.
+    pub revision: Revision,
+    /// The prefix of the keys of service instances, which a higher layer defines.
+    pub services_prefix: &'a str,
+    /// Returns whether a key under that prefix belongs to one of the other boards.
+    pub is_lost_service: &'a dyn Fn(&[u8]) -> bool,
 }
 
-/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as
-/// in etcd, this also bumps and compacts the revision. Only the named access tokens stay valid. The
-/// directory must be a copy, because an interrupted call is not resumed.
-pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
+/// Converts the data directory of a stopped board. The directory must be a copy, because an
+/// interrupted call is not resumed.
+pub fn recover(options: &Options, recovery: &Recovery<'_>) -> Result<(), OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     let identity = dir.ensure_identity(|| initial_identity(options))?;
 
     let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
-    convert(options, &dir, identity, Mode::Recover { kept_tokens: tokens })?;
+    convert(options, &dir, identity, Some(recovery))?;
     Ok(())
 }
 
@@ -72,7 +73,7 @@ pub(super) fn maybe_convert(
     identity: Identity,
 ) -> Result<Identity, OpenError> {
     if identity.converting_to.is_some() {
-        return convert(options, dir, identity, Mode::ForceNewCluster);
+        return convert(options, dir, identity, None);
     }
 
     // A setting that was left in the config file or the environment acts only once. Otherwise each
@@ -82,7 +83,7 @@ pub(super) fn maybe_convert(
     if options.recovery.force_new_cluster && !already_applied {
         let converting = begin_conversion(options, dir, identity.clone())?;
         if let Some(converting) = converting {
-            return convert(options, dir, converting, Mode::ForceNewCluster);
+            return convert(options, dir, converting, None);
         }
     }
 
@@ -105,25 +106,23 @@ fn convert(
     options: &Options,
     dir: &DataDir,
     identity: Identity,
-    mode: Mode<'_>,
+    recovery: Option<&Recovery<'_>>,
 ) -> Result<Identity, OpenError> {
     let cluster = identity.converting_to.expect("the conversion has started");
     let (backend, mut store) = open_store(options, dir)?;
-
-    let (revision_bump, kept_tokens) = match mode {
-        Mode::ForceNewCluster => (0, None),
-        Mode::Recover { kept_tokens } => (RECOVERY_BUMP, Some(kept_tokens)),
-    };
 
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
         store.check_now()?;
         let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
+        record_former_cluster(dir, &store, identity.member)?;
+
+        let revision_bump = recovery.map_or(0, |recovery| recovery.revision.0 - store.revision().0);
         store.force_new_cluster(cluster, identity.member, revision_bump)?;
     }
 
-    let commands = cleanup_commands(options, &store, identity.cluster, kept_tokens)?;
+    let commands = cleanup_commands(options, &store, identity.cluster, recovery)?;
     let entries = entries_after(store.applied(), &commands);
     apply(&mut store, &*backend, entries)?;
 
@@ -135,14 +134,22 @@ fn convert(
     dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
 }
 
-/// The commands that move access tokens to the new cluster, and delete invitations and pending
-/// device commands.
+/// Saves the members' addresses before they are removed, so that the board can detect a split.
+fn record_former_cluster(dir: &DataDir, store: &Store, me: NodeId) -> Result<(), OpenError> {
+    let old = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
+    let former = FormerCluster::new(me, old.boards.iter());
+    former.write(&dir.db()).map_err(|error| OpenError::io(&dir.db(), "cannot be written", error))
+}
+
+/// The commands that move access tokens to the new cluster, and delete invitations, pending device
+/// commands and lost services.
 fn cleanup_commands(
     options: &Options,
     store: &Store,
     old_cluster: ClusterId,
-    kept_tokens: Option<&[String]>,
+    recovery: Option<&Recovery<'_>>,
 ) -> Result<Vec<Command>, SnapshotError> {
+    let kept_tokens = recovery.map(|recovery| recovery.kept_tokens);
     let mut commands = carry_over_tokens(store, old_cluster, kept_tokens)?;
     let keeps_tokens = commands.iter().any(|command| matches!(command, Command::Put(_)));
     if keeps_tokens {
@@ -155,7 +162,26 @@ fn cleanup_commands(
     if let Some(devices) = options.recovery.device_keys {
         commands.extend(drop_device_commands(store, devices)?);
     }
+    if let Some(recovery) = recovery {
+        commands.extend(drop_lost_services(store, recovery)?);
+    }
     Ok(commands)
+}
+
+/// Returns deletes for the other boards' service instances, which would count as healthy until
+/// their leases expire. The leases stay, so that no lock is released early.
+fn drop_lost_services(
+    store: &Store,
+    recovery: &Recovery<'_>,
+) -> Result<Vec<Command>, SnapshotError> {
+    let rows = snapshot::read_prefix(store, recovery.services_prefix.as_bytes())?;
+    let lost =
+        rows.into_iter().filter(|row| !row.lease.is_none() && (recovery.is_lost_service)(&row.key));
+    Ok(lost.map(|row| delete(row.key)).collect())
+}
+
+fn delete(key: Bytes) -> Command {
+    Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })
 }
 
 /// Wraps commands in entries that follow `last`. Raft is not running, so they are applied directly.
@@ -202,8 +228,7 @@ fn drop_device_commands(
             .is_ok_and(|index| rows[index].rev.main >= row.rev.main);
 
         if !is_acknowledged && !devices.switches_off(&row.value) {
-            let range = KeyRange::single(row.key.clone());
-            deletes.push(Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+            deletes.push(delete(row.key.clone()));
         }
     }
     Ok(deletes)

@@ -1,8 +1,8 @@
 //! What a restored cluster inherits from its predecessor: access tokens, invitations, and the CA
 //! that makes them valid.
 //!
-//! - The old data directory provides the current tokens, so a token that was revoked since the
-//!   backup stays revoked.
+//! - The old data directory or a running member provides the current tokens, so a token that was
+//!   revoked since the backup stays revoked.
 //! - A snapshot with its CA provides the tokens at the time of the snapshot.
 //!
 //! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access
@@ -14,41 +14,25 @@
 //! the browser secrets that belong to an operator's token.
 
 use std::mem;
-use std::path::Path;
 
 use serde_json::Value;
 use solder_base::types::{
     Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
-    Revision, is_private,
+    is_private,
 };
-use solder_raft_store::snapshot::{
-    self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract,
-};
+use solder_raft_store::snapshot::{InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
 use solder_raft_store::store::Store;
 
-use super::cluster_identity::{ClusterSummary, SETTINGS_ROW};
+use super::cluster_identity::SETTINGS_ROW;
 use crate::access::BOARD_PREFIX;
 use crate::auth::BROWSER_PREFIX;
+use crate::member::INVITATION_PREFIX;
 use crate::threads::token_feed::ACCESS_PREFIX;
-
-/// The key prefix of invitations.
-const INVITATION_PREFIX: &str = "/_solder/join/";
 
 /// The access tokens and invitations of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct InheritedTokens {
     pub(super) keys: InternalKeys,
-}
-
-/// The cluster whose data is in an existing data directory.
-pub struct Predecessor {
-    pub cluster: ClusterSummary,
-    pub revision: Revision,
-    pub inherited: InheritedTokens,
-    /// Only part of the data was readable, so recent changes may be missing.
-    pub is_damaged: bool,
-    /// If false, `inherited` is empty because the tokens are unreadable.
-    pub knows_tokens: bool,
 }
 
 impl InheritedTokens {
@@ -104,6 +88,19 @@ impl InheritedTokens {
 
         // The constructor drops the leases that no key uses anymore.
         self.keys = InternalKeys::new(keys.rows, keys.leases);
+    }
+
+    /// Keeps only the tokens and invitations that `other` also has, and the tokens named in
+    /// `exempt`. A token with another secret does not count, because its name was reused.
+    pub fn retain_shared(&mut self, other: &InheritedTokens, exempt: &[String]) {
+        self.keys.rows.retain(|row| {
+            let token =
+                token_name(row).map(|name| name.strip_prefix(BROWSER_PREFIX).unwrap_or(name));
+            let is_exempt = exempt.iter().any(|name| Some(name.as_str()) == token);
+
+            let theirs = other.keys.rows.iter().find(|theirs| theirs.key == row.key);
+            theirs.map_or(is_exempt, |theirs| secret_hash(theirs) == secret_hash(row))
+        });
     }
 
     /// Copies the named access tokens from `source`, unless a token already has that name.
@@ -176,36 +173,6 @@ pub(super) fn carry_over_tokens(
     Ok(commands)
 }
 
-impl Predecessor {
-    /// Reads the data directory of a stopped member. Returns `None` if it has no store.
-    pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
-        let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
-
-        // The mark is set while the store holds only part of a copy from another member. The users
-        // are still readable then, as they are if the WAL is damaged.
-        let is_complete = match store.receive_mark() {
-            Some(_) => false,
-            None => snapshot::replay(&mut store, &data_dir.join("wal")).is_ok(),
-        };
-        let cluster =
-            ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
-
-        // A store that has failed its check can hide a revocation, or crash LMDB.
-        let keys = if store.was_checked() { InternalKeys::from_store(&store).ok() } else { None };
-        let knows_tokens = keys.is_some();
-        let is_damaged = !is_complete || !knows_tokens;
-        let cluster_ids = [cluster.id, cluster.restored_from];
-        let inherited = InheritedTokens::issued_by(keys.unwrap_or_default(), &cluster_ids);
-        Ok(Some(Predecessor {
-            cluster,
-            revision: store.revision(),
-            inherited,
-            is_damaged,
-            knows_tokens,
-        }))
-    }
-}
-
 pub(super) fn token_name(row: &InternalKey) -> Option<&str> {
     name_after_prefix(ACCESS_PREFIX, row)
 }
@@ -216,6 +183,12 @@ fn invitation_id(row: &InternalKey) -> Option<&str> {
 
 fn name_after_prefix<'a>(prefix: &str, row: &'a InternalKey) -> Option<&'a str> {
     str::from_utf8(row.key.strip_prefix(prefix.as_bytes())?).ok()
+}
+
+/// `None` for an invitation, whose random ID is never reused.
+fn secret_hash(row: &InternalKey) -> Option<Value> {
+    let json: Value = serde_json::from_slice(&row.value).ok()?;
+    json.get("hash").cloned()
 }
 
 fn issuing_cluster(value: &[u8]) -> Option<String> {

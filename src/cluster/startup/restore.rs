@@ -18,6 +18,7 @@ use super::founding::{initial_identity, initial_membership, new_identity, restor
 use super::inherited::InheritedTokens;
 use super::lineage::{BackupRelation, ancestors_after_restore};
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
+use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
 use crate::board::ids::derive_id;
 use crate::board::options::{Bootstrap, Options};
@@ -66,7 +67,7 @@ pub struct RestoreConfig<'a> {
     pub undecided_tokens: &'a [String],
     /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub auth: Option<&'a AuthState>,
-    /// The data that was on the board before, and how it relates to the snapshot.
+    /// The newest data on this board or on a running member, and how it relates to the snapshot.
     pub replaced: Option<(&'a ClusterSummary, BackupRelation)>,
 }
 
@@ -102,10 +103,14 @@ pub fn restore(
     let changed_users = config.auth.filter(|auth| **auth != backup.auth).map(AuthState::encode);
     let plan = RestorePlan { backup, options, config, mode, changed_users };
     let identity = plan.create_identity();
+    let former = plan.former_cluster();
     let restore = plan.into_restore_options(&identity);
 
     snapshot::restore(snapshot, &options.data_dir, &restore, fastrand::Rng::new(), |dir| {
         write_identity(dir, identity)?;
+        if let Some(former) = former {
+            former.write(&dir.join("db"))?;
+        }
         if has_ca {
             create_keys(&tls_dir(dir), config.ca).map_err(io::Error::other)?;
         }
@@ -162,6 +167,24 @@ impl RestorePlan<'_> {
             identity.cluster = static_cluster_id(identity.cluster, users, self.config.inherited);
         }
         identity
+    }
+
+    /// The boards that may still run the old cluster. Static members are all restored in place, and
+    /// a single board without a CA has no peers.
+    fn former_cluster(&self) -> Option<FormerCluster> {
+        let related =
+            self.config.replaced.filter(|(_, relation)| *relation != BackupRelation::Unrelated);
+        let clusters = || related.map(|(data, _)| data).into_iter().chain([self.backup]);
+        let has_peers = match self.mode {
+            Mode::AloneWithCa => true,
+            Mode::Alone => clusters().any(|cluster| cluster.boards.len() > 1),
+            Mode::Static => false,
+        };
+
+        let members = || clusters().flat_map(ClusterSummary::members);
+        let own = members().find(|(_, row)| row.name == self.options.name);
+        let own_id = own.map_or(NodeId(0), |(id, _)| id);
+        has_peers.then(|| FormerCluster::new(own_id, members().map(|(_, row)| row)))
     }
 
     /// The new cluster's membership, and the rows of its member table.

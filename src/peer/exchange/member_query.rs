@@ -21,6 +21,7 @@ use solder_base::input::Url;
 use solder_base::tls::Clock;
 
 use super::error::{AttemptError, ExchangeError};
+use super::former_peer;
 use crate::link::{Shared, greet_anonymously, read_frame, tcp};
 use crate::protocol::{
     Frame, Greeting, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
@@ -108,6 +109,8 @@ impl MemberListClient {
 /// Serves a request for the member list. The client may read arbitrarily slowly, so the caller must
 /// apply a timeout.
 pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
+    former_peer::report_departure(shared, &stream, theirs);
+
     let mut ours = shared.greeting(theirs.from, Purpose::MemberList, None);
     ours.refusal = if shared.has_certificate(&stream) {
         greeting_check::check_anonymous(&ours, theirs)

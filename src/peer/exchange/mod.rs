@@ -1,9 +1,11 @@
-//! Short-lived connections for a single request: the member list, the CA key, a certificate, or
-//! joining.
+//! Short-lived connections for a single request: the member list, the CA key, a certificate,
+//! credentials, or joining.
 
 pub(super) mod ca_key;
 pub(super) mod certificate;
+pub(super) mod credentials;
 pub(super) mod error;
+pub(super) mod former_peer;
 pub(super) mod join;
 pub(super) mod lost_certificates;
 pub(super) mod member_query;

@@ -7,6 +7,7 @@
 pub(super) mod attempt;
 mod authorization;
 mod connection;
+mod credential_source;
 pub(super) mod dial;
 mod error;
 mod framing;
@@ -26,6 +27,7 @@ mod shared;
 pub(super) mod tcp;
 
 pub(super) use self::connection::Greetings;
+pub use self::credential_source::CredentialSource;
 pub(super) use self::error::{DialError, error_text};
 pub(super) use self::framing::{
     greet_anonymously, read_frame, read_greeting, write_frame, write_greeting,

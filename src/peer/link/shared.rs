@@ -22,7 +22,7 @@ use solder_raft_store::raft::PeerMemory;
 
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
-use super::{AcceptMetrics, JoinHandler, Peer, PeerEvent};
+use super::{AcceptMetrics, CredentialSource, JoinHandler, Peer, PeerEvent};
 use crate::protocol::{
     Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose,
     WARN_INTERVAL,
@@ -79,6 +79,7 @@ pub(crate) struct RaftStatus {
 /// The state of incoming connections other than members' sessions.
 pub(crate) struct Incoming {
     pub(crate) join_handler: RefCell<Option<Rc<dyn JoinHandler>>>,
+    pub(crate) credential_source: RefCell<Option<Rc<dyn CredentialSource>>>,
     /// Permits for joining boards that are authenticated and waiting for admission.
     pub(crate) join_permits: Semaphore,
     /// The permit to sign for a caller without a certificate. Any host can request that work.
@@ -127,6 +128,7 @@ impl Shared {
             tls: RefCell::new(tls.map(Rc::new)),
             incoming: Incoming {
                 join_handler: RefCell::default(),
+                credential_source: RefCell::default(),
                 join_permits: Semaphore::new(JOINERS_MAX),
                 reissue_permit: Arc::new(Semaphore::new(1)),
                 pending: RefCell::new(PendingConnections::new(limits.pending_max)),
@@ -215,7 +217,7 @@ impl Shared {
     }
 
     /// The member that has this key in the member table.
-    pub(super) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
+    pub(crate) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
         let peers = self.peers.borrow();
         let owner = peers.values().find(|peer| peer.has_key() && peer.key_matches(presented))?;
         Some(owner.id)

@@ -25,6 +25,7 @@ use solder_base::types::Bytes;
 use solder_raft_store::raft::PeerMemory;
 use solder_raft_store::replica::PeerMessage;
 
+use super::credentials::StoredCredentials;
 use super::join::JoinFrame;
 use super::member_list::MemberList;
 
@@ -59,6 +60,10 @@ pub enum Frame {
     Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(HttpsCertRequest),
+    /// A signature of the TLS session by the CA key, if the sender has that key.
+    CaSignature(Option<Bytes>),
+    /// The response to a request for credentials; the last frame.
+    Credentials(Box<StoredCredentials>),
 }
 
 /// A request for an HTTPS certificate.

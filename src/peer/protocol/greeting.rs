@@ -13,7 +13,8 @@
 //!      8  length            of the whole greeting; 138 in this version
 //!     10  min_version       the range of protocol versions that the sender supports;
 //!     12  max_version       the highest common version is used
-//!     14  purpose           0 urgent, 1 bulk, 2 member list, 3 join, 4 CA key, 5 certificate
+//!     14  purpose           0 urgent, 1 bulk, 2 member list, 3 join, 4 CA key, 5 certificate,
+//!                           6 credentials
 //!     15  refusal           the reason for rejecting; 0 in the first greeting, and to accept
 //!     16  cluster           these three IDs are 0 if the sender is not a member,
 //!     24  from              and requests the member list or asks to join
@@ -148,6 +149,9 @@ pub enum Purpose {
     /// A member requests a certificate for a renewed key or for HTTPS. See `exchange::certificate`.
     #[display("certificate")]
     Certificate,
+    /// A restore requests the users and access tokens. See `exchange::credentials`.
+    #[display("credentials")]
+    Credentials,
 }
 
 impl Purpose {
@@ -155,8 +159,15 @@ impl Purpose {
     pub(crate) const LANES: [Purpose; 2] = [Purpose::Urgent, Purpose::Bulk];
 
     /// Every purpose, indexed by its code in a greeting.
-    const ALL: [Purpose; 6] =
-        [Self::Urgent, Self::Bulk, Self::MemberList, Self::Join, Self::CaKey, Self::Certificate];
+    const ALL: [Purpose; 7] = [
+        Self::Urgent,
+        Self::Bulk,
+        Self::MemberList,
+        Self::Join,
+        Self::CaKey,
+        Self::Certificate,
+        Self::Credentials,
+    ];
 }
 
 /// Why a greeting cannot be decoded.
@@ -419,6 +430,7 @@ mod tests {
             Purpose::Join,
             Purpose::CaKey,
             Purpose::Certificate,
+            Purpose::Credentials,
         ];
 
         for (code, purpose) in (0..).zip(purposes) {

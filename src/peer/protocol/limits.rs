@@ -104,6 +104,9 @@ pub(crate) const JOINERS_MAX: usize = 16;
 /// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
 pub(crate) const CA_FRAME_BYTES_MAX: u32 = 1 << 10;
 
+/// The largest frame of credentials. It fits the most users and leases, and 1000 tokens of 10 KB.
+pub(crate) const CREDENTIALS_BYTES_MAX: u32 = 14 << 20;
+
 /// A connection that lasted this long resets the reconnect backoff.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
 

@@ -149,14 +149,19 @@ fn load_board(dir: &Path) -> Result<TlsConfigs, PeerTlsError> {
     let cert_path = dir.join(MEMBER_CERTIFICATE);
     let identity = TlsIdentity::open(dir)?
         .filter(|identity| identity.has_certificate() || identity.has_lost_certificates())
-        .ok_or_else(|| PeerTlsError::NotCertified { path: cert_path.clone() })?;
+        .ok_or(PeerTlsError::NotCertified { path: cert_path })?;
+    board_configs(identity)
+}
 
+pub(super) fn board_configs(identity: TlsIdentity) -> Result<TlsConfigs, PeerTlsError> {
+    let [cert_path, key_path, ca_path] =
+        [MEMBER_CERTIFICATE, MEMBER_KEY, CA_CERTIFICATE].map(|name| identity.path(name));
     let PeerCredentials { chain, key, trust_anchor } =
         identity.into_peer_credentials().ok_or(PeerTlsError::LostCertificates)?;
-    let own = OwnCertificate { chain, key, cert_path, key_path: dir.join(MEMBER_KEY) };
+    let own = OwnCertificate { chain, key, cert_path, key_path };
 
-    let (callers, servers) = verifier::for_board(vec![trust_anchor])
-        .map_err(|error| no_ca(&dir.join(CA_CERTIFICATE), error))?;
+    let (callers, servers) =
+        verifier::for_board(vec![trust_anchor]).map_err(|error| no_ca(&ca_path, error))?;
     Ok(TlsConfigs {
         server: own.server_config(callers, FIXED_CLOCK)?,
         client: own.client_config(servers, FIXED_CLOCK)?,

@@ -30,7 +30,7 @@ use solder_base::tls::Clock;
 use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
 use super::stream::TlsSession;
 use super::verifier::MEMBER_NAME;
-use super::{PeerStream, PeerTlsError, PresentedKeys, Tls};
+use super::{PeerStream, PeerTlsError, PresentedKeys, Tls, TlsIdentity};
 
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
@@ -141,6 +141,23 @@ impl Handshaker {
             let config = current_configs(&credentials)?.client;
             Ok((config, server_name(&host)?))
         })
+    }
+}
+
+/// Performs client handshakes with keys that are already in memory.
+pub(crate) struct IdentityConnector {
+    thread: HandshakeThread,
+    config: Arc<ClientConfig>,
+}
+
+impl IdentityConnector {
+    pub(crate) fn start(identity: TlsIdentity) -> Result<IdentityConnector, PeerTlsError> {
+        let config = credentials::board_configs(identity)?.client;
+        Ok(IdentityConnector { thread: HandshakeThread::start(future::pending())?, config })
+    }
+
+    pub(crate) fn connect(&self, socket: Async<TcpStream>) -> Task<io::Result<PeerStream>> {
+        self.thread.connect(socket, self.config.clone())
     }
 }
 

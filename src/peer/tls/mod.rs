@@ -10,7 +10,7 @@ pub(super) mod verifier;
 
 pub use self::credentials::{Tls, TlsFiles};
 pub use self::error::PeerTlsError;
-pub(super) use self::handshake::Handshaker;
+pub(super) use self::handshake::{Handshaker, IdentityConnector};
 pub(super) use self::identity::PresentedKeys;
 pub use self::identity::{
     CaBackup, HttpsIdentity, IdentityError, KeyFile, ReplacementCertificates, StagedKey,

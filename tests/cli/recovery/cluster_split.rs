@@ -9,8 +9,8 @@ use test_support::{Service, golden};
 
 use super::{
     discard_data_and_join, restart_with_new_sd_card, restore_backup, save_backup,
-    save_backup_with_flags, start_cluster, wait_for_condition, wait_for_healthy_status,
-    wait_for_learner_count,
+    save_backup_with_flags, start_board, start_cluster, wait_for_condition,
+    wait_for_healthy_status, wait_for_learner_count,
 };
 use crate::cli::inspect::line_containing;
 
@@ -42,6 +42,23 @@ fn both_sides_report_the_split_until_the_restored_board_rejoins() {
     a.cli().ok("member remove b");
     discard_data_and_join(b, a);
     wait_until_all_healthy(&boards);
+}
+
+#[test]
+#[ignore = "slow"]
+fn reports_the_split_if_the_restored_board_has_a_new_address() {
+    let [a, b] = start_cluster(["a", "b"]);
+    let without_ca = save_backup(&a, "plain");
+    let with_ca = save_backup_with_flags(&a, "full", "--with-authority");
+    b.systemctl("stop");
+    let moved = start_board("b");
+
+    restore_backup(&moved, &without_ca);
+    wait_for_condition(&moved, "cluster-split");
+
+    // With the CA key, the board can also prove to the old cluster that it was restored.
+    restore_backup(&moved, &with_ca);
+    wait_until_all_report_split(&[a, moved]);
 }
 
 /// The backup has no CA, so the two sides do not trust each other's certificates.

@@ -159,6 +159,24 @@ fn rejects_recovery_if_a_reachable_board_has_newer_data() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn drops_the_services_of_lost_boards_and_warns_about_revocations() {
+    let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
+    let lease = hall.cli().ok("lease grant 600");
+    let lease = lease.split_whitespace().nth(1).unwrap();
+    for machine in ["kitchen", "nas"] {
+        hall.cli().ok(format!("put services/web/{machine} 127.0.0.1:80 --lease {lease}"));
+    }
+    kitchen.systemctl("stop");
+    wait_for_condition(&hall, "no-quorum");
+
+    let result = hall.cli().json("recover --yes");
+
+    assert_eq!(result["revocations_may_be_missing"], true);
+    assert_eq!(hall.cli().ok("get --prefix services/ --keys-only").trim(), "services/web/nas");
+}
+
+#[test]
 fn only_the_chosen_access_tokens_survive() {
     let [kitchen, hall] = start_cluster(["kitchen", "hall"]);
     hall.cli().ok("access new laptop");

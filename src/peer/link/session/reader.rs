@@ -98,6 +98,8 @@ impl PeerSession<'_> {
             Frame::MemberList(_)
             | Frame::Join(_)
             | Frame::CaKey(_)
+            | Frame::CaSignature(_)
+            | Frame::Credentials(_)
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
             | Frame::Certificate(_) => return Err(SessionEnd::Malformed(InputError::Misdirected)),

@@ -183,10 +183,14 @@ pub(super) fn verify(
 
 /// Checks a CA certificate's own signature, which proves that no bit has changed. TLS never does.
 pub(super) fn is_self_signed(ca: &CertificateDer<'static>) -> bool {
+    split_signature(ca).is_some_and(|(signed, signature)| has_signed(ca, signed, signature))
+}
+
+/// Checks a signature by the key of this CA.
+pub(super) fn has_signed(ca: &CertificateDer<'static>, signed: &[u8], signature: &[u8]) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(ca) else { return false };
     let key_info = parsed.subject_public_key_info();
     let Some(key) = key_info.strip_prefix(P256_PREFIX) else { return false };
-    let Some((signed, signature)) = split_signature(ca) else { return false };
 
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key).verify(signed, signature).is_ok()
 }

@@ -35,6 +35,7 @@
 //! This module does not use clocks, and does not decide which member may hold which file.
 
 mod ca_backup;
+mod ca_signature;
 mod certificates;
 mod damage;
 mod error;
@@ -46,7 +47,7 @@ mod https_handover;
 mod renewal;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rcgen::KeyPair;
@@ -155,6 +156,11 @@ impl TlsIdentity {
             https: None,
             damaged: BTreeSet::new(),
         }
+    }
+
+    /// The path of a file in the key directory.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path(name)
     }
 
     /// Returns `None` if this board has no valid certificate.

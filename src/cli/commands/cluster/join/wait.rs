@@ -60,12 +60,12 @@ impl Joined {
         }
 
         let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
-        format!(
-            "{name} was not replaced, because this board was already a member. If {name} is \
+            format!(
+                "{name} was not replaced, because this board was already a member. If {name} is \
                  permanently lost, run `solder member remove {name}` and set `name = \"{name}\"` \
                  for this board"
-        )
-    });
+            )
+        });
         Joined { replace_error: Some(CliError::other(reason)), ..Joined::new(message) }
     }
 }

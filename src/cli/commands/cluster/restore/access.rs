@@ -3,7 +3,8 @@
 //! A restore must not bring back a revoked credential. Suppose that Monday's backup has the token
 //! of a phone, which is stolen and revoked on Tuesday. A restore on Wednesday should return
 //! Monday's keys, but keep Tuesday's credentials. So this module also consults the *current data*,
-//! which the restore replaces. That data is one of:
+//! which the restore replaces. `survey` finds it on this board or on a running member.
+//! That data is one of:
 //!
 //! - *Newer*: it has all of the backup's changes to credentials, and possibly later changes. The
 //!   credentials then come from the current data. In the other cases they come from the backup.
@@ -25,6 +26,7 @@ use super::tokens;
 use crate::CliResult;
 
 /// The data that a restore replaces.
+#[derive(Clone)]
 pub(crate) struct CurrentData {
     /// The data's users (`cluster.auth`), and its tokens and invitations (`inherited`).
     pub(super) store: Predecessor,
@@ -40,7 +42,7 @@ impl CurrentData {
         self.relation != BackupRelation::Unrelated
     }
 
-    /// Whether the data has every revocation since the backup.
+    /// Whether the data has every revocation that has reached its board since the backup.
     pub(super) fn knows_all_revocations(&self) -> bool {
         self.is_newer() && !self.store.is_damaged
     }

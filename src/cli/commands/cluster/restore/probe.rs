@@ -16,6 +16,7 @@ use solder_peer::{
     ExchangeError, Greeting, ListedMember, MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity,
 };
 
+use super::members::display_name;
 use crate::CliResult;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -91,11 +92,11 @@ impl Prober {
             Err(error) => Err(ProbeError::Exchange(error)),
         };
 
-        let name = if row.name.is_empty() { format!("member {}", member.id) } else { row.name };
+        let name = display_name(member.id, &row);
         ProbedBoard { name, is_voter: !member.is_learner, state }
     }
 }
 
-fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
+pub(super) fn parse_urls(urls: &[String]) -> Vec<PeerUrl> {
     urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).collect()
 }

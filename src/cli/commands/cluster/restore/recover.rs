@@ -1,8 +1,8 @@
 //! `solder recover`: continues with this board alone, after the other boards are lost for good.
 //!
 //! ```text
-//!   probe the others --> confirm --> stop --> convert a copy --> swap it in --> start --> wait until it serves
-//! ```
+//!   probe the others --> confirm --> stop --> convert a copy --> swap it in --> start --> wait
+//! until it serves ```
 //!
 //! The original data is never changed. It is the backup, and it is put back if a step fails.
 //!
@@ -17,14 +17,17 @@ use clap::Args;
 use serde::Serialize;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
-use solder_cluster::startup::Predecessor;
+use solder_cluster::startup::{Predecessor, Recovery};
 use solder_cluster::{board, startup};
 use solder_config::Settings;
 use solder_daemon::member_options;
+use solder_services::{SERVICES_PREFIX, parse_instance_key};
 
+use super::members::{self, MemberResponses};
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
 use super::service::{poll_serving, require_root, roll_back};
-use super::tokens;
+use super::survey::SurveyReport;
+use super::{revision, tokens};
 use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
@@ -46,6 +49,8 @@ pub(crate) struct RecoverArgs {
 struct RecoverReport {
     /// The backup of the data directory from before the recovery.
     old_data: Option<String>,
+    #[serde(flatten)]
+    survey: SurveyReport,
 }
 
 impl Report for RecoverReport {
@@ -88,21 +93,28 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     let mut backup = None;
     let choice = args.accesses.clone();
     let is_alone = true;
-    let recovered = convert(&unit, &settings, owner, choice, &mut backup).and_then(|tokens| {
+    let recovered = convert(&unit, &settings, owner, choice, &mut backup).and_then(|conversion| {
         let poll = async || poll_serving(&client, is_alone).await;
         poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
-        Ok(tokens)
+        Ok(conversion)
     });
-    let tokens = match recovered {
-        Ok(tokens) => tokens,
+    let Conversion { tokens, outdated_users, survey } = match recovered {
+        Ok(conversion) => conversion,
         Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
     };
 
     let old_data = backup.and_then(Replacement::commit).map(|old| old.display().to_string());
-    let report = RecoverReport { old_data };
+    let report = RecoverReport { old_data, survey };
     printer.print(&report)?;
     if let Some(old) = &report.old_data {
         errln!("A backup of the old data directory is in {old}.");
+    }
+    report.survey.print();
+    if !outdated_users.is_empty() {
+        errln!(
+            "A board with newer data has deleted or changed these users: {}. Repeat those changes.",
+            outdated_users.join(", ")
+        );
     }
     print_next_steps(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
     Ok(())
@@ -209,29 +221,73 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
     );
 }
 
-/// Stops the service, and replaces its data directory with a converted copy. Returns the access
-/// tokens that stay valid, as selected by `choice` (`--accesses`). Sets `backup` to a handle with
-/// which the caller can undo the replacement.
+/// The result of converting this board's data.
+struct Conversion {
+    /// The access tokens that stay valid.
+    tokens: Vec<String>,
+    /// The users that a board with newer data has deleted or changed.
+    outdated_users: Vec<String>,
+    survey: SurveyReport,
+}
+
+/// Stops the service, and replaces its data directory with a converted copy. `choice` is
+/// `--accesses`. Sets `backup` to a handle with which the caller can undo the replacement.
 fn convert(
     unit: &Unit,
     settings: &Settings,
     owner: Owner,
     choice: Option<String>,
     backup: &mut Option<Replacement>,
-) -> CliResult<Vec<String>> {
+) -> CliResult<Conversion> {
     unit.stop()?;
 
     let dir = &settings.data_dir;
-    let all_tokens = Predecessor::read(dir)?.map(|old| old.inherited.token_names());
-    let tokens = tokens::select(choice, &all_tokens.unwrap_or_default())?;
+    let own = Predecessor::read(dir)?.ok_or_else(|| {
+        CliError::other("this board has no data. Run `sudo solder recover` on another board")
+    })?;
+    let responses =
+        block_on(members::ask(&members::clients(settings, None), &own.cluster, Some(&own)));
+    let newest = newest_copy(&own, &responses);
 
+    let mut unrevoked = own.inherited.clone();
+    unrevoked.retain_shared(&newest.inherited, &[]);
+    let tokens = tokens::select(choice, &unrevoked.token_names())?;
+
+    let incarnation = board::incarnation(dir);
+    let recovery = Recovery {
+        kept_tokens: &tokens,
+        revision: revision::for_recovery(own.revision.max(newest.revision)),
+        services_prefix: SERVICES_PREFIX,
+        is_lost_service: &|key| is_service_of_other_board(key, &own, incarnation),
+    };
     *backup = Some(data_dir::replace(dir, owner, |new| {
         data_dir::copy_data(dir, new)
             .map_err(|error| CliError::other(format!("cannot copy {}: {error}", dir.display())))?;
         let options = board::Options { data_dir: new.to_owned(), ..member_options(settings) };
-        startup::recover(&options, &tokens).map_err(CliError::other)
+        startup::recover(&options, &recovery).map_err(CliError::other)
     })?);
-    Ok(tokens)
+
+    // A quorum is lost, and it may have acknowledged more revocations.
+    let is_complete = false;
+    let survey = SurveyReport::new(&responses, incarnation, is_complete);
+    Ok(Conversion { tokens, outdated_users: outdated_users(&own, newest), survey })
+}
+
+fn newest_copy<'a>(own: &'a Predecessor, responses: &'a MemberResponses) -> &'a Predecessor {
+    let copies = responses.received.iter().map(|data| &data.store);
+    copies.fold(own, |newest, copy| if copy.supersedes(newest) { copy } else { newest })
+}
+
+fn outdated_users(own: &Predecessor, newest: &Predecessor) -> Vec<String> {
+    let mut users = own.cluster.auth.users.clone();
+    users.retain(|name, user| newest.cluster.auth.users.get(name) != Some(user));
+    users.into_keys().collect()
+}
+
+/// `incarnation` identifies this board. Machines that are not boards can have services too.
+fn is_service_of_other_board(key: &[u8], own: &Predecessor, incarnation: Option<u64>) -> bool {
+    let Some((_, name)) = parse_instance_key(key) else { return false };
+    own.cluster.boards.iter().any(|row| row.name == name && Some(row.incarnation) != incarnation)
 }
 
 /// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the
@@ -240,10 +296,6 @@ fn convert(
 fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));
-        errln!(
-            "  A token that was revoked recently may be among them. Revoke it again with `solder \
-             access revoke NAME`."
-        );
     }
 
     if !tokens.is_empty() && has_ca_key == Some(false) {

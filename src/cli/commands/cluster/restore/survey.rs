@@ -1,0 +1,227 @@
+//! Finds the newest credentials and the highest revision of a backup's cluster.
+//!
+//! This board's disk misses whatever was revoked while the board was off, and a new SD card misses
+//! everything. So a *survey* also asks the cluster's members. Every acknowledged revocation has
+//! reached a quorum of voters. The survey has therefore seen them all if it has read a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_io::block_on;
+use serde::Serialize;
+use solder_base::types::{NodeId, Revision};
+use solder_cluster::board;
+use solder_cluster::member::CaBackup;
+use solder_cluster::startup::{BackupRelation, Predecessor};
+use solder_config::Settings;
+
+use super::access::CurrentData;
+use super::backup::Backup;
+use super::members::{self, MemberData, MemberResponses, display_name};
+
+pub(super) struct Survey {
+    /// The newest credentials, if any board has newer data than the backup.
+    newest: Option<CurrentData>,
+    /// The highest revision in the backup or on any board.
+    pub(super) revision: Revision,
+    pub(super) report: SurveyReport,
+}
+
+/// The fields that a survey adds to the result of a command.
+#[derive(Clone, Serialize)]
+pub(super) struct SurveyReport {
+    pub(super) revocations_may_be_missing: bool,
+    /// The other boards that have sent their credentials.
+    pub(super) responding_boards: BTreeSet<String>,
+    /// The remaining boards, each with the reason.
+    silent_boards: BTreeMap<String, String>,
+}
+
+impl Survey {
+    /// Changes nothing, and works whether or not this board's server runs. `own` is this board's
+    /// data, and `ca` is the CA of the backup's cluster.
+    pub(super) fn take(
+        settings: &Settings,
+        backup: &Backup,
+        own: Option<&CurrentData>,
+        ca: Option<&CaBackup>,
+    ) -> Survey {
+        let related = own.filter(|own| own.is_related()).map(|own| &own.store);
+        let responses = ask_related_members(settings, backup, related, ca);
+        let remote = || responses.received.iter().map(|data| &data.store);
+
+        let own_newer = own.filter(|own| own.is_newer()).map(|own| &own.store);
+        let remote_newer =
+            remote().filter(|store| relation(store, backup) == BackupRelation::Newer);
+        let latest = latest_copies(own_newer.into_iter().chain(remote_newer));
+
+        let incarnation = board::incarnation(&settings.data_dir);
+        let is_complete = !latest.is_empty()
+            && (responses.others(incarnation).next().is_some()
+                || related.is_some_and(|own| is_only_witness(own, backup)))
+            && latest.iter().all(|copy| has_read_quorum(copy, related, incarnation, &responses));
+
+        let revisions = remote().chain(own.map(|own| &own.store)).map(|store| store.revision);
+        Survey {
+            newest: merge(&latest, backup, own),
+            revision: revisions.fold(backup.contents.head.revision, Ord::max),
+            report: SurveyReport::new(&responses, incarnation, is_complete),
+        }
+    }
+
+    /// The data from which the restore takes its credentials.
+    pub(super) fn newest<'a>(&'a self, own: Option<&'a CurrentData>) -> Option<&'a CurrentData> {
+        self.newest.as_ref().or(own)
+    }
+
+    /// The data with which the final report compares the result. If this board was in use in
+    /// another cluster, the report must say what the board has lost.
+    pub(super) fn replaced(&self, own: Option<CurrentData>) -> Option<CurrentData> {
+        let was_used_elsewhere = own.as_ref().is_some_and(|own| {
+            let cluster = &own.store.cluster;
+            let is_used =
+                cluster.has_ca() || cluster.boards.len() > 1 || !cluster.auth.users.is_empty();
+            is_used && !own.is_related()
+        });
+        if was_used_elsewhere { own } else { self.newest.clone().or(own) }
+    }
+}
+
+/// Whether no other board can know of a revocation. Even the only voter cannot rule that out,
+/// because a learner may have been recovered without it. Nor can data from an earlier restore.
+fn is_only_witness(own: &Predecessor, backup: &Backup) -> bool {
+    own.cluster.boards.len() <= 1 && own.cluster.id == backup.cluster.id
+}
+
+fn relation(store: &Predecessor, backup: &Backup) -> BackupRelation {
+    // The member may have accepted this board's keys, which can be from another CA.
+    let has_same_ca = false;
+    store.cluster.relation_to(&backup.cluster, has_same_ca)
+}
+
+fn ask_related_members(
+    settings: &Settings,
+    backup: &Backup,
+    own: Option<&Predecessor>,
+    ca: Option<&CaBackup>,
+) -> MemberResponses {
+    let clients = members::clients(settings, ca);
+    let mut responses = block_on(members::ask(&clients, &backup.cluster, own));
+    responses.received.retain(|data| relation(&data.store, backup) != BackupRelation::Unrelated);
+
+    // Static members must start with equal stores, so the boards that are already restored must
+    // not pass on their later changes.
+    if settings.peers.initial_cluster.len() > 1 {
+        let old_cluster = own.map_or(backup.cluster.id, |own| own.cluster.id);
+        responses.received.retain(|data| data.store.cluster.id == old_cluster);
+    }
+    responses
+}
+
+/// Leaves out each copy that an intact copy supersedes. Several remain if the cluster has split.
+fn latest_copies<'a>(copies: impl Iterator<Item = &'a Predecessor>) -> Vec<&'a Predecessor> {
+    let replaces = |new: &Predecessor, old: &Predecessor| !new.is_damaged && new.supersedes(old);
+
+    let mut latest: Vec<&Predecessor> = Vec::new();
+    for copy in copies {
+        if !latest.iter().any(|kept| replaces(kept, copy)) {
+            latest.retain(|kept| !replaces(copy, kept));
+            latest.push(copy);
+        }
+    }
+    latest
+}
+
+/// Combines the revocations of all copies. If a user differs, the copy with more changes wins.
+fn merge(
+    copies: &[&Predecessor],
+    backup: &Backup,
+    own: Option<&CurrentData>,
+) -> Option<CurrentData> {
+    let mut copies = copies.to_vec();
+    copies.sort_by_key(|copy| (!copy.is_damaged, copy.cluster.auth.revision, copy.revision));
+
+    let mut store = copies.pop()?.clone();
+    for other in copies {
+        store.merge_revocations(other, &backup.cluster, &backup.tokens);
+    }
+
+    // The members of another cluster must not turn this board's authentication off.
+    let is_enabled = store.cluster.auth.is_enabled || backup.cluster.auth.is_enabled;
+    if let Some(own) = own
+        && !own.is_related()
+        && own.store.cluster.auth.is_enabled
+        && !is_enabled
+    {
+        store.cluster.auth = own.store.cluster.auth.clone();
+    }
+    Some(CurrentData { store, relation: BackupRelation::Newer })
+}
+
+/// Whether the survey has read the whole logs of a quorum of the cluster that `copy` is from.
+/// `incarnation` identifies this board.
+fn has_read_quorum(
+    copy: &Predecessor,
+    own: Option<&Predecessor>,
+    incarnation: Option<u64>,
+    responses: &MemberResponses,
+) -> bool {
+    let is_usable = |store: &Predecessor| store.cluster.id == copy.cluster.id && !store.is_damaged;
+    let own_row = copy.cluster.members().find(|(_, row)| Some(row.incarnation) == incarnation);
+    let own_id = own_row.map(|(id, _)| id);
+
+    let complete =
+        responses.received.iter().filter(|data| data.response.credentials.has_applied_log);
+    let mut read: BTreeSet<NodeId> =
+        complete.filter(|data| is_usable(&data.store)).map(MemberData::id).collect();
+    if own.is_some_and(is_usable) {
+        read.extend(own_id);
+    }
+
+    let voters = &copy.membership.voters;
+    voters.intersection(&read).count() > voters.len() / 2
+}
+
+impl SurveyReport {
+    /// `incarnation` identifies this board, which is not listed.
+    pub(super) fn new(
+        responses: &MemberResponses,
+        incarnation: Option<u64>,
+        is_complete: bool,
+    ) -> SurveyReport {
+        let others = responses.others(incarnation);
+        let responding_boards: BTreeSet<String> = others.map(MemberData::name).collect();
+
+        let mut silent_boards = BTreeMap::new();
+        for (member, error) in &responses.failed {
+            let name = display_name(member.id, &member.row);
+            if Some(member.row.incarnation) != incarnation && !responding_boards.contains(&name) {
+                silent_boards.insert(name, error.to_string());
+            }
+        }
+        SurveyReport { revocations_may_be_missing: !is_complete, responding_boards, silent_boards }
+    }
+
+    /// Prints to standard error whether revocations may be missing.
+    pub(super) fn print(&self) {
+        let names = Vec::from_iter(self.responding_boards.iter().map(String::as_str)).join(", ");
+        if !names.is_empty() {
+            errln!("Checked for revoked credentials on {names}");
+        }
+        if !self.revocations_may_be_missing {
+            return;
+        }
+
+        let reason = if names.is_empty() {
+            "no other board of the cluster responded"
+        } else {
+            "too few voters responded with current data"
+        };
+        errln!(
+            "Warning: {reason}, so revocations may be missing. Check `solder access list`, `solder \
+             invite list` and `solder user list`, and repeat recent password changes"
+        );
+        for (name, error) in &self.silent_boards {
+            errln!("  {name}: {error}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Reads this member's users, access tokens and invitations for a board that restores a backup. The
+//! peer transport has authenticated that board.
+
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use solder_base::types::{Error, KeyRange};
+use solder_peer::{CredentialSource, LocalBoxFuture, StoredCredentials};
+
+use super::Member;
+use crate::certificates::Certificates;
+use crate::engine::Engine;
+use crate::threads::store_thread::StoreThread;
+use crate::threads::token_feed::ACCESS_PREFIX;
+
+/// The key prefix of invitations.
+pub(crate) const INVITATION_PREFIX: &str = "/_solder/join/";
+
+/// How long to wait for the log's last entries to be applied. Without a quorum, they never are.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The references are weak, because the engine owns the transport, which owns this.
+struct LocalCredentials {
+    engine: Weak<Engine>,
+    certificates: Weak<Certificates>,
+}
+
+impl Member {
+    pub(super) fn serve_credentials(&self) {
+        let source = Rc::new(LocalCredentials {
+            engine: Rc::downgrade(&self.engine),
+            certificates: Rc::downgrade(&self.modules.certificates),
+        });
+        // Without the transport, no requests can arrive.
+        let _ = self.engine.with_peers(|peers| peers.set_credential_source(source));
+    }
+}
+
+impl CredentialSource for LocalCredentials {
+    fn is_ca_key_stolen(&self) -> bool {
+        self.certificates.upgrade().is_none_or(|certificates| certificates.awaits_https_ca())
+    }
+
+    fn read(&self) -> LocalBoxFuture<'_, Result<StoredCredentials, Error>> {
+        Box::pin(async { read(&self.engine.upgrade().ok_or(Error::NoLeader)?).await })
+    }
+}
+
+async fn read(engine: &Rc<Engine>) -> Result<StoredCredentials, Error> {
+    // A damaged store can hide a revocation.
+    engine.check_intact()?;
+    let last = engine.raft().last().index;
+    engine.wait_with_timeout(APPLY_TIMEOUT, || engine.applied_index() >= last).await;
+
+    let read_state = move |thread: &mut StoreThread| {
+        let store = thread.store();
+        Ok(StoredCredentials {
+            applied: store.applied(),
+            has_applied_log: store.applied().index >= last,
+            revision: store.revision(),
+            membership: store.membership().clone(),
+            member_rows: store.members()?,
+            keys: Vec::new(),
+            leases: store.leases()?,
+        })
+    };
+    let mut credentials = engine.query(read_state).await?;
+
+    // Reading at the same revision ensures that the lease of each key is listed.
+    let revision = credentials.revision;
+    for prefix in [ACCESS_PREFIX, INVITATION_PREFIX] {
+        let (rows, _) =
+            engine.read_hidden_at(KeyRange::prefix(prefix.as_bytes()), revision).await?;
+        credentials.keys.extend(rows.into_iter().map(|row| (row.key, row.value, row.lease)));
+    }
+    Ok(credentials)
+}
