@@ -14,10 +14,8 @@ use solder_base::types::{MemberRow, NodeId};
 
 const FILE_NAME: &str = "former-cluster.json";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FormerCluster {
-    /// The member whose place this board has taken, or 0.
-    pub(crate) own_id: NodeId,
     pub(crate) members: Vec<FormerMember>,
 }
 
@@ -26,16 +24,20 @@ pub(crate) struct FormerMember {
     pub(crate) name: String,
     pub(crate) peer_urls: Vec<String>,
     pub(crate) incarnation: u64,
+    /// The ID under which the member knows this board, or 0. Each restore changes that ID.
+    known_as: NodeId,
 }
 
 impl FormerCluster {
-    pub(crate) fn new<'a>(own_id: NodeId, rows: impl Iterator<Item = &'a MemberRow>) -> Self {
-        let members = rows.map(|row| FormerMember {
+    /// Adds the members of a cluster in which this board had the ID `known_as`.
+    pub(crate) fn add(&mut self, rows: &[MemberRow], known_as: NodeId) {
+        let members = rows.iter().map(|row| FormerMember {
             name: row.name.clone(),
             peer_urls: row.peer_urls.clone(),
             incarnation: row.incarnation,
+            known_as,
         });
-        FormerCluster { own_id, members: members.collect() }
+        self.members.extend(members);
     }
 
     /// Returns `None` if this board has not left a cluster.
@@ -48,6 +50,12 @@ impl FormerCluster {
         DirBuilder::new().recursive(true).mode(0o700).create(db_dir)?;
         let json = serde_json::to_string(self)?;
         write_atomic(&db_dir.join(FILE_NAME), &json)
+    }
+
+    /// The ID under which the member at `url` knows this board. The member added first counts.
+    pub(crate) fn own_id_at(&self, url: &str) -> NodeId {
+        let has_url = |member: &&FormerMember| member.peer_urls.iter().any(|own| own == url);
+        self.members.iter().find(has_url).map_or(NodeId(0), |member| member.known_as)
     }
 
     pub(crate) fn has_incarnation(&self, incarnation: u64) -> bool {

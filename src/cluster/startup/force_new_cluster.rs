@@ -137,7 +137,8 @@ fn convert(
 /// Saves the members' addresses before they are removed, so that the board can detect a split.
 fn record_former_cluster(dir: &DataDir, store: &Store, me: NodeId) -> Result<(), OpenError> {
     let old = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
-    let former = FormerCluster::new(me, old.boards.iter());
+    let mut former = FormerCluster::default();
+    former.add(&old.boards, me);
     former.write(&dir.db()).map_err(|error| OpenError::io(&dir.db(), "cannot be written", error))
 }
 

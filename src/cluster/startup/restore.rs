@@ -181,10 +181,12 @@ impl RestorePlan<'_> {
             Mode::Static => false,
         };
 
-        let members = || clusters().flat_map(ClusterSummary::members);
-        let own = members().find(|(_, row)| row.name == self.options.name);
-        let own_id = own.map_or(NodeId(0), |(id, _)| id);
-        has_peers.then(|| FormerCluster::new(own_id, members().map(|(_, row)| row)))
+        let mut former = FormerCluster::default();
+        for cluster in clusters() {
+            let own = cluster.members().find(|(_, row)| row.name == self.options.name);
+            former.add(&cluster.boards, own.map_or(NodeId(0), |(id, _)| id));
+        }
+        has_peers.then_some(former)
     }
 
     /// The new cluster's membership, and the rows of its member table.

@@ -201,17 +201,13 @@ impl SurveyReport {
         SurveyReport { revocations_may_be_missing: !is_complete, responding_boards, silent_boards }
     }
 
-    /// Prints to standard error whether revocations may be missing.
+    /// Warns on standard error if revocations may be missing.
     pub(super) fn print(&self) {
-        let names = Vec::from_iter(self.responding_boards.iter().map(String::as_str)).join(", ");
-        if !names.is_empty() {
-            errln!("Checked for revoked credentials on {names}");
-        }
         if !self.revocations_may_be_missing {
             return;
         }
 
-        let reason = if names.is_empty() {
+        let reason = if self.responding_boards.is_empty() {
             "no other board of the cluster responded"
         } else {
             "too few voters responded with current data"
