@@ -101,9 +101,10 @@ enum Command {
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this
     /// board.
     ///
-    /// If the board has newer data of the same cluster, its users, passwords, invitations and
-    /// access tokens stay as they are now. Otherwise they come from the snapshot, and you choose
-    /// which tokens stay valid. The CA key comes from the board's data or from FILE.authority.
+    /// If this board or a running member has newer data of the same cluster, the users, passwords,
+    /// invitations and access tokens stay as they are now. Otherwise they come from the snapshot,
+    /// and you choose which tokens stay valid. The command warns if revocations may be missing.
+    /// The CA key comes from the board's data or from FILE.authority.
     /// Without that key or your own HTTPS certificate, each laptop and phone needs a new token.
     ///
     /// Authentication is on afterwards if it is on in the snapshot or on the board. If only the

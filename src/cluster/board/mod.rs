@@ -7,6 +7,7 @@ pub(crate) mod checksum_line;
 pub(crate) mod data_dir;
 mod device_keys;
 pub mod file;
+pub(crate) mod former_cluster;
 pub(crate) mod hardware;
 pub(crate) mod identity;
 pub(crate) mod ids;

@@ -65,6 +65,15 @@ impl Certificates {
         Ok(true)
     }
 
+    /// Whether a new HTTPS CA was requested that this board has not installed yet.
+    pub(crate) fn awaits_https_ca(&self) -> bool {
+        let state = self.https_ca.borrow();
+        let installed = self.board_tls.borrow().as_ref().and_then(TlsIdentity::https_ca);
+        let is_outdated =
+            !state.certificate.is_empty() && installed.as_ref() != Some(&state.certificate);
+        !state.row.wanted.is_empty() || is_outdated
+    }
+
     /// The current `~ca` row, labelled with this cluster's id.
     fn https_ca_row(&self) -> HttpsCaRow {
         let row = self.https_ca.borrow().row.clone();

@@ -10,6 +10,7 @@
 mod currency;
 mod damage;
 mod disk;
+mod former_peers;
 mod liveness_times;
 mod quorum_loss;
 mod reachability;

@@ -42,6 +42,7 @@ impl OpenedMember {
         member.engine.deliver_events(|event| member.modules.handle_event(&member.engine, event));
         client_urls::initialize(&member);
         member.serve_absences();
+        member.serve_credentials();
         member.serve_store_reports();
 
         (member.clone(), Box::pin(member.run()))
@@ -94,6 +95,7 @@ impl Member {
             .or(self.recover_from_full_map())
             .or(Box::pin(self.maintain_storage()))
             .or(self.health().check_currency())
+            .or(self.health().watch_former_peers())
             .or(self.certificates().run())
             .or(self.joining().run())
             .or(client_urls::publish(self))

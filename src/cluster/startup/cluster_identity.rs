@@ -81,6 +81,8 @@ impl IdentityRow {
 pub struct ClusterSummary {
     pub id: ClusterId,
     pub boards: Vec<MemberRow>,
+    /// The member ID of each of the `boards`.
+    board_ids: Vec<NodeId>,
     /// The users and roles.
     pub auth: AuthState,
     /// If a restore has kept the certificate authority (CA) of the backup's cluster, the ID of that
@@ -112,6 +114,7 @@ impl ClusterSummary {
                 _ => {
                     if let Ok(board) = MemberRow::decode(row) {
                         summary.boards.push(board);
+                        summary.board_ids.push(*row_id);
                     }
                 }
             }
@@ -121,6 +124,11 @@ impl ClusterSummary {
 
     pub fn from_snapshot(snapshot: &SnapshotExtract) -> ClusterSummary {
         ClusterSummary::new(snapshot.head.cluster, snapshot.head.applied.index, &snapshot.members)
+    }
+
+    /// The boards with their member IDs.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &MemberRow)> {
+        self.board_ids.iter().copied().zip(&self.boards)
     }
 
     /// The incarnations of the members and the founder.

@@ -195,7 +195,7 @@ fn join_and_recover_print_json() {
     let result = script.run(RECOVER);
 
     let newest_backup = hall.data_backups().into_iter().max();
-    assert_eq!(result, json!({ "old_data": newest_backup }));
+    assert_eq!(result["old_data"], json!(newest_backup));
 }
 
 const PROMOTE: Step = RetriedClient("member promote m1");

@@ -16,6 +16,8 @@ mod logins;
 mod purge;
 mod recover;
 mod restore;
+mod revisions;
+mod revocations;
 mod safe_outputs;
 mod snapshot_flags;
 mod users;

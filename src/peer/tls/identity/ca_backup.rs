@@ -34,7 +34,7 @@ use solder_base::tls::pem;
 use solder_base::types::{Bytes, ClusterId};
 
 use super::error::{BackupError, IdentityError};
-use super::files::{FILE_BYTES_MAX, parse_key};
+use super::files::{FILE_BYTES_MAX, KeyDir, parse_key};
 use super::https_handover::SavedHttpsKey;
 use super::{
     CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, certificates, check_ca_key, fingerprint,
@@ -173,6 +173,22 @@ impl CaBackup {
     /// SHA-256 of the CA certificate, as in invitation URLs.
     pub fn ca_fingerprint(&self) -> Bytes {
         fingerprint(&self.ca)
+    }
+
+    /// Creates keys that exist only in memory, with which a new SD card can call the cluster.
+    pub fn temporary_identity(&self) -> Result<TlsIdentity, IdentityError> {
+        let key = Arc::new(certificates::generate_key()?);
+        let mut identity = TlsIdentity {
+            ca: Some(self.ca.clone()),
+            trust_anchor: Some(self.ca.clone()),
+            ca_key: Some(self.key.clone()),
+            https: self.https.clone(),
+            // No file can be created under this path.
+            ..TlsIdentity::with_key(KeyDir::new(Path::new("/dev/null")), key)
+        };
+
+        identity.certificate = Some(identity.sign(&identity.public_key(), None)?.into());
+        Ok(identity)
     }
 
     /// Creates the keys of a board that founds a cluster with this CA. `dir` must not exist yet.

@@ -15,10 +15,13 @@
 
 mod access;
 pub(super) mod backup;
+mod members;
 pub(super) mod next_steps;
 mod probe;
 pub(crate) mod recover;
+mod revision;
 mod service;
+mod survey;
 mod tokens;
 
 use std::path::{Path, PathBuf};
@@ -30,16 +33,17 @@ use solder_base::types::{AuthState, Revision};
 use solder_client::client::Client;
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
-use solder_cluster::startup::{Predecessor, RECOVERY_BUMP, RestoreConfig};
+use solder_cluster::startup::{Predecessor, RestoreConfig};
 use solder_config::Settings;
 use solder_daemon::member_options;
 use solder_raft_store::snapshot;
 use solder_services::saved_instance_ids;
 
 use self::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
-use self::backup::{Backup, BackupFile};
+use self::backup::Backup;
 use self::next_steps::RestoreOutcome;
 use self::service::{Readiness, poll_serving, require_root, roll_back};
+use self::survey::{Survey, SurveyReport};
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Owner, Replacement};
 use crate::support::systemd::{Unit, poll};
@@ -58,6 +62,14 @@ pub(crate) struct RestoreArgs {
     /// authentication off.
     #[arg(long)]
     auth_from_backup: bool,
+    /// Keep the backup's history, so that earlier values stay readable. The revision still rises.
+    /// Restart all watchers, because they are not told that changes were undone.
+    #[arg(long)]
+    keep_history: bool,
+    /// Raise the backup's revision by at least N. With a static member list, pass the same number
+    /// on every board.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..=revision::BUMP_MAX))]
+    bump_revision: Option<i64>,
     /// Accept a snapshot whose checksum is missing or wrong.
     #[arg(long)]
     skip_hash_check: bool,
@@ -154,9 +166,13 @@ impl<'a> RestoreAttempt<'a> {
     ) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
         let (current, ca) = self.read_current_data();
-        let credentials = self.choose_credentials(current.as_ref(), ca, choice)?;
+        let survey = Survey::take(self.settings, self.backup, current.as_ref(), ca.as_ref());
+        let newest = survey.newest(current.as_ref());
+        let raised =
+            revision::for_restore(self.settings, self.backup, &survey, self.args.bump_revision);
+        let credentials = self.choose_credentials(newest, ca, choice)?;
         let NewData { board_name, keys, services } =
-            self.replace_data(current.as_ref(), &credentials)?;
+            self.replace_data(newest, &credentials, raised)?;
 
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(client, self.is_alone()).await;
@@ -170,14 +186,20 @@ impl<'a> RestoreAttempt<'a> {
         let outcome = RestoreOutcome {
             backup,
             settings: self.settings,
-            replaced: current,
+            replaced: survey.replaced(current),
             name: board_name,
             auth,
             tokens: tokens.kept,
             kept_ca: ca.is_some(),
             services,
         };
-        Ok(RestoredBoard { outcome, keys, awaits_quorum, has_unchosen_tokens })
+        Ok(RestoredBoard {
+            outcome,
+            keys,
+            awaits_quorum,
+            has_unchosen_tokens,
+            survey: survey.report,
+        })
     }
 
     /// Whether the board starts a cluster alone, and not with others from a static member list.
@@ -235,34 +257,19 @@ impl<'a> RestoreAttempt<'a> {
         Ok(Credentials { ca, keeps_certificate, tokens, auth })
     }
 
-    /// A revision above those that clients have seen, so that no watch silently skips changes and
-    /// the revisions of locks keep rising. `None` keeps the backup's revision and history.
-    fn raised_revision(&self, current: Option<&CurrentData>) -> Option<Revision> {
-        let saved = self.backup.contents.head.revision;
-        // Static members must all reach the same revision, and have only the backup in common.
-        let newest = match current {
-            Some(current) if self.is_alone() => saved.max(current.store.revision),
-            _ => saved,
-        };
-
-        // Clients that move from etcd resume their watches.
-        let continues_etcd = matches!(self.backup.file, BackupFile::Etcd(_)) && newest == saved;
-        (!continues_etcd).then(|| Revision(newest.0.saturating_add(RECOVERY_BUMP)))
-    }
-
     /// Builds the new data directory and swaps it in.
     fn replace_data(
         &mut self,
         current: Option<&CurrentData>,
         credentials: &Credentials,
+        raised: Option<Revision>,
     ) -> CliResult<NewData> {
         let dir = &self.settings.data_dir;
         let Credentials { ca, tokens, auth, .. } = credentials;
         let saved = self.backup.contents.head.revision;
-        let raised = self.raised_revision(current);
         let config = RestoreConfig {
             bump_revision: raised.map_or(0, |raised| raised.0.abs_diff(saved.0)),
-            mark_compacted: raised.is_some(),
+            mark_compacted: raised.is_some() && !self.args.keep_history,
             revision_in_id: raised,
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
@@ -303,6 +310,7 @@ struct RestoredBoard<'a> {
     awaits_quorum: bool,
     /// The backup has tokens that were left out only because the operator made no choice.
     has_unchosen_tokens: bool,
+    survey: SurveyReport,
 }
 
 #[derive(Serialize)]
@@ -312,6 +320,8 @@ struct RestoreReport {
     awaits_quorum: bool,
     /// The directory to which the board's previous data was moved.
     old_data: Option<String>,
+    #[serde(flatten)]
+    survey: SurveyReport,
 }
 
 impl Report for RestoreReport {
@@ -329,6 +339,7 @@ impl RestoredBoard<'_> {
             revision: self.outcome.backup.contents.head.revision.0,
             awaits_quorum: self.awaits_quorum,
             old_data: old_data.map(|path| path.display().to_string()),
+            survey: self.survey.clone(),
         })?;
         if let Some(old_data) = old_data {
             errln!(
@@ -344,6 +355,7 @@ impl RestoredBoard<'_> {
                  again"
             );
         }
+        self.survey.print();
         self.outcome.print_next_steps();
 
         if self.has_unchosen_tokens {

@@ -6,11 +6,12 @@ use std::path::Path;
 use solder_base::types::{self, KeyRange};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::RangeRequest;
+use solder_cluster::startup::replay_whole_wal;
 use solder_device_logic::{Combine, DEVICES, DeviceName, KeyPart, inputs_of};
 use solder_raft_store::snapshot;
 use solder_raft_store::store::{RangeCursor, SliceLimits};
 
-use crate::{CliResult, store};
+use crate::{CliError, CliResult, store};
 
 const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 
@@ -51,7 +52,11 @@ impl StoredKeys {
     pub(super) fn from_disk(data_dir: &Path) -> CliResult<StoredKeys> {
         let mut stored = StoredKeys::default();
         let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(stored) };
-        snapshot::replay(&mut store, &data_dir.join("wal"))?;
+        if !replay_whole_wal(&mut store, data_dir)? {
+            return Err(CliError::other(
+                "cannot read the newest rules. Start Solder, and try again",
+            ));
+        }
 
         let request = types::RangeRequest { range: all_devices(), ..Default::default() };
         let mut cursor = RangeCursor::new(store.range_at(&request)?);
