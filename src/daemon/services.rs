@@ -102,6 +102,10 @@ impl ServiceTasks {
         }
     }
 
+    pub(super) fn reread_file(&self) {
+        self.handle.reread_file();
+    }
+
     /// Starts a DNS server for each listener.
     fn start_dns(&mut self, listeners: Vec<DnsSockets>) {
         self.serves_dns = !listeners.is_empty();

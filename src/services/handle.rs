@@ -100,6 +100,7 @@ pub(super) enum Operation {
         hosts: Vec<ResolvedHost>,
         reply: Sender<Result<(), ServiceError>>,
     },
+    RereadFile,
     Reconfigure(Box<ServiceSettings>, Sender<()>),
     List(Sender<Vec<(InstanceId, Instance)>>),
     Find(String, Sender<Option<InstanceId>>),
@@ -174,6 +175,12 @@ impl ServicesHandle {
     /// Applies reloaded settings. Unchanged services keep their health and their keys.
     pub async fn reconfigure(&self, settings: ServiceSettings) -> Result<(), ServiceError> {
         self.call(|reply| Operation::Reconfigure(Box::new(settings), reply)).await
+    }
+
+    /// Makes the agent read `services.toml` if it has changed. Does not wait for the agent.
+    pub fn reread_file(&self) {
+        // If the queue is full, the agent still reads the file before its next change.
+        let _ = self.0.try_send(Operation::RereadFile);
     }
 
     async fn call<T>(

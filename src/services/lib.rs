@@ -28,6 +28,7 @@ mod instance;
 mod names;
 mod probe;
 mod publisher;
+mod restored_drains;
 mod saved;
 mod settings;
 mod singletons;
@@ -47,8 +48,10 @@ pub use self::names::{
     parse_registration_key, validate_id, validate_name,
 };
 pub use self::probe::{CheckError, IpNetwork, ParseNetworkError, Probe};
+pub use self::restored_drains::RestoredDrains;
 pub use self::saved::{
-    FILE as SERVICES_FILE, ServicesFileError, newer_instance_ids, saved_instance_ids,
+    FILE as SERVICES_FILE, ServicesFileError, add_saved_instances, newer_instance_ids,
+    saved_instance_ids,
 };
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{SingletonHolder, SingletonKeys, SingletonState, singletons};

@@ -21,6 +21,7 @@
 //! to a backup, and does not replace an unreadable or newer file.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -115,20 +116,23 @@ impl SavedEntry {
 /// Reads the file, if it exists.
 pub(super) fn read(data_dir: &Path) -> Result<SavedEntries, ServicesFileError> {
     let path = data_dir.join(FILE);
-    let bytes = match if_exists(fs::read(&path)) {
-        Ok(Some(bytes)) => bytes,
-        Ok(None) => return Ok(SavedEntries::new()),
-        Err(source) => return Err(ServicesFileError::Read { path, source }),
-    };
+    match if_exists(fs::read(&path)) {
+        Ok(Some(bytes)) => decode(&bytes, path),
+        Ok(None) => Ok(SavedEntries::new()),
+        Err(source) => Err(ServicesFileError::Read { path, source }),
+    }
+}
+
+fn decode(bytes: &[u8], path: PathBuf) -> Result<SavedEntries, ServicesFileError> {
     let damaged =
         |error| ServicesFileError::Damaged { path: path.clone(), source: Box::new(error) };
 
     // Check the format first, because another format may have other tables.
-    let header: Header = toml::from_slice(&bytes).map_err(damaged)?;
+    let header: Header = toml::from_slice(bytes).map_err(damaged)?;
     if header.format != FORMAT {
         return Err(ServicesFileError::NewerFormat { path });
     }
-    let tables: Tables<Table, Table> = toml::from_slice(&bytes).map_err(damaged)?;
+    let tables: Tables<Table, Table> = toml::from_slice(bytes).map_err(damaged)?;
 
     let mut entries = SavedEntries::new();
     for (section, tables) in [("services", tables.services), ("instances", tables.instances)] {
@@ -142,6 +146,30 @@ pub(super) fn read(data_dir: &Path) -> Result<SavedEntries, ServicesFileError> {
 /// Returns the IDs of the instances that are saved in a data directory.
 pub fn saved_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
     Ok(read(data_dir)?.into_keys().collect())
+}
+
+/// Adds the instances from another copy of the file. They replace instances with the same ID.
+pub fn add_saved_instances(data_dir: &Path, copy: &[u8]) -> Result<(), ServicesFileError> {
+    let mut entries = read_or_back_up(data_dir)?;
+    entries.extend(decode(copy, FILE.into())?);
+    write(data_dir, &encode(&entries))
+}
+
+/// Changes whenever the file is written or replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct FileStamp {
+    inode: u64,
+    size_bytes: u64,
+    changed_at: (i64, i64),
+}
+
+impl FileStamp {
+    /// Returns `None` if there is no such file.
+    pub(super) fn read(data_dir: &Path) -> Option<FileStamp> {
+        let file = fs::metadata(data_dir.join(FILE)).ok().filter(fs::Metadata::is_file)?;
+        let changed_at = (file.ctime(), file.ctime_nsec());
+        Some(FileStamp { inode: file.ino(), size_bytes: file.len(), changed_at })
+    }
 }
 
 /// Returns the IDs of the saved instances that versions before 0.3 ignore, and may delete.

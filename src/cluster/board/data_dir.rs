@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use solder_base::system::{if_exists, sync_directory};
-use solder_base::types::{ClusterId, StartHistory};
+use solder_base::types::{ClusterId, NodeId, StartHistory};
 use solder_peer::read_uncached;
 use solder_raft_store::snapshot::clean_up_unfinished;
 use solder_raft_store::store::FileLock;
@@ -254,6 +254,11 @@ fn has_store(data_dir: &Path) -> bool {
 /// read.
 pub fn member_name(data_dir: &Path) -> Option<String> {
     read_identity(data_dir).ok().map(|identity| identity.name)
+}
+
+/// The ID of the member that a data directory belongs to.
+pub fn member_id(data_dir: &Path) -> Result<NodeId, OpenError> {
+    read_identity(data_dir).map(|identity| identity.member)
 }
 
 /// The random ID of a data directory, if it is readable. Works while its member runs.

@@ -25,7 +25,7 @@ pub use self::addresses::{
 };
 pub use self::data_dir::{
     DataDir, auto_tls_dir, cluster, has_data, has_large_requests, incarnation, is_in_use,
-    lock_data_dir, member_name, tls_dir,
+    lock_data_dir, member_id, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::hardware::Hardware;

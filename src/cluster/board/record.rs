@@ -77,12 +77,21 @@ pub struct BoardName {
 }
 
 impl BoardName {
+    /// A name that does not follow the host name.
+    pub fn chosen(name: String) -> BoardName {
+        BoardName { name, host_name: None }
+    }
+
     /// Returns the name of the directory's member, or else of its previous member.
     pub fn read(data_dir: &Path) -> Option<BoardName> {
         if let Ok(identity) = read_identity(data_dir) {
             return Some(BoardName { name: identity.name, host_name: identity.host_name });
         }
+        BoardName::read_previous(data_dir)
+    }
 
+    /// Returns the name that `save` has written.
+    pub fn read_previous(data_dir: &Path) -> Option<BoardName> {
         let text = file::read(&data_dir.join(DIR), NAME_FILE).ok()??;
         toml::from_str(&text).ok()
     }

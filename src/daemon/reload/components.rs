@@ -53,6 +53,7 @@ impl Components {
 
         self.devices.reconfigure(&new, changes).await;
 
+        self.services.reread_file();
         if new.services.services != old.services.services
             || new.services.check_networks != old.services.check_networks
         {

@@ -4,6 +4,7 @@
 //! and retried in the background.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use async_io::Timer;
@@ -12,7 +13,7 @@ use solder_base::signal::{Job, finished, returning};
 use solder_cluster::member::Cluster;
 
 use super::INSTANCES_MAX;
-use crate::OwnDrains;
+use crate::{OwnDrains, RestoredDrains};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -23,17 +24,27 @@ pub(super) struct Drains {
     pub(super) is_read: bool,
     to_forget: BTreeSet<String>,
     forgetting: Option<Job<()>>,
+    /// Stores the drains from a backup, before `own` is read.
+    restoring: Option<Job<()>>,
 }
 
 impl Drains {
-    pub(super) fn new(cluster: Cluster) -> Drains {
+    pub(super) fn new(cluster: Cluster, data_dir: &Path) -> Drains {
+        let restoring = RestoredDrains::read(data_dir)
+            .map(|drains| Box::pin(drains.adopt(cluster.clone(), data_dir.to_owned())) as Job<()>);
         Drains {
             own: OwnDrains::new(cluster.clone()),
             cluster,
             is_read: false,
             to_forget: BTreeSet::new(),
             forgetting: None,
+            restoring,
         }
+    }
+
+    /// Whether there is nothing to follow or to store yet.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_read && self.restoring.is_none()
     }
 
     pub(super) fn forget(&mut self, id: &str) {
@@ -45,6 +56,10 @@ impl Drains {
 
     /// Waits until the drains may have changed, and meanwhile works on the deletions. Cancel-safe.
     pub(super) async fn changed(&mut self) {
+        if self.restoring.is_some() {
+            finished(&mut self.restoring).await;
+        }
+
         loop {
             if self.own.is_loaded()
                 && self.forgetting.is_none()

@@ -29,7 +29,7 @@ use solder_base::signal::returning;
 use solder_cluster::member::Cluster;
 
 use self::monitor::Monitor;
-use self::persistence::Persistence;
+use self::persistence::{OnDamage, Persistence};
 use self::publication::Publication;
 use super::definition::Origin;
 use super::handle::Operation;
@@ -65,7 +65,7 @@ pub async fn run(
 
     let names = settings.mdns_enabled.then_some(names);
     let mut agent = ServiceAgent {
-        publication: Publication::new(cluster.clone(), names).await,
+        publication: Publication::new(cluster.clone(), names, &data_dir).await,
         monitor: Monitor::new(&settings),
         persistence: Persistence::open(cluster.clone(), data_dir),
         cluster,
@@ -81,8 +81,10 @@ impl ServiceAgent {
         loop {
             for id in self.monitor.expire() {
                 log::warn!("removing the service {id}, because it has been unhealthy for too long");
+                if self.reread_file(OnDamage::Report).await.is_ok() {
+                    self.persistence.remove(&id);
+                }
                 self.monitor.remove(&id);
-                self.persistence.remove(&id);
             }
             self.publication.update(&mut self.monitor);
             self.monitor.start_probes(self.publication.board.primary);

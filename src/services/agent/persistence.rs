@@ -3,6 +3,9 @@
 //! A save runs in the background, because a slow SD card must not delay heartbeats or the renewal
 //! of the lease. A request gets its response once a save has included its change. All requests that
 //! arrive during one save share the next.
+//!
+//! An operator may unpack the file from an archive while the server runs. So a file that has
+//! changed is read again at a reload, and before each change.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -16,7 +19,9 @@ use solder_client::rpc::conditions::{SERVICES_FILE_DAMAGED, SERVICES_MISSING};
 use solder_cluster::member::Cluster;
 
 use crate::handle::Response;
-use crate::saved::{self, EntryError, FILE, SavedEntries, SavedEntry, ServicesFileError};
+use crate::saved::{
+    self, EntryError, FILE, FileStamp, SavedEntries, SavedEntry, ServicesFileError,
+};
 use crate::{Service, ServiceError};
 
 /// Limits the responses that wait while the disk hangs.
@@ -34,10 +39,20 @@ enum FileState {
     Failed,
 }
 
+/// What to do with a damaged file.
+#[derive(Clone, Copy)]
+pub(super) enum OnDamage {
+    Report,
+    /// Move it to a backup, so that a change can be saved.
+    BackUp,
+}
+
 pub(super) struct Persistence {
     cluster: Cluster,
     data_dir: PathBuf,
     state: FileState,
+    /// The file as this server last read or wrote it.
+    stamp: Option<FileStamp>,
     /// This includes invalid entries, and those that the config file hides.
     entries: SavedEntries,
     invalid: BTreeMap<String, EntryError>,
@@ -48,6 +63,7 @@ pub(super) struct Persistence {
 
 impl Persistence {
     pub(super) fn open(cluster: Cluster, data_dir: PathBuf) -> Persistence {
+        let stamp = FileStamp::read(&data_dir);
         let (state, entries) = match saved::read(&data_dir) {
             Ok(entries) => (FileState::Current, entries),
             Err(error) => {
@@ -60,6 +76,7 @@ impl Persistence {
             cluster,
             data_dir,
             state,
+            stamp,
             entries,
             invalid: BTreeMap::new(),
             saving: None,
@@ -68,19 +85,48 @@ impl Persistence {
         }
     }
 
-    pub(super) fn is_unread(&self) -> bool {
+    fn is_unread(&self) -> bool {
         self.state == FileState::Unread
     }
 
-    /// Reads the file again. While it is unread, this must succeed before any change.
-    pub(super) async fn reopen(&mut self) -> Result<(), ServiceError> {
-        let data_dir = self.data_dir.clone();
-        let entries = unblock(move || saved::read_or_back_up(&data_dir)).await;
+    /// Whether the file may have instances that `entries` lacks.
+    pub(super) fn needs_reading(&self) -> bool {
+        let is_foreign = |stamp| Some(stamp) != self.stamp;
+        self.is_unread()
+            || (self.saving.is_none() && FileStamp::read(&self.data_dir).is_some_and(is_foreign))
+    }
 
-        self.entries = entries.map_err(ServiceError::Unread)?;
-        self.state = FileState::Current;
+    /// Reads the file again, and returns the IDs of its new and changed instances. While it
+    /// `needs_reading`, this must succeed before any change.
+    pub(super) async fn reopen(
+        &mut self,
+        on_damage: OnDamage,
+    ) -> Result<Vec<String>, ServiceError> {
+        let data_dir = self.data_dir.clone();
+        let stamp = FileStamp::read(&data_dir);
+        let reading = unblock(move || match on_damage {
+            OnDamage::Report => saved::read(&data_dir),
+            OnDamage::BackUp => saved::read_or_back_up(&data_dir),
+        });
+        let found = reading.await.inspect_err(|error| report_unread(&self.cluster, error));
+        let mut found = found.map_err(ServiceError::Unread)?;
+
+        // Only a request removes an instance, so those that the file lacks are written back.
+        if self.entries.keys().any(|id| !found.contains_key(id)) {
+            self.state = FileState::Outdated;
+        } else if self.is_unread() {
+            self.state = FileState::Current;
+        }
+
+        found.retain(|id, entry| self.entries.get(id) != Some(entry));
+        let changed = found.keys().cloned().collect();
+        self.invalid.retain(|id, _| !found.contains_key(id));
+        self.entries.extend(found);
+        self.stamp = stamp;
+
+        self.report_invalid();
         self.cluster.clear(SERVICES_MISSING);
-        Ok(())
+        Ok(changed)
     }
 
     pub(super) fn is_invalid(&self, id: &str) -> bool {
@@ -164,7 +210,9 @@ impl Persistence {
             self.state = FileState::Current;
         }
 
-        if let Err(error) = finished(&mut self.saving).await {
+        let result = finished(&mut self.saving).await;
+        self.stamp = FileStamp::read(&self.data_dir);
+        if let Err(error) = result {
             log::warn!("{error}");
             if self.state == FileState::Current {
                 self.state = FileState::Failed;

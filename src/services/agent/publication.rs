@@ -4,6 +4,7 @@
 //! of changed instances are rebuilt. Nothing is written before this board knows its drains.
 
 use std::mem;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -47,13 +48,17 @@ pub(super) struct Publication {
 }
 
 impl Publication {
-    pub(super) async fn new(cluster: Cluster, names: Option<Rc<HealthyNames>>) -> Publication {
+    pub(super) async fn new(
+        cluster: Cluster,
+        names: Option<Rc<HealthyNames>>,
+        data_dir: &Path,
+    ) -> Publication {
         // `desired` starts with the registrations that an earlier process has left.
         let (publisher, desired) = ServicePublisher::new(cluster.clone()).await;
 
         Publication {
             board: BoardFacts::new(),
-            drains: Drains::new(cluster.clone()),
+            drains: Drains::new(cluster.clone(), data_dir),
             cluster,
             has_leader: false,
             has_instances: false,
@@ -157,7 +162,7 @@ impl Publication {
     /// Waits until `update` may have work. Cancel-safe.
     pub(super) async fn wait(&mut self) {
         // A board that has never had a service reads and watches nothing.
-        if !self.has_instances && !self.drains.is_read && self.publisher.is_idle(&self.desired) {
+        if !self.has_instances && self.drains.is_idle() && self.publisher.is_idle(&self.desired) {
             return pending().await;
         }
 

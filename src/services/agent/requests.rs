@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::local::Detail;
+use super::persistence::OnDamage;
 use super::{INSTANCES_MAX, ServiceAgent};
 use crate::definition::Origin;
 use crate::handle::{Operation, ResolvedHost, Response};
@@ -36,6 +37,10 @@ impl ServiceAgent {
             Operation::Reconfigure(settings, reply) => {
                 self.configure(*settings).await;
                 let _ = reply.try_send(());
+            }
+            Operation::RereadFile => {
+                // A failure is reported as a condition.
+                let _ = self.reread_file(OnDamage::Report).await;
             }
             Operation::List(reply) => {
                 let _ = reply.try_send(self.list());
@@ -87,10 +92,21 @@ impl ServiceAgent {
 
     /// Fails if a change could not be saved without overwriting instances that are unknown.
     async fn prepare_file(&mut self, is_needed: bool) -> Result<(), ServiceError> {
-        if is_needed && self.persistence.is_unread() {
-            self.persistence.reopen().await?;
-            self.add_saved().await;
+        if is_needed { self.reread_file(OnDamage::BackUp).await } else { Ok(()) }
+    }
+
+    /// Applies the changes that others have made to `services.toml`.
+    pub(super) async fn reread_file(&mut self, on_damage: OnDamage) -> Result<(), ServiceError> {
+        if !self.persistence.needs_reading() {
+            return Ok(());
         }
+
+        for id in self.persistence.reopen(on_damage).await? {
+            if self.find_removable(&id).is_ok_and(|service| service.id.id == id) {
+                self.monitor.remove(&id);
+            }
+        }
+        self.add_saved().await;
         Ok(())
     }
 
