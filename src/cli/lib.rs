@@ -91,15 +91,21 @@ enum Command {
     Join(join::JoinArgs),
     /// Back up the whole store to a snapshot file
     ///
-    /// This is like 'solder snapshot save', but uses the first endpoint that works. To restore the
-    /// file, run 'sudo solder restore FILE'. 'solder backup -' writes the snapshot to standard
-    /// output.
+    /// 'sudo solder backup --full FILE' also saves what a new SD card needs to become this board.
+    /// To restore a file, run 'sudo solder restore FILE'.
+    ///
+    /// Without --full, this is like 'solder snapshot save', but uses the first endpoint that works.
+    /// 'solder backup -' writes the snapshot to standard output.
     #[command(mut_arg("file", |file| file.required(true)))]
-    Backup(snapshot::SnapshotSaveArgs),
+    Backup(snapshot::full::BackupArgs),
     /// Restore this board from a snapshot
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this
     /// board.
+    ///
+    /// A full backup also restores the CA key, and the board's name, files, services and units. A
+    /// board that is set up under another name keeps its own. If the power fails while the files
+    /// change, the service does not start until you run the command again.
     ///
     /// If this board or a running member has newer data of the same cluster, the users, passwords,
     /// invitations and access tokens stay as they are now. Otherwise they come from the snapshot,
@@ -412,11 +418,7 @@ fn run(args: Cli, dialect: Dialect, printer: Printer) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags.with_dialect(dialect)).map_err(CliError::daemon),
         Command::Join(args) => join::run(args, printer),
-        Command::Backup(mut save_args) => {
-            save_args.is_backup = true;
-            let save = snapshot::SnapshotCommand::Save(save_args);
-            client::run(client::ClientCommand::Snapshot(save), args.globals, false)
-        }
+        Command::Backup(backup) => snapshot::full::run(backup, args.globals, printer),
         Command::Export(export) => {
             client::run(client::ClientCommand::Export(export), args.globals, false)
         }

@@ -72,6 +72,19 @@ impl Sources {
         Ok(definitions)
     }
 
+    /// Lists the keys and unparsed values of one file, including those in tables.
+    pub fn values(&self, path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
+        let Some(file) = self.files().iter().find(|file| file.path == path) else {
+            return Ok(Vec::new());
+        };
+        Ok(file.entries()?.into_iter().map(|entry| (entry.key, entry.text)).collect())
+    }
+
+    /// The paths of the main file and the drop-ins.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files().iter().map(|file| file.path.as_path())
+    }
+
     /// Describes the files in `conf.d`.
     pub fn drop_ins(&self) -> Result<Vec<DropIn>, ConfigError> {
         let is_drop_in = |file: &&ConfigFile| Some(file.path.as_path()) != self.config_path();

@@ -52,7 +52,7 @@ fn storage_commands_show_progress_on_a_terminal() {
 
     assert_shows_progress(&cli, "backup backup.db", "snapshot: ", "Snapshot saved at");
     // Only a terminal gets the reminder of what a snapshot lacks.
-    assert_contains(&cli.spawn_on_terminal("backup backup.db").wait().stdout, "services.toml");
+    assert_contains(&cli.spawn_on_terminal("backup backup.db").wait().stdout, "backup --full");
     assert_shows_progress(&cli, "defrag", "defragmenting ", "Finished defragmenting");
 
     server.terminate();

@@ -17,6 +17,7 @@ use solder_base::types::{
 };
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 use solder_client::rpc::{self, DowngradeAction, v3_6};
+use solder_cluster::access::CONSOLE;
 use solder_cluster::member::{SnapshotScope, Status};
 use solder_raft_store::store::RevisionHash;
 
@@ -274,8 +275,12 @@ impl StreamHandler for rpc::FullSnapshotRequest {
     /// Streams the whole store in chunks. The last chunk is the SHA-256 of all the others.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request: Self = call.single_request().await?;
-        api.authorize_with(caller, || request.needs()).await?;
-        let scope = snapshot_scope(api, &request)?;
+        let scope = if has_console_proof(api, &request).await {
+            SnapshotScope::Full
+        } else {
+            api.authorize_with(caller, || request.needs()).await?;
+            snapshot_scope(api, &request)?
+        };
 
         let mut reader = api.member.maintenance().snapshot(scope).await?;
         let mut digest = Context::new(&SHA256);
@@ -288,6 +293,15 @@ impl StreamHandler for rpc::FullSnapshotRequest {
         let checksum = Bytes::from(digest.finish().as_ref());
         call.respond(snapshot_chunk(checksum, 0)).await?;
         Ok(call.finish().await?)
+    }
+}
+
+/// Whether the request's `authority` proves access to this board's data directory. Such a client
+/// could read the whole store from the disk, so it needs neither a login nor the CA key.
+async fn has_console_proof(api: &Api, request: &rpc::FullSnapshotRequest) -> bool {
+    match request.authority.strip_prefix(CONSOLE.as_bytes()) {
+        Some(proof) => api.member.auth().verify_console_proof(proof.trim_ascii()).await,
+        None => false,
     }
 }
 

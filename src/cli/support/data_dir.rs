@@ -20,17 +20,18 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::{io, panic, thread};
 
 use rustix::fs::{
     Access, CWD, Dir, Mode, OFlags, RenameFlags, access, openat, renameat_with, statvfs,
 };
 use rustix::io::Errno;
-use rustix::process::geteuid;
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use solder_base::system::{if_exists, sync_directory, with_suffix};
 use solder_base::types::crash_point;
 use solder_cluster::board::record::{self, BoardName};
@@ -48,9 +49,28 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
+    pub(crate) const ROOT: Owner = Owner { uid: 0, gid: 0 };
+
     pub(crate) fn of(path: &Path) -> io::Result<Owner> {
         let metadata = fs::metadata(path)?;
         Ok(Owner { uid: metadata.uid(), gid: metadata.gid() })
+    }
+
+    /// Runs `work` without root's permissions, so that this user's links lead nowhere else.
+    pub(crate) fn run<T: Send>(self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        if self.uid == Owner::ROOT.uid || !geteuid().is_root() {
+            return Ok(work());
+        }
+
+        // Linux keeps credentials for each thread. The real IDs stay, so the user cannot trace it.
+        let as_user = || {
+            set_thread_groups(&[])?;
+            set_thread_res_gid(Gid::ROOT, Gid::from_raw(self.gid), Gid::ROOT)?;
+            set_thread_res_uid(Uid::ROOT, Uid::from_raw(self.uid), Uid::ROOT)?;
+            Ok(work())
+        };
+        thread::scope(|scope| scope.spawn(as_user).join())
+            .unwrap_or_else(|payload| panic::resume_unwind(payload))
     }
 }
 
@@ -298,7 +318,7 @@ pub(crate) fn create_empty(new: &Path) -> CliResult {
 }
 
 /// Copies those parts of the board's record that `new` lacks.
-fn copy_record(dir: &Path, new: &Path) -> CliResult {
+pub(crate) fn copy_record(dir: &Path, new: &Path) -> CliResult {
     let files =
         record::files(dir).map_err(|error| CliError::file(&dir.join(record::DIR), &error))?;
     for file in files.iter().filter(|file| !new.join(file).exists()) {
@@ -307,6 +327,7 @@ fn copy_record(dir: &Path, new: &Path) -> CliResult {
     }
 
     if !has_data(new)
+        && BoardName::read(new).is_none()
         && let Some(name) = BoardName::read(dir)
     {
         name.save(new).map_err(|error| CliError::file(new, &error))?;

@@ -1,5 +1,5 @@
 //! Lets a local client prove that it can write to this board's data directory, which only root and
-//! the service can. This proof allows resetting a lost root password.
+//! the service can. This proof allows resetting a lost root password, and saving a full backup.
 //!
 //! ```text
 //!   client   writes 32 random hex digits to DATA/console, and sends them with its request

@@ -46,10 +46,12 @@
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request,
 //!   the cluster's CA is saved to a separate file next to it (`solder_peer::CaBackup`). Older
 //!   versions ignore that file.
+//! - A full backup is a snapshot behind an `envelope`, which readers verify and skip.
 //!
 //! The caller handles sockets, threads, access control, and all files in a data directory except
 //! the WAL and database.
 
+pub mod envelope;
 mod error;
 mod format;
 mod inspect;

@@ -16,7 +16,7 @@ use super::format::{
     BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem,
     SHA_BYTES, VERSION, decode_items, padding_bytes,
 };
-use super::{BlockSource, SnapshotError};
+use super::{BlockSource, SnapshotError, envelope};
 use crate::store::RevRecord;
 use crate::wal::crc;
 
@@ -57,6 +57,8 @@ pub struct BlockReader {
     /// The hash of everything that was read.
     sha: Context,
     offset: u64,
+    /// The offset of the snapshot in the file. It is 0 unless the file has an envelope.
+    start: u64,
     /// The CRC of the last block, which the next block continues.
     crc: u32,
     /// The kind of the last block.
@@ -76,6 +78,7 @@ impl BlockReader {
             skip_hash_check,
             sha: Context::new(&SHA256),
             offset: 0,
+            start: 0,
             crc: 0,
             last: None,
             counts: Counts::default(),
@@ -89,6 +92,12 @@ impl BlockReader {
     fn read_preamble(&mut self) -> Result<(), SnapshotError> {
         let mut magic = [0; MAGIC.len()];
         self.read_exact(&mut magic)?;
+        if magic == *envelope::MAGIC {
+            self.start = envelope::read(&mut self.file, &self.path, |_| {})?;
+            self.offset = self.start;
+            self.sha = Context::new(&SHA256);
+            self.read_exact(&mut magic)?;
+        }
         if magic != *MAGIC {
             return Err(self.identify_foreign_file());
         }
@@ -205,7 +214,7 @@ impl BlockReader {
 
     /// Checks the padding and the SHA-256 after the end block, and that nothing follows.
     fn read_trailer(&mut self) -> Result<(), SnapshotError> {
-        let padding = padding_bytes(self.offset);
+        let padding = padding_bytes(self.offset - self.start);
         // Read one byte more than expected, to detect trailing data.
         let mut trailer = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1);
         let mut rest = Vec::new();

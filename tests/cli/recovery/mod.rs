@@ -11,6 +11,7 @@ mod bind_mount;
 mod board_record;
 mod cluster_split;
 mod data_partition;
+mod full_backup;
 mod join_again;
 mod logins;
 mod purge;

@@ -21,8 +21,8 @@ use super::{tool, without_suffix};
 const SYSTEMD: &str = "org.freedesktop.systemd1";
 
 /// The drop-in is in /etc, so that it also applies during boot and while the singleton is stopped.
-const UNITS_DIR: &str = "/etc/systemd/system";
-const DROP_IN: &str = "zz-solder-singleton.conf";
+pub(crate) const UNITS_DIR: &str = "/etc/systemd/system";
+pub(crate) const DROP_IN: &str = "zz-solder-singleton.conf";
 
 /// How often to read the state of a unit that is starting or stopping.
 pub(super) const TRANSITION_POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -14,6 +14,7 @@ pub(crate) mod settings;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use solder_base::system::is_own_address;
@@ -38,7 +39,12 @@ pub(crate) enum SystemctlError {
     #[error("cannot run systemctl: {0}")]
     Spawn(io::Error),
     #[error("systemctl {verb}: {stderr}")]
-    Failed { verb: &'static str, stderr: String },
+    Failed { verb: String, stderr: String },
+    #[error(
+        "a restore was interrupted, so the service does not start. Repeat `sudo solder restore` \
+         or `sudo solder join --from-backup` with the same full backup"
+    )]
+    UnfinishedRestore,
 }
 
 /// The properties of `solder.service` at the time of `find`.
@@ -85,8 +91,23 @@ impl Unit {
         self.properties.get(name).map_or("", String::as_str)
     }
 
+    /// A file that exists while the board has only some files of a backup. systemd does not start
+    /// the service then.
+    pub(crate) fn unfinished_restore(&self) -> PathBuf {
+        self.config_dir().join(".unfinished-restore")
+    }
+
+    pub(crate) fn check_no_unfinished_restore(&self) -> Result<(), SystemctlError> {
+        if self.unfinished_restore().exists() {
+            Err(SystemctlError::UnfinishedRestore)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Restarts the service without waiting. `poll_state` tells when the server is ready.
     pub(crate) fn restart(&self) -> Result<Restart, SystemctlError> {
+        self.check_no_unfinished_restore()?;
         let old_invocation = show_properties()?.remove("InvocationID").unwrap_or_default();
         systemctl(&["restart", "--no-block", UNIT])?;
         Ok(Restart { old_invocation })
@@ -124,7 +145,9 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
     let last = if status.is_empty() { String::new() } else { format!(" ({status})") };
     let will_restart = unit.property("SubState").starts_with("auto-restart");
 
-    if will_restart || unit.property("ActiveState") == "failed" {
+    if let Err(error) = unit.check_no_unfinished_restore() {
+        SERVER_DOWN.with(error.to_string(), "")
+    } else if will_restart || unit.property("ActiveState") == "failed" {
         SERVER_DOWN.with(
             format!("the solder service has failed{last}"),
             "check the log with `sudo journalctl -u solder`, fix the problem, then run \
@@ -180,7 +203,7 @@ fn show_properties() -> Result<BTreeMap<String, String>, SystemctlError> {
     Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
 }
 
-fn systemctl(args: &[&'static str]) -> Result<String, SystemctlError> {
+pub(crate) fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
     // With its own process group, systemctl does not receive Ctrl-C, which could otherwise
     // interrupt a command that is undoing its changes.
     let output = Command::new("systemctl")
@@ -192,7 +215,7 @@ fn systemctl(args: &[&'static str]) -> Result<String, SystemctlError> {
 
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(SystemctlError::Failed { verb: args[0], stderr });
+        return Err(SystemctlError::Failed { verb: args[0].to_owned(), stderr });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -34,6 +34,8 @@ pub(crate) enum SettingsError {
     ReadEnvironment(io::Error),
     #[error("{ENVIRONMENT_FILE}: {0}")]
     DecodeEnvironment(TextError),
+    #[error("cannot find the user that the service runs as")]
+    NoUser,
 }
 
 /// Returns the environment to resolve settings in. This is the service's environment if there is a
@@ -140,8 +142,41 @@ impl Unit {
         }
     }
 
+    pub(crate) fn require_owner(&self, data: &Path) -> Result<Owner, SettingsError> {
+        self.owner(data).ok_or(SettingsError::NoUser)
+    }
+
     fn named_group(&self) -> Option<u32> {
         lookup_id(&fs::read_to_string(GROUP_FILE).unwrap_or_default(), self.property("Group"))
+    }
+}
+
+/// Translates between the names and IDs of users or groups.
+#[derive(Clone, Copy)]
+pub(crate) enum Accounts {
+    Users,
+    Groups,
+}
+
+impl Accounts {
+    pub(crate) fn id(self, name: &str) -> Option<u32> {
+        lookup_id(&self.database(), name)
+    }
+
+    /// Returns the number if the ID has no name.
+    pub(crate) fn name(self, id: u32) -> String {
+        let id = id.to_string();
+        let database = self.database();
+        let line = database.lines().find(|line| line.split(':').nth(ID_FIELD) == Some(&id));
+        line.and_then(|line| line.split(':').next()).map_or(id, str::to_owned)
+    }
+
+    fn database(self) -> String {
+        let path = match self {
+            Accounts::Users => PASSWD_FILE,
+            Accounts::Groups => GROUP_FILE,
+        };
+        fs::read_to_string(path).unwrap_or_default()
     }
 }
 

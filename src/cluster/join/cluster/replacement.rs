@@ -28,6 +28,7 @@ use solder_client::rpc::conditions::NOT_REPLACED;
 use solder_raft_store::autopilot::{Contact, span};
 
 use super::Joining;
+use crate::board::record::BoardName;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -185,7 +186,9 @@ impl Joining {
             log::warn!("cannot save this board's new name: {error}");
         }
 
-        if was_free {
+        // A board that returns under its own name, as after a restore, has not mistyped that name.
+        let previous = BoardName::read_previous(&self.engine.options().data_dir);
+        if was_free && previous.is_none_or(|previous| previous.name != name) {
             // An older `solder join` matches "no member was called {name}".
             let details = format!(
                 "no member was called {name}, so --replace had nothing to replace. This board is \

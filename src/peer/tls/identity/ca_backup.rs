@@ -29,6 +29,7 @@ use rcgen::KeyPair;
 use ring::hmac;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use solder_base::secret::Secret;
 use solder_base::system::write_atomic;
 use solder_base::tls::pem;
 use solder_base::types::{Bytes, ClusterId};
@@ -90,7 +91,12 @@ impl CaBackup {
         let bytes = read_small_file(path)
             .map_err(|error| IdentityError::Read { path: path.to_owned(), error })?;
 
-        CaBackup::parse(&bytes).map_err(|error| IdentityError::InvalidBackup {
+        CaBackup::decode(&bytes, path)
+    }
+
+    /// Parses the result of `encode`. `path` names its origin in errors.
+    pub fn decode(bytes: &[u8], path: &Path) -> Result<CaBackup, IdentityError> {
+        CaBackup::parse(bytes).map_err(|error| IdentityError::InvalidBackup {
             path: path.to_owned(),
             error: Box::new(error),
         })
@@ -123,6 +129,12 @@ impl CaBackup {
 
     /// Writes the file atomically and durably, readable for this user alone.
     pub fn write(&self, path: &Path) -> Result<(), IdentityError> {
+        write_atomic(path, self.encode().expose())
+            .map_err(|error| IdentityError::Write { path: path.to_owned(), error })
+    }
+
+    /// Returns the text of the file.
+    pub fn encode(&self) -> Secret {
         let numbers: Vec<String> =
             self.cluster_identity.iter().map(|number| format!("{number:x}")).collect();
 
@@ -136,8 +148,7 @@ impl CaBackup {
             text.extend(key.to_pem().lines().map(|line| format!("{BOARD_PREFIX}{line}\n")));
         }
 
-        write_atomic(path, &text)
-            .map_err(|error| IdentityError::Write { path: path.to_owned(), error })
+        Secret::new(text)
     }
 
     /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway,

@@ -14,9 +14,12 @@
 
 mod config_file;
 mod error;
+mod from_backup;
 mod membership;
 mod url_cluster;
 mod wait;
+
+use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
@@ -52,6 +55,14 @@ pub(crate) struct JoinArgs {
     /// running member of the URL's cluster keeps its data.
     #[arg(long)]
     fresh: bool,
+    /// Take the place of the board that made this file with 'solder backup --full'. This board gets
+    /// its name, files, services, drains and units, and joins as with --replace. A board that is
+    /// set up under another name also needs --fresh.
+    #[arg(long, value_name = "FILE", conflicts_with = "replace")]
+    from_backup: Option<PathBuf>,
+    /// Verify the backup and show what would change. The URL is optional.
+    #[arg(long, requires = "from_backup")]
+    dry_run: bool,
 }
 
 #[derive(Serialize)]
@@ -74,25 +85,19 @@ impl Report for JoinReport {
     }
 }
 
-pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
-    let url_arg = args.url.or(args.discovery);
-    let replaces = args.replace;
+pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
+    let replaces = args.replace.take();
     let Some(unit) = Unit::find() else {
         return Err(no_service_error(replaces.as_deref()));
     };
+    if let Some(file) = args.from_backup.take() {
+        return from_backup::run(&file, args, &unit, printer);
+    }
+
+    let url_arg = args.url.or(args.discovery);
     let mut files = ConfigFiles::open(&unit)?;
 
-    let prompt = "Invite URL (run `solder invite` on a member)";
-    let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
-    let parsed = JoinUrl::parse(&url)
-        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
-    if parsed.discovery == Discovery::AnnounceOnly {
-        return Err(CliError::other(
-            "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL \
-             that it prints",
-        )
-        .with_code(ErrorCode::InvalidInput));
-    }
+    let (url, parsed) = read_url(url_arg)?;
 
     let mut is_fresh = args.fresh;
     match membership::check(&unit, &parsed, replaces.as_deref(), is_fresh) {
@@ -120,6 +125,21 @@ pub(crate) fn run(args: JoinArgs, printer: Printer) -> CliResult {
             Err(explain_failure(&error, had_backup))
         }
     }
+}
+
+fn read_url(url_arg: Option<String>) -> CliResult<(String, JoinUrl)> {
+    let prompt = "Invite URL (run `solder invite` on a member)";
+    let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
+    let parsed = JoinUrl::parse(&url)
+        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
+    if parsed.discovery == Discovery::AnnounceOnly {
+        return Err(CliError::other(
+            "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL \
+             that it prints",
+        )
+        .with_code(ErrorCode::InvalidInput));
+    }
+    Ok((url, parsed))
 }
 
 fn print_result(
@@ -203,9 +223,7 @@ fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
 
 fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
     unit.stop()?;
-    let owner = unit
-        .owner(dir)
-        .ok_or_else(|| CliError::other("cannot find the user that the service runs as"))?;
+    let owner = unit.require_owner(dir)?;
     data_dir::replace(dir, owner, data_dir::create_empty)
 }
 

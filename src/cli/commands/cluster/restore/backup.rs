@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use solder_base::types::is_private;
-use solder_cluster::board::Options;
+use solder_cluster::board::{self, Options};
 use solder_cluster::startup::{
     self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
 };
@@ -20,7 +20,7 @@ pub(crate) struct Backup {
     pub(super) file: BackupFile,
     pub(crate) contents: SnapshotExtract,
     pub(crate) cluster: ClusterSummary,
-    /// Empty unless the snapshot was saved together with the cluster's CA (`--with-authority`).
+    /// Empty unless the backup was saved with `--full` or `--with-authority`.
     pub(crate) tokens: InheritedTokens,
 }
 
@@ -61,6 +61,11 @@ impl Backup {
     /// the tokens themselves, but still lists their names.
     pub(crate) fn token_names(&self) -> Vec<String> {
         [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
+    }
+
+    /// Whether the backup lists this data directory's incarnation, which is its random ID.
+    pub(super) fn lists_board(&self, dir: &Path) -> bool {
+        board::incarnation(dir).is_some_and(|own| self.cluster.identity().contains(&own))
     }
 
     /// Creates the data directory in `options`.

@@ -12,15 +12,18 @@
 //!
 //! Clients trust the cluster's certificate authority (CA), which a snapshot does not contain. To
 //! keep them working, the restore takes the CA from `FILE.authority` or from the current data.
+//!
+//! A full backup contains the CA and a `board_part`, whose files are installed in step 2.
 
 mod access;
 pub(super) mod backup;
 mod members;
 pub(super) mod next_steps;
+mod preview;
 mod probe;
 pub(crate) mod recover;
 mod revision;
-mod service;
+pub(super) mod service;
 mod survey;
 mod tokens;
 
@@ -30,7 +33,6 @@ use async_signal::Signals;
 use clap::Args;
 use serde::Serialize;
 use solder_base::types::{AuthState, Revision};
-use solder_client::client::Client;
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{Predecessor, RestoreConfig};
@@ -42,18 +44,22 @@ use solder_services::saved_instance_ids;
 use self::access::{ChosenTokens, CurrentData, choose_auth, choose_tokens};
 use self::backup::Backup;
 use self::next_steps::RestoreOutcome;
-use self::service::{Readiness, poll_serving, require_root, roll_back};
+use self::service::{Readiness, poll_serving, require_root, roll_back_board};
 use self::survey::{Survey, SurveyReport};
+use super::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
 use super::snapshot::ca_copy;
-use crate::support::data_dir::{self, Owner, Replacement};
+use crate::support::data_dir::{self, Replacement};
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// A snapshot file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
+    /// A file from 'solder backup' or 'etcdctl snapshot save'. If FILE.authority exists,
     /// the cluster's CA is restored too.
     file: PathBuf,
+    /// Verify the file and show what would change. The service keeps running.
+    #[arg(long)]
+    dry_run: bool,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them.
     #[arg(long, value_name = "NAMES")]
@@ -87,53 +93,88 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         ))
         .with_code(ErrorCode::Unsupported));
     };
-    let settings = unit.settings()?;
-    let dir = &settings.data_dir;
-    let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
-
-    let backup = Backup::read(file, args.skip_hash_check)?;
-    let saved_ca =
-        ca_copy::path(file).exists().then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
-
-    // Ask for the tokens to keep, or validate `--accesses`, before the service is down. The running
-    // server's tokens are the right ones to offer only if the backup is from its cluster. That is
-    // so if the backup lists this board's incarnation, the random ID of its data directory.
-    let client = poll::client(&settings)?;
-    let mut choice = args.accesses.clone();
-    let is_own_backup =
-        board::incarnation(dir).is_some_and(|own| backup.cluster.identity().contains(&own));
-    if unit.is_running && (is_own_backup || choice.is_some()) {
-        choice = tokens::prompt_early(choice, &client, backup.token_names())?;
+    let command = format!("restore '{}'", file.display());
+    let board = LocalBoard::find(&unit, &command)?;
+    let settings = &board.settings;
+    if !args.dry_run {
+        require_root(&unit, &settings.data_dir, &command)?;
     }
 
-    // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let mut signals = child::stop_signals()?;
-    let mut attempt = RestoreAttempt {
+    let backup = Backup::read(file, args.skip_hash_check)?;
+    let part = BoardPart::read_for(&board, file)?;
+    let has_ca =
+        part.as_ref().is_some_and(|part| part.record.has_ca()) || ca_copy::path(file).exists();
+    let saved_ca = has_ca.then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
+
+    let part = part.filter(|part| takes_part(&board, part));
+    match &part {
+        Some(part) => check_name_is_free(part, settings, &backup, saved_ca.as_ref())?,
+        None => {
+            unit.check_no_unfinished_restore()?;
+            unit.settings()?;
+        }
+    }
+
+    let plan =
+        part.as_ref().map(|part| PartPlan::new(part, &backup.contents, &board)).transpose()?;
+    if args.dry_run {
+        return preview::print(args, settings, &backup, saved_ca.as_ref(), plan.as_ref(), printer);
+    }
+
+    let attempt = RestoreAttempt {
         args,
         unit: &unit,
-        settings: &settings,
+        settings: settings.clone(),
         backup: &backup,
         saved_ca,
-        owner,
+        installation: plan.map(Installation::new),
         replacement: None,
     };
-    let restored = match attempt.run(choice, &client, &mut signals) {
-        Ok(restored) => restored,
-        Err(error) => return Err(roll_back(&unit, attempt.replacement, error, "restored")),
-    };
+    attempt.run_or_roll_back(printer)
+}
 
-    let old = attempt.replacement.and_then(Replacement::commit);
-    restored.print(old.as_deref(), printer)
+/// A board that is in use under another name must not drive its pins with the backup's devices.
+fn takes_part(board: &LocalBoard, part: &BoardPart) -> bool {
+    let Some(own) = board.other_name(part) else { return true };
+    errln!(
+        "The backup is from {}, but this board is set up as {own}. It keeps its own name, files \
+         and services, and gets only the cluster's data",
+        part.record.name
+    );
+    false
+}
+
+/// Fails if the backup's board responds from another SD card.
+fn check_name_is_free(
+    part: &BoardPart,
+    settings: &Settings,
+    backup: &Backup,
+    ca: Option<&CaBackup>,
+) -> CliResult {
+    let name = &part.record.name;
+    if part.record.is_from(&settings.data_dir)
+        || !Survey::take(settings, backup, None, ca).report.responding_boards.contains(name)
+    {
+        return Ok(());
+    }
+
+    Err(CliError::other(format!(
+        "{name} is still running, and two boards must not have one name. Switch {name} off first, \
+         or restore the backup there"
+    ))
+    .with_code(ErrorCode::AlreadyExists))
 }
 
 struct RestoreAttempt<'a> {
     args: &'a RestoreArgs,
     unit: &'a Unit,
-    settings: &'a Settings,
+    /// The settings from the backup, once its files are installed.
+    settings: Settings,
     backup: &'a Backup,
-    /// The CA from `FILE.authority`, if that file exists.
+    /// The CA from a full backup or from `FILE.authority`.
     saved_ca: Option<CaBackup>,
-    owner: Owner,
+    /// Set if this board gets the files of a full backup.
+    installation: Option<Installation<'a>>,
     /// Set once the new data directory is in place. It can bring the old directory back.
     replacement: Option<Replacement>,
 }
@@ -155,27 +196,56 @@ struct NewData {
 }
 
 impl<'a> RestoreAttempt<'a> {
+    fn run_or_roll_back(mut self, printer: Printer) -> CliResult {
+        // Ask for the tokens to keep, or validate `--accesses`, before the service is down. The
+        // running server's tokens are the right ones to offer only if the backup is from its cluster.
+        let mut choice = self.args.accesses.clone();
+        let is_own_backup = self.backup.lists_board(&self.settings.data_dir);
+        if self.unit.is_running && (is_own_backup || choice.is_some()) {
+            let client = poll::client(&self.settings)?;
+            choice = tokens::prompt_early(choice, &client, self.backup.token_names())?;
+        }
+
+        // A lost SSH connection or Ctrl-C must not leave the board without its service.
+        let mut signals = child::stop_signals()?;
+        let result = self.run(choice, &mut signals);
+        let RestoreAttempt { unit, settings, installation, replacement, .. } = self;
+        let restored = match result {
+            Ok(restored) => restored,
+            Err(error) => {
+                return Err(roll_back_board(unit, replacement, installation, error, "restored"));
+            }
+        };
+
+        let board = installation.map(|installation| installation.finish(&settings.data_dir));
+        let old = replacement.and_then(Replacement::commit);
+        restored.print(old.as_deref(), board, printer)
+    }
+
     /// Stops the service, builds and swaps in the new data directory, and waits for the server.
     /// Sets `self.replacement` as soon as there is something to roll back. `choice` names the
     /// access tokens to keep, if the operator has chosen already.
-    fn run(
-        &mut self,
-        choice: Option<String>,
-        client: &Client,
-        stop: &mut Signals,
-    ) -> CliResult<RestoredBoard<'a>> {
+    fn run(&mut self, choice: Option<String>, stop: &mut Signals) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
+        if let Some(installation) = &mut self.installation {
+            self.settings = installation.write_files()?.settings()?;
+        }
+        let client = poll::client(&self.settings)?;
+
         let (current, ca) = self.read_current_data();
-        let survey = Survey::take(self.settings, self.backup, current.as_ref(), ca.as_ref());
+        let survey = Survey::take(&self.settings, self.backup, current.as_ref(), ca.as_ref());
         let newest = survey.newest(current.as_ref());
         let raised =
-            revision::for_restore(self.settings, self.backup, &survey, self.args.bump_revision);
+            revision::for_restore(&self.settings, self.backup, &survey, self.args.bump_revision);
         let credentials = self.choose_credentials(newest, ca, choice)?;
         let NewData { board_name, keys, services } =
             self.replace_data(newest, &credentials, raised)?;
+        if let Some(installation) = &self.installation {
+            installation.release()?;
+        }
 
         let restart = self.unit.restart()?;
-        let poll = async || poll_serving(client, self.is_alone()).await;
+        let poll = async || poll_serving(&client, self.is_alone()).await;
         let readiness = poll::until_interrupted(self.unit, &restart, stop, poll)?;
         let awaits_quorum = readiness == Readiness::AwaitingQuorum;
 
@@ -185,7 +255,7 @@ impl<'a> RestoreAttempt<'a> {
             && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
         let outcome = RestoreOutcome {
             backup,
-            settings: self.settings,
+            settings: self.settings.clone(),
             replaced: survey.replaced(current),
             name: board_name,
             auth,
@@ -279,19 +349,26 @@ impl<'a> RestoreAttempt<'a> {
             ..RestoreConfig::default()
         };
 
-        let mut options = member_options(self.settings);
-        // The board keeps its current name, unless the settings give it a name.
-        if self.settings.is_default_name
-            && let Some(current) = board::record::BoardName::read(dir)
-        {
-            options.name = current.name;
+        let mut options = member_options(&self.settings);
+        // A name in the settings wins.
+        if self.settings.is_default_name {
+            if let Some(installation) = &self.installation {
+                options.name.clone_from(&installation.plan.part.record.name);
+                options.naming.host_name = None;
+            } else if let Some(current) = board::record::BoardName::read(dir) {
+                options.name = current.name;
+            }
         }
 
         let mut keys = 0;
-        let replacement = data_dir::replace(dir, self.owner, |new| {
+        let replacement = data_dir::replace(dir, self.unit.require_owner(dir)?, |new| {
             new.clone_into(&mut options.data_dir);
             self.backup.restore(&options, config)?;
             keys = snapshot::count_keys(new)?;
+            if let Some(installation) = &self.installation {
+                data_dir::copy_record(dir, new)?;
+                installation.write_record(new)?;
+            }
             Ok(())
         })?;
         self.replacement = Some(replacement);
@@ -320,6 +397,8 @@ struct RestoreReport {
     awaits_quorum: bool,
     /// The directory to which the board's previous data was moved.
     old_data: Option<String>,
+    /// What the board got from a full backup.
+    board: Option<PartReport>,
     #[serde(flatten)]
     survey: SurveyReport,
 }
@@ -329,18 +408,28 @@ impl Report for RestoreReport {
         let RestoreReport { keys, revision, .. } = self;
         let noun = if *keys == 1 { "key" } else { "keys" };
         output.line(format_args!("restored: {keys} {noun}, as of revision {revision}"));
+        if let Some(board) = &self.board {
+            board.write_text(output);
+        }
     }
 }
 
 impl RestoredBoard<'_> {
-    fn print(&self, old_data: Option<&Path>, printer: Printer) -> CliResult {
-        printer.print(&RestoreReport {
+    fn print(
+        &self,
+        old_data: Option<&Path>,
+        board: Option<PartReport>,
+        printer: Printer,
+    ) -> CliResult {
+        let report = RestoreReport {
             keys: self.keys,
             revision: self.outcome.backup.contents.head.revision.0,
             awaits_quorum: self.awaits_quorum,
             old_data: old_data.map(|path| path.display().to_string()),
             survey: self.survey.clone(),
-        })?;
+            board,
+        };
+        printer.print_change(&report, true)?;
         if let Some(old_data) = old_data {
             errln!(
                 "The old data is in {}. Delete it when you no longer need it",

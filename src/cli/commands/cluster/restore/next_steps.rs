@@ -19,7 +19,7 @@ use super::backup::{Backup, BackupFile};
 /// What a restore started from, and what it created.
 pub(crate) struct RestoreOutcome<'a> {
     pub(crate) backup: &'a Backup,
-    pub(crate) settings: &'a Settings,
+    pub(crate) settings: Settings,
     /// `None` if the board had no readable data.
     pub(crate) replaced: Option<CurrentData>,
     /// The name of the restored board.
@@ -179,7 +179,8 @@ impl RestoreOutcome<'_> {
         if let Some(names) = self.other_boards(self.old_clusters()) {
             let how = if self.settings.peers.network.is_some() {
                 "Run `solder invite` here, then `sudo solder join --fresh` with that URL on each \
-                 board"
+                 board. On a new SD card, run `sudo solder join --from-backup FILE` with that \
+                 board's full backup instead"
             } else {
                 "Add each board with `solder member add`, and start it with an empty data directory"
             };

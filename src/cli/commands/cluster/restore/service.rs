@@ -8,6 +8,7 @@ use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
 use solder_cluster::board;
 
+use crate::commands::cluster::board_part::Installation;
 use crate::support::data_dir::{Owner, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
@@ -29,7 +30,7 @@ pub(super) fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<
 
     // The caller reads the current data, which an interrupted command may have left half moved.
     board::swap::settle_interrupted(dir)?;
-    unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
+    Ok(unit.require_owner(dir)?)
 }
 
 #[derive(PartialEq)]
@@ -64,10 +65,28 @@ pub(super) fn roll_back(
     error: CliError,
     verb: &str,
 ) -> CliError {
+    roll_back_board(unit, replacement, None, error, verb)
+}
+
+/// Like `roll_back`, but also undoes the installation of a board part.
+pub(crate) fn roll_back_board(
+    unit: &Unit,
+    replacement: Option<Replacement>,
+    installation: Option<Installation<'_>>,
+    error: CliError,
+    verb: &str,
+) -> CliError {
     let revert = || -> CliResult {
         unit.stop()?;
+        if let Some(installation) = &installation {
+            // This only guards against a power cut, and a read-only disk must not stop the rollback.
+            let _ = installation.hold();
+        }
         if let Some(replacement) = replacement {
             replacement.undo()?;
+        }
+        if let Some(installation) = installation {
+            installation.undo()?;
         }
         // `is_running` is the state from before this command stopped the service.
         if unit.is_running {

@@ -18,6 +18,7 @@ use solder_cluster::member::CaBackup;
 use solder_cluster::startup::ClusterSummary;
 use solder_raft_store::snapshot;
 
+use crate::commands::cluster::board_part::BoardPart;
 use crate::support::systemd;
 use crate::{CliError, CliResult};
 
@@ -81,9 +82,15 @@ fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
     Ok(ClusterSummary::new(id, Index::default(), &rows))
 }
 
-/// Reads the CA next to a snapshot of `cluster`. Fails if a backup of another cluster left it
-/// there.
+/// Reads the CA in a full backup, or else next to a snapshot of `cluster`. Fails if a backup of
+/// another cluster left it there.
 pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
+    if let Some(part) = BoardPart::read(snapshot)?
+        && let Some(ca) = part.record.ca(snapshot)?
+    {
+        return Ok(ca);
+    }
+
     let path = path(snapshot);
     let copy = CaBackup::read(&path)?;
     if !copy.belongs_to(cluster.id, &cluster.identity()) {

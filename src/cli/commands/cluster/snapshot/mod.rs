@@ -6,6 +6,8 @@
 //! `FILE.authority` (`ca_copy`).
 
 pub(crate) mod ca_copy;
+pub(crate) mod full;
+mod rotation;
 mod salvage;
 mod save;
 
@@ -21,7 +23,8 @@ use solder_daemon::member_options;
 use solder_raft_store::snapshot::{self, SnapshotError};
 
 use self::salvage::SnapshotSalvageArgs;
-pub(crate) use self::save::SnapshotSaveArgs;
+use self::save::SnapshotSaveArgs;
+use super::board_part::BoardPart;
 use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
 use crate::support::data_dir;
@@ -103,9 +106,9 @@ pub(crate) struct SnapshotRestoreArgs {
     /// an etcd that has stopped cleanly. After a crash, that file can lack the newest writes.
     #[arg(long)]
     skip_hash_check: bool,
-    /// Restore the old cluster's CA from FILE.authority. Certificates signed by that CA and URLs
-    /// with its fingerprint stay valid. So do the snapshot's access tokens and invitations, even if
-    /// they were revoked later.
+    /// Restore the old cluster's CA from a full backup or from FILE.authority. Certificates signed
+    /// by that CA and URLs with its fingerprint stay valid. So do the snapshot's access tokens and
+    /// invitations, even if they were revoked later.
     #[arg(long, conflicts_with = "initial_cluster")]
     with_authority: bool,
 }
@@ -151,7 +154,13 @@ fn status(file: &Path, session: &Session) -> CliResult {
     match snapshot::verify(file, skip_hash_check) {
         Ok(summary) => {
             session.print(&Response::Snapshot(&summary))?;
-            ca_copy::print_status(file, summary.cluster);
+            match BoardPart::read(file)? {
+                Some(BoardPart { record, .. }) => {
+                    let with = if record.has_ca() { "with" } else { "without" };
+                    errln!("This is a full backup of {}, {with} the CA key", record.name);
+                }
+                None => ca_copy::print_status(file, summary.cluster),
+            }
             Ok(())
         }
         Err(SnapshotError::Etcd { .. }) => {
@@ -228,7 +237,7 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
 
     let outcome = RestoreOutcome {
         backup: &backup,
-        settings: &settings,
+        settings,
         replaced: None,
         name: options.name.clone(),
         auth: backup.cluster.auth.clone(),
@@ -237,7 +246,12 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
         services: Vec::new(),
     };
     outcome.print_next_steps();
-    if ca.is_none() && ca_copy::path(&args.file).exists() {
+    if let Some(part) = BoardPart::read(&args.file)? {
+        errln!("The board's files were not restored. `sudo solder restore` restores them too");
+        if ca.is_none() && part.record.has_ca() {
+            errln!("To keep the backup's CA and access tokens, restore with --with-authority");
+        }
+    } else if ca.is_none() && ca_copy::path(&args.file).exists() {
         errln!(
             "{} was not used. To keep the old CA, restore with --with-authority",
             ca_copy::path(&args.file).display()

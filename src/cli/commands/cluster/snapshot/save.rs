@@ -14,8 +14,7 @@ use solder_base::signal::within;
 use solder_base::system::{create_temporary, rename_durably, with_suffix};
 use solder_base::types::Bytes;
 use solder_client::rpc::SnapshotResponse;
-use solder_raft_store::snapshot::{self, SnapshotScope};
-use solder_services::SERVICES_FILE;
+use solder_raft_store::snapshot::{self, SnapshotScope, envelope};
 
 use super::ca_copy;
 use crate::{
@@ -34,7 +33,7 @@ pub(crate) struct SnapshotSaveArgs {
     /// The file to write. An existing file is replaced once the new file is complete, but never
     /// with --data-dir. With -, the snapshot goes to standard output. Check the exit status in that
     /// case, because a failed transfer leaves partial output.
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     /// Read this data directory directly. Stop its server first. The directory may be on a
     /// read-only SD card.
     #[arg(long, value_name = "DIR")]
@@ -75,11 +74,15 @@ pub(super) async fn run(args: &SnapshotSaveArgs, session: &Session) -> CliResult
         return Err(CliError::usage("snapshot save expects one argument"));
     };
 
-    if file.as_os_str() == "-" || file == Path::new("/dev/stdout") {
+    if is_stdout(file) {
         save_to_stdout(args, session).await
     } else {
         save_to_file(file, args, session).await
     }
+}
+
+pub(super) fn is_stdout(file: &Path) -> bool {
+    file.as_os_str() == "-" || file == Path::new("/dev/stdout")
 }
 
 async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -> CliResult {
@@ -111,15 +114,15 @@ async fn save_to_file(file: &Path, args: &SnapshotSaveArgs, session: &Session) -
     // A cron job would mail this note after every backup.
     if args.is_backup && io::stderr().is_terminal() {
         errln!(
-            "A snapshot has no definitions of devices or services. On each board, also save the \
-             config files, and {SERVICES_FILE} from the data directory"
+            "A snapshot has no definitions of devices or services. To save everything, run \
+             `sudo solder backup --full FILE` on each board"
         );
     }
     ca_path.map(drop)
 }
 
 /// A snapshot gets its name by a rename, which must not replace a directory, a device or a pipe.
-fn check_replaceable(file: &Path) -> CliResult {
+pub(super) fn check_replaceable(file: &Path) -> CliResult {
     let path = file.display();
     match fs::metadata(file) {
         Ok(metadata) if metadata.is_dir() => Err(CliError::usage(format!(
@@ -180,7 +183,7 @@ fn check_single_endpoint(is_backup: bool, session: &Session) -> CliResult {
     Ok(())
 }
 
-fn write_error(path: &Path, error: &io::Error) -> CliError {
+pub(super) fn write_error(path: &Path, error: &io::Error) -> CliError {
     CliError::other(format!("cannot write {}: {}", path.display(), go::reason(error)))
         .with_code(ErrorCode::of_io(error))
 }
@@ -221,7 +224,7 @@ async fn download(
 
 /// Writes the server's snapshot to `output`, and verifies its checksum. `name` describes `output`
 /// in errors.
-async fn receive(
+pub(super) async fn receive(
     output: &File,
     name: &Path,
     ca_proof: Option<Bytes>,
@@ -243,6 +246,11 @@ async fn receive(
     let mut hash = Context::new(&SHA256);
     let mut bytes = 0_u64;
     while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
+        // A restore would take the files of a full backup for root's own.
+        if bytes == 0 && !envelope::starts_plain_snapshot(&chunk.blob) {
+            return Err(CliError::other("the server did not send a snapshot. Check the endpoint"));
+        }
+
         tail.extend_from_slice(&chunk.blob);
         let content_bytes = tail.len().saturating_sub(HASH_BYTES);
         hash.update(tail.drain(..content_bytes).as_slice());

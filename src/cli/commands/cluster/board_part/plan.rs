@@ -1,0 +1,199 @@
+//! Compares a board part with this board. `--dry-run` prints the result, and `install` applies it.
+
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use solder_base::system::if_exists;
+use solder_base::types::NodeId;
+use solder_raft_store::snapshot::SnapshotExtract;
+use solder_services::RestoredDrains;
+
+use super::entry::{Entry, EntryKind};
+use super::units::{self, list, name};
+use super::{BoardPart, LocalBoard, NotSaved, join_settings};
+use crate::support::systemd::settings::ENVIRONMENT_FILE;
+use crate::{CliError, CliResult, Output};
+
+pub(crate) struct PartPlan<'a> {
+    pub(crate) part: &'a BoardPart,
+    pub(super) board: &'a LocalBoard,
+    pub(super) changes: Vec<FileChange<'a>>,
+    pub(super) units_to_enable: Vec<String>,
+    pub(super) drains: RestoredDrains,
+    missing: Vec<NotSaved>,
+}
+
+pub(super) enum FileChange<'a> {
+    Create(&'a Entry),
+    Replace { old: Entry, new: &'a Entry },
+    Remove(Entry),
+}
+
+impl<'a> PartPlan<'a> {
+    /// `store` has the private keys of the same backup.
+    pub(crate) fn new(
+        part: &'a BoardPart,
+        store: &SnapshotExtract,
+        board: &'a LocalBoard,
+    ) -> CliResult<PartPlan<'a>> {
+        let enabled = units::enabled()?;
+        let disabled = part.units.iter().filter(|unit| !enabled.contains(unit));
+        let missing = part.not_saved.iter().filter(|file| !Path::new(&file.path).exists());
+        let member = NodeId(part.record.member);
+
+        let mut plan = PartPlan {
+            part,
+            board,
+            changes: Vec::new(),
+            units_to_enable: disabled.cloned().collect(),
+            drains: RestoredDrains::select(store.head.cluster, member, store.keys.values()),
+            missing: missing.cloned().collect(),
+        };
+        plan.remove_other_settings()?;
+        for entry in &part.entries {
+            plan.compare(entry)?;
+        }
+        Ok(plan)
+    }
+
+    /// Whether the board has all files and units already.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changes.is_empty() && self.units_to_enable.is_empty()
+    }
+
+    /// Config files that the backup lacks could override its settings, or use the same GPIO lines.
+    fn remove_other_settings(&mut self) -> CliResult {
+        let mut paths = list(&self.board.config_dir.join("conf.d"))?;
+        paths.retain(|path| name(path).ends_with(".toml") && !path.is_dir());
+        paths.push(self.board.config_dir.join("solder.toml"));
+        if self.board.is_system_service() {
+            paths.push(ENVIRONMENT_FILE.into());
+        }
+
+        for path in paths {
+            let Ok(real) = path.canonicalize() else { continue };
+            let is_known =
+                self.part.entries.iter().any(|saved| [&path, &real].contains(&&saved.path))
+                    || self.part.not_saved.iter().any(|omitted| path == Path::new(&omitted.path));
+            if !is_known && let Some(old) = self.read(&path)? {
+                self.changes.push(FileChange::Remove(old));
+            }
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, new: &'a Entry) -> CliResult {
+        if new.kind == EntryKind::Directory && new.path.is_dir() {
+            return Ok(());
+        }
+        if new.owner().is_none() {
+            let reason = format!("its owner {} does not exist here", new.user);
+            self.missing.push(NotSaved::new(&new.path, reason));
+            return Ok(());
+        }
+        if let Some(group) = new.missing_group() {
+            errln!(
+                "Warning: there is no group {group}, so {} gets root's group",
+                new.path.display()
+            );
+        }
+
+        match self.read(&new.path)? {
+            None => self.changes.push(FileChange::Create(new)),
+            Some(old) if is_equivalent(&old, new) => {}
+            Some(old) => self.changes.push(FileChange::Replace { old, new }),
+        }
+        Ok(())
+    }
+
+    fn read(&self, path: &Path) -> CliResult<Option<Entry>> {
+        if_exists(Entry::read(path, self.board.owner)).map_err(|error| CliError::file(path, &error))
+    }
+
+    pub(crate) fn report(&self) -> PartReport {
+        let mut report = PartReport {
+            name: self.part.record.name.clone(),
+            services: self.part.record.services.clone(),
+            drains: self.drains.instances().map(|id| id.map(str::to_owned)).collect(),
+            enabled_units: self.units_to_enable.clone(),
+            missing: self.missing.clone(),
+            ..PartReport::default()
+        };
+
+        for change in &self.changes {
+            match change {
+                FileChange::Create(new) if new.kind == EntryKind::Directory => {}
+                FileChange::Create(new) => report.created_files.push(new.path.clone()),
+                FileChange::Replace { new, .. } => report.replaced_files.push(new.path.clone()),
+                FileChange::Remove(old) => report.removed_files.push(old.path.clone()),
+            }
+        }
+        report
+    }
+}
+
+/// A backup has no join settings, so they do not count as a difference.
+fn is_equivalent(old: &Entry, new: &Entry) -> bool {
+    if old == new {
+        return true;
+    }
+
+    let mut stripped = old.clone();
+    stripped.set_content(join_settings::strip(&old.content));
+    stripped == *new
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct PartReport {
+    name: String,
+    created_files: Vec<PathBuf>,
+    replaced_files: Vec<PathBuf>,
+    removed_files: Vec<PathBuf>,
+    services: Vec<String>,
+    /// The instances that are drained in the backup. `None` is the whole board.
+    drains: Vec<Option<String>>,
+    enabled_units: Vec<String>,
+    /// What the operator must still install.
+    missing: Vec<NotSaved>,
+    /// The directory with the replaced and removed files.
+    pub(super) old_files: Option<PathBuf>,
+    /// The units that are enabled, but did not start.
+    pub(super) failed_units: Vec<String>,
+}
+
+impl PartReport {
+    pub(crate) fn write_text(&self, output: &mut Output) {
+        output.line(format_args!("Board {}:", self.name));
+        let mut row = |label: &str, text: &dyn std::fmt::Display| {
+            output.single_line(format_args!("  {label:<8} {text}"));
+        };
+
+        for (label, paths) in [
+            ("create", &self.created_files),
+            ("replace", &self.replaced_files),
+            ("remove", &self.removed_files),
+        ] {
+            for path in paths {
+                row(label, &path.display());
+            }
+        }
+        for (label, names) in [("service", &self.services), ("enable", &self.enabled_units)] {
+            for name in names {
+                row(label, name);
+            }
+        }
+        for drain in &self.drains {
+            row("drain", &drain.as_deref().unwrap_or("the whole board"));
+        }
+        for file in &self.missing {
+            row("missing", file);
+        }
+
+        if !self.missing.is_empty() {
+            output.line("The backup cannot provide the missing files. Install them yourself");
+        }
+        if let Some(dir) = &self.old_files {
+            output.line(format_args!("The previous files are in {}", dir.display()));
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! What a full backup takes from the data directory, apart from the store: the board's identity,
+//! the CA and the board's `record`.
+//!
+//! A restore adds `past/restored`, by which a repeated command recognizes its own work. The file
+//! has the backup's ID, and the `Stage` that was reached.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use solder_base::system::{if_exists, write_atomic};
+use solder_base::types::hex;
+use solder_cluster::board;
+use solder_cluster::board::record::{self, BoardName, SERVICES_FILE};
+use solder_cluster::member::CaBackup;
+use solder_peer::IdentityError;
+use solder_services::{add_saved_instances, saved_instance_ids};
+
+use super::entry::read_regular_file;
+use crate::{CliError, CliResult, ErrorCode};
+
+const STAGE_FILE: &str = "restored";
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedRecord {
+    /// A random ID of this backup.
+    id: String,
+    pub(crate) name: String,
+    pub(super) member: u64,
+    incarnation: Option<u64>,
+    /// An encoded `CaBackup`, if the board has the CA key.
+    ca: Option<String>,
+    /// The IDs of the added services.
+    pub(crate) services: Vec<String>,
+    /// By their paths in the data directory.
+    files: BTreeMap<PathBuf, String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Stage {
+    /// All files are in place.
+    Installed,
+    /// The board has served, and its units were started.
+    Finished,
+}
+
+impl SavedRecord {
+    /// Call this as the directory's owner, who may have put links there.
+    pub(crate) fn read(dir: &Path) -> CliResult<SavedRecord> {
+        if !board::has_data(dir) {
+            let message = "this board has no data to back up yet. See `systemctl status solder`";
+            return Err(CliError::other(message).with_code(ErrorCode::Unavailable));
+        }
+
+        let ca = match CaBackup::from_key_dir(&board::tls_dir(dir), board::cluster(dir)?) {
+            Ok((ca, _)) => Some(ca.encode().expose().clone()),
+            Err(IdentityError::NoCaKeyToBackUp { .. }) => None,
+            Err(error) => return Err(error.into()),
+        };
+
+        let mut files = BTreeMap::new();
+        for file in record::files(dir).map_err(|error| CliError::file(dir, &error))? {
+            let path = dir.join(&file);
+            let content = if_exists(read_regular_file(&path));
+            if let Some(content) = content.map_err(|error| CliError::file(&path, &error))? {
+                files.insert(file, String::from_utf8_lossy(&content).into_owned());
+            }
+        }
+
+        Ok(SavedRecord {
+            id: hex(board::random_secret()),
+            name: board::member_name(dir).unwrap_or_default(),
+            member: board::member_id(dir)?.0,
+            incarnation: board::incarnation(dir),
+            ca,
+            services: saved_instance_ids(dir)?,
+            files,
+        })
+    }
+
+    /// No path may lead out of the data directory.
+    pub(super) fn is_valid(&self) -> bool {
+        let mut components = self.files.keys().flat_map(|path| path.components());
+        !self.name.is_empty() && components.all(|part| matches!(part, Component::Normal(_)))
+    }
+
+    /// Whether the backup was made from this very data directory.
+    pub(crate) fn is_from(&self, dir: &Path) -> bool {
+        self.incarnation.is_some() && self.incarnation == board::incarnation(dir)
+    }
+
+    pub(crate) fn has_ca(&self) -> bool {
+        self.ca.is_some()
+    }
+
+    /// `backup` names the file in errors.
+    pub(crate) fn ca(&self, backup: &Path) -> Result<Option<CaBackup>, IdentityError> {
+        self.ca.as_ref().map(|text| CaBackup::decode(text.as_bytes(), backup)).transpose()
+    }
+
+    /// Adds the record to that in `dir`, whose services and limits stay.
+    pub(super) fn merge_into(&self, dir: &Path) -> CliResult {
+        BoardName::chosen(self.name.clone()).save(dir)?;
+
+        for (file, saved) in &self.files {
+            let path = dir.join(file);
+            if file == Path::new(SERVICES_FILE) {
+                add_saved_instances(dir, saved.as_bytes())?;
+            } else {
+                let merged = merge_devices(saved, &path);
+                write_atomic(&path, merged.as_ref().unwrap_or(saved))
+                    .map_err(|error| CliError::file(&path, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// How far this backup was restored in `dir`.
+    pub(crate) fn stage(&self, dir: &Path) -> Option<Stage> {
+        let json = read_regular_file(&dir.join(record::DIR).join(STAGE_FILE)).ok()?;
+        let (id, stage): (String, Stage) = serde_json::from_slice(&json).ok()?;
+        (id == self.id).then_some(stage)
+    }
+
+    pub(super) fn set_stage(&self, dir: &Path, stage: Stage) -> io::Result<()> {
+        let json = serde_json::to_string(&(&self.id, stage))?;
+        write_atomic(&dir.join(record::DIR).join(STAGE_FILE), &json)
+    }
+}
+
+/// Merges two JSON objects that have an entry for each device. The board's own entries are newer.
+fn merge_devices(saved: &str, current: &Path) -> Option<String> {
+    let mut merged: Map<String, Value> = serde_json::from_str(saved).ok()?;
+    merged.append(&mut serde_json::from_slice(&fs::read(current).ok()?).ok()?);
+    Some(Value::Object(merged).to_string())
+}

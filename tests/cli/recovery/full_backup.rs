@@ -1,0 +1,160 @@
+//! `solder backup --full`, and the commands that read its file. `tests/system/full-backup.sh` tests
+//! owners, units and the files outside the config directory.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+
+use test_support::fault::CRASH_AT;
+use test_support::{Service, assert_contains, wait};
+
+use super::{
+    invite, restore_backup, restore_backup_with_flags, save_backup, save_backup_with_flags,
+    start_board, start_cluster, stop_and_erase_data, value_of, wait_for_healthy_status,
+};
+
+const DROP_IN: &str = "conf.d/nas.toml";
+const NAS: &str = "[services.nas]\nport = 445\ncheck = 'off'\n";
+
+/// Gives the board a key, a drop-in and a drained service, and backs it up.
+fn set_up_and_save(board: &Service) -> String {
+    fs::create_dir(board.path("conf.d")).unwrap();
+    board.write(DROP_IN, NAS);
+    board.cli().ok("put k saved");
+    board.cli().ok("service add web --port 80 --check off");
+    board.cli().ok("service drain web --reason upgrade");
+    save_backup_with_flags(board, "backup", "--full")
+}
+
+fn erase_card(board: &Service) {
+    stop_and_erase_data(board);
+    fs::remove_dir_all(board.path("conf.d")).unwrap();
+}
+
+fn wait_for_services(board: &Service) {
+    wait::until("the services and the drain are back", || {
+        let list = board.cli().retry("service list");
+        list.contains("nas") && list.contains("upgrade")
+    });
+}
+
+#[test]
+fn restores_a_new_card_even_after_an_interruption() {
+    let hall = start_board("hall");
+    hall.cli().ok("access new phone");
+    let backup = set_up_and_save(&hall);
+    assert_eq!(fs::metadata(&backup).unwrap().permissions().mode() & 0o777, 0o600);
+    erase_card(&hall);
+
+    let crashing = hall.cli().current_dir(hall.dir()).env(CRASH_AT, "board-file-written");
+    assert_eq!(crashing.run(["restore", &backup]).code, None);
+    assert_contains(&hall.cli().fails(["backup", "--full", &backup]), "was interrupted");
+
+    restore_backup_with_flags(&hall, &backup, "--accesses all");
+    assert_eq!(value_of(&hall, "k"), "saved");
+    assert_contains(&hall.cli().ok("access list"), "phone");
+    wait_for_services(&hall);
+}
+
+#[test]
+fn a_dry_run_and_a_failed_restore_change_nothing() {
+    let hall = start_board("hall");
+    let backup = set_up_and_save(&hall);
+    let plain = save_backup(&hall, "plain");
+    hall.cli().ok("put k newer");
+    hall.write(DROP_IN, "# edited");
+    hall.write("conf.d/new.toml", "# new");
+
+    let preview = hall.cli().json(format!("restore {backup} --dry-run"));
+    assert_eq!(preview["changed"], false);
+    assert_contains(&preview["board"]["replaced_files"].to_string(), DROP_IN);
+    assert_contains(&preview["board"]["removed_files"].to_string(), "new.toml");
+    assert_contains(&hall.cli().ok(["restore", &plain, "--dry-run"]), "Nothing was changed");
+    assert_contains(&hall.cli().ok(["join", "--from-backup", &backup, "--dry-run"]), DROP_IN);
+    assert_eq!(hall.start_count(), 1);
+
+    hall.fail_next_start();
+    assert_contains(&hall.cli().fails(["restore", &backup]), "The data is unchanged");
+    assert_eq!([hall.read(DROP_IN), hall.read("conf.d/new.toml")], ["# edited", "# new"]);
+    assert_eq!(value_of(&hall, "k"), "newer");
+}
+
+#[test]
+fn rejects_a_damaged_or_writable_file() {
+    let hall = start_board("hall");
+    let backup = set_up_and_save(&hall);
+    let intact = fs::read(&backup).unwrap();
+
+    for offset in [0, 8, 12, 15, 40, intact.len() - 600, intact.len() - 1] {
+        let mut flipped = intact.clone();
+        flipped[offset] ^= 0x40;
+        for damaged in [&flipped[..], &intact[..offset]] {
+            fs::write(&backup, damaged).unwrap();
+            hall.cli().fails(["restore", &backup]);
+        }
+    }
+
+    fs::write(&backup, intact).unwrap();
+    fs::set_permissions(&backup, Permissions::from_mode(0o666)).unwrap();
+    assert_contains(&hall.cli().fails(["restore", &backup]), "other users can change");
+    assert_eq!(hall.start_count(), 1);
+}
+
+#[test]
+fn needs_no_login_and_no_server_and_reads_as_a_snapshot() {
+    let hall = start_board("hall");
+    for command in ["put k saved", "access new phone", "user add root:secret", "auth enable"] {
+        hall.cli().ok(command);
+    }
+    let online = save_backup_with_flags(&hall, "online", "--full");
+    hall.systemctl("stop");
+    let offline = save_backup_with_flags(&hall, "offline", "--full");
+
+    for file in [online, offline] {
+        hall.cli().ok(["snapshot", "status", &file]);
+        assert_contains(&hall.cli().ok(["export", "--backup", &file]), "saved");
+
+        let restore = format!("snapshot restore {file} --with-authority --data-dir {file}.data");
+        assert_contains(&hall.cli().run(restore).stderr, "still valid: phone");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn another_board_keeps_its_own_part_and_the_first_joins_once() {
+    let [kitchen, shed] = start_cluster(["kitchen", "shed"]);
+    let backup = set_up_and_save(&shed);
+    erase_card(&shed);
+
+    assert_contains(&restore_backup(&kitchen, &backup), "keeps its own name");
+    assert!(!kitchen.path(DROP_IN).exists());
+
+    let join = format!("join --from-backup {backup} '{}'", invite(&kitchen));
+    assert_contains(&kitchen.cli().fails(join.clone()), "set up as kitchen");
+    assert_eq!(shed.cli().json(join.clone())["changed"], true);
+    wait_for_services(&shed);
+    assert!(!wait_for_healthy_status(&shed).contains("replace"));
+
+    let starts = shed.start_count();
+    assert_eq!(shed.cli().json(join)["changed"], false);
+    assert_eq!(shed.start_count(), starts);
+}
+
+#[test]
+fn a_running_server_keeps_the_services_of_an_unpacked_file() {
+    let hall = start_board("hall");
+    let unpack = |name: &str| {
+        let text = format!("format = 1\n[services.{name}]\nport = '80'\ncheck = 'off'\n");
+        hall.write("data/services.toml", &text);
+    };
+    hall.cli().ok("service add first --port 80 --check off");
+
+    unpack("second");
+    hall.cli().ok("service add third --port 80 --check off");
+    unpack("fourth");
+    hall.systemctl("reload");
+
+    hall.cli().retry("service resolve fourth");
+    wait::until("the file has all services", || {
+        hall.read("data/services.toml").matches("[services.").count() == 4
+    });
+}
