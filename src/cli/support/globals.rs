@@ -28,7 +28,7 @@ pub(crate) struct GlobalArgs {
     /// Client addresses of the members to connect to, tried in order
     /// [default: 127.0.0.1:2379, or the address of this board's server].
     #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
-    pub(super) endpoints: Vec<Endpoints>,
+    pub(crate) endpoints: Vec<Endpoints>,
     /// The saved login to use instead of the selected login. See 'solder login --list'.
     #[arg(long = "login", global = true, env = "SOLDER_LOGIN", value_name = "NAME", help_heading = HEADING)]
     pub(crate) login_name: Option<String>,
