@@ -102,7 +102,13 @@ fn rejects_a_damaged_or_writable_file() {
 #[test]
 fn needs_no_login_and_no_server_and_reads_as_a_snapshot() {
     let hall = start_board("hall");
-    for command in ["put k saved", "access new phone", "user add root:secret", "auth enable"] {
+    for command in [
+        "put k saved",
+        "access new phone",
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
         hall.cli().ok(command);
     }
     let online = save_backup_with_flags(&hall, "online", "--full");
