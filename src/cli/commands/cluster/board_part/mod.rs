@@ -126,7 +126,7 @@ impl BoardPart {
 }
 
 /// Opens a full backup, and skips its magic number. The snapshot's reader reports any error.
-fn open_envelope(path: &Path) -> Option<File> {
+pub(super) fn open_envelope(path: &Path) -> Option<File> {
     // Reading from a pipe would take the bytes away from that reader.
     if !path.is_file() {
         return None;

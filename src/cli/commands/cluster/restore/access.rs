@@ -110,11 +110,12 @@ pub(super) fn choose_tokens(
     }
 
     // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
-    // known to be unrevoked.
+    // known to be unrevoked. A full backup must not lock clients out, so the survey only warns.
     let offered = kept.token_names();
     let choice = choice.or_else(|| tokens::prompt_for_tokens(&offered));
     let names = match (&choice, newer) {
         (Some(choice), _) => tokens::parse_choice(choice, &offered)?,
+        (None, _) if backup.is_full() => offered.clone(),
         (None, Some(newer)) if newer.knows_all_revocations() => newer.store.inherited.token_names(),
         // The tokens may have been revoked since the backup.
         (None, _) => Vec::new(),

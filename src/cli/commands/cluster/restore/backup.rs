@@ -12,6 +12,7 @@ use solder_raft_store::snapshot::{
 };
 use solder_services::SERVICES_PREFIX;
 
+use crate::commands::cluster::board_part;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use crate::{CliResult, progress};
 
@@ -66,6 +67,12 @@ impl Backup {
     /// Whether the backup lists this data directory's incarnation, which is its random ID.
     pub(super) fn lists_board(&self, dir: &Path) -> bool {
         board::incarnation(dir).is_some_and(|own| self.cluster.identity().contains(&own))
+    }
+
+    /// Whether the file is from `solder backup --full`.
+    pub(super) fn is_full(&self) -> bool {
+        let BackupFile::Solder { path, .. } = &self.file else { return false };
+        board_part::open_envelope(path).is_some()
     }
 
     /// Creates the data directory in `options`.

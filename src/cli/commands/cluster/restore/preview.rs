@@ -72,7 +72,7 @@ pub(super) fn print(
     printer.print_change(&preview, false)?;
 
     survey.report.print();
-    if args.accesses.is_none() && !preview.access_tokens.is_empty() {
+    if args.accesses.is_none() && !backup.is_full() && !preview.access_tokens.is_empty() {
         errln!("The restore prompts for the tokens to keep. In a script, pass `--accesses all`");
     }
     Ok(())
