@@ -10,6 +10,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use solder_base::system::act_as_owner;
 use solder_device_logic::controller::{OutputMemory, SavedState, StartLevel, start_level};
 use solder_device_logic::{Level, LineMode};
 use solder_programs::ProgramRunner;
@@ -102,23 +103,30 @@ pub fn drive_named_to_safe_levels(
     data_dir: &Path,
     names: &BTreeSet<String>,
 ) -> Results {
-    let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
-
-    let mut outputs = known_outputs(settings, &recorded, data_dir);
+    let (recorded, mut outputs) = read_outputs(settings, data_dir);
     outputs.retain(|name, output| names.contains(name) && !output.is_idle(recorded.is_safe));
     drive_all(settings, data_dir, &outputs)
 }
 
 /// Returns the outputs that must be driven to their safe level.
 fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> KnownOutputs {
-    let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
+    let (recorded, mut outputs) = read_outputs(settings, data_dir);
     if recorded.is_safe {
         return BTreeMap::new();
     }
 
-    let mut outputs = known_outputs(settings, &recorded, data_dir);
     outputs.retain(|_, output| output.start_level().is_unsafe);
     outputs
+}
+
+fn read_outputs(settings: &DeviceSettings, data_dir: &Path) -> (LiveFile, KnownOutputs) {
+    // No failure may keep an output on, so root reads the files even if it cannot act as their
+    // owner. Nothing is written here.
+    let _owner = act_as_owner(data_dir).ok();
+
+    let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
+    let outputs = known_outputs(settings, &recorded, data_dir);
+    (recorded, outputs)
 }
 
 /// Returns all configured and recorded outputs.

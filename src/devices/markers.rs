@@ -2,14 +2,10 @@
 //! store. Each fact is an empty file, which needs no free block on the disk.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use rustix::fs::{AtFlags, Mode, OFlags, unlinkat};
-use rustix::process::geteuid;
-use solder_base::system::{create_private, sync_directory};
+use solder_base::system::{act_as_owner, create_private, sync_directory};
 use solder_cluster::board::record;
 
 /// One fact, which is true if its file exists. All methods block.
@@ -71,24 +67,14 @@ impl Marker {
         sync_directory(&dir)
     }
 
-    /// Root also does this, so nothing that the service's user controls may lead to another user's
-    /// directory: neither a link, nor the name of an output in a state file.
+    /// Root also does this, with the name of an output from a state file of the service's user.
     fn delete(&self) -> io::Result<()> {
         if self.name.contains('/') {
             return Err(io::ErrorKind::InvalidInput.into());
         }
 
-        let dir = open_record_dir(&self.data_dir)?;
-        unlinkat(&dir, &self.name, AtFlags::empty())?;
-        dir.sync_all()
+        let _owner = act_as_owner(&self.data_dir)?;
+        fs::remove_file(self.path())?;
+        sync_directory(&self.data_dir.join(record::DIR))
     }
-}
-
-/// Opens `past/`. It may be a link only if the data directory belongs to this user.
-pub(super) fn open_record_dir(data_dir: &Path) -> io::Result<File> {
-    let mut flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    if data_dir.metadata()?.uid() != geteuid().as_raw() {
-        flags |= OFlags::NOFOLLOW;
-    }
-    Ok(File::from(rustix::fs::open(data_dir.join(record::DIR), flags, Mode::empty())?))
 }

@@ -5,11 +5,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::retry_on_intr;
+use rustix::process::geteuid;
 
 /// Permission bits.
 const OWNER: u32 = 0o700;
+const PRIVATE_FILE: u32 = 0o600;
 const GROUP_AND_OTHERS: u32 = 0o077;
 
 /// An attempt to lock a temporary file fails only because another writer has finished with it.
@@ -34,8 +36,8 @@ pub fn restrict_to_owner(path: &Path) {
 pub fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
     let temporary = with_suffix(path, ".new");
     let mut file = create_temporary(&temporary)?;
-    // A temporary file that was left behind may have other permissions.
-    restrict_to_owner(&temporary);
+    // A temporary file that was left behind may have other permissions. FAT cannot change them.
+    let _ = file.set_permissions(Permissions::from_mode(PRIVATE_FILE));
 
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
@@ -59,19 +61,38 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     sync_directory(to.parent().unwrap_or(to))
 }
 
-/// Creates or truncates a file. Only its owner can read a new file.
+/// Creates or truncates a file. Only its owner can read a new file. Fails if the path is a link.
 pub fn create_private(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+    let file = open_private(path)?;
+    if file.metadata()?.len() > 0 {
+        file.set_len(0)?;
+    }
+    Ok(file)
+}
+
+/// Root may save a file of its own, such as a backup, where another user has left a link.
+fn open_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(false).mode(PRIVATE_FILE);
+    let opened = options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path);
+
+    let is_link = match &opened {
+        // The server must still be able to write after `cp -al` has copied its directory.
+        Ok(file) => file.metadata()?.nlink() > 1 && geteuid().is_root(),
+        Err(_) => path.is_symlink(),
+    };
+    if is_link {
+        let path = path.display();
+        return Err(io::Error::other(format!("{path} is a link. Remove it, then try again")));
+    }
+    opened
 }
 
 /// Like `create_private`, for a file that gets another name when it is complete. Waits while another
 /// writer uses the path. The caller must keep the file open until it is renamed or removed.
 pub fn create_temporary(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(false).mode(0o600);
-
     for _ in 0..LOCK_ATTEMPTS_MAX {
-        let file = options.open(path)?;
+        let file = open_private(path)?;
         if retry_on_intr(|| flock(&file, FlockOperation::LockExclusive)).is_err() {
             // Some network file systems have no locks.
             return create_private(path);

@@ -8,11 +8,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use solder_base::blocking::unblock;
-use solder_base::system::if_exists;
+use solder_base::system::{act_as_owner, if_exists};
 use solder_base::types::hex;
 
 use super::Access;
@@ -51,7 +51,7 @@ fn consume_proof(path: &Path, digits: &[u8]) -> io::Result<bool> {
 /// Writes new digits to a file that only the data directory's owner can read, and returns them.
 /// Fails if this user lacks permission.
 pub fn prove(data_dir: &Path) -> io::Result<String> {
-    let owner = fs::metadata(data_dir)?;
+    let _owner = act_as_owner(data_dir)?;
     let path = data_dir.join(FILE);
 
     // A leftover file may have different permissions.
@@ -60,10 +60,6 @@ pub fn prove(data_dir: &Path) -> io::Result<String> {
     let digits = hex(random_secret());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;
-
-    // Use the descriptor, not the path. The service could swap in a symlink, and root would then
-    // chown its target.
-    fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
     Ok(digits)
 }
 

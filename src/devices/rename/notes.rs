@@ -10,22 +10,18 @@
 //! 3. The server moves the keys, and then deletes the note.
 //!
 //! A device can be renamed again before step 3, so notes can form a chain, or a cycle.
-//!
-//! Root uses these files in a directory that the service's user controls, and so follows no links.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::iter;
-use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Mode, OFlags, openat, unlinkat};
-use solder_base::system::if_exists;
+use rustix::fs::{Mode, OFlags};
+use solder_base::system::{act_as_owner, create_private, if_exists, sync_directory};
 use solder_cluster::board::record::{self, RENAMED_SUFFIX};
 
 use super::Renames;
-use crate::markers::open_record_dir;
 
 /// The notes in a data directory. The methods that return an `io::Result` block.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +35,7 @@ impl RenameNotes {
     pub const NAME_BYTES_MAX: usize = 240;
 
     pub fn read(data_dir: &Path) -> io::Result<RenameNotes> {
+        let _owner = act_as_owner(data_dir)?;
         let mut renames = BTreeMap::new();
         for file in record::file_names(data_dir)? {
             if let Some(old) = file.strip_suffix(RENAMED_SUFFIX)
@@ -53,21 +50,19 @@ impl RenameNotes {
     /// Durably writes a note. Both names must be valid.
     pub fn add(&mut self, old: &str, new: &str) -> io::Result<()> {
         // A server that has never run has nothing to move.
-        let Some(owner) = if_exists(self.data_dir.metadata())? else { return Ok(()) };
-        if !self.data_dir.join(record::DIR).exists() {
-            lchown(record::create_dir(&self.data_dir)?, Some(owner.uid()), Some(owner.gid()))?;
+        if !self.data_dir.try_exists()? {
+            return Ok(());
         }
+        let _owner = act_as_owner(&self.data_dir)?;
+        let dir = record::create_dir(&self.data_dir)?;
         self.delete(old)?;
 
-        let dir = open_record_dir(&self.data_dir)?;
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mut file = File::from(openat(&dir, file_name(old), flags, Mode::RUSR | Mode::WUSR)?);
-        fchown(&file, Some(owner.uid()), None)?;
+        let mut file = create_private(&dir.join(file_name(old)))?;
         file.write_all(new.as_bytes())?;
         file.sync_all()?;
 
         self.renames.insert(old.to_owned(), new.to_owned());
-        dir.sync_all()
+        sync_directory(&dir)
     }
 
     /// Maps the former names of the `configured` devices to their current names.
@@ -113,9 +108,10 @@ impl RenameNotes {
     }
 
     fn delete(&self, old: &str) -> io::Result<()> {
-        let dir = open_record_dir(&self.data_dir)?;
-        if_exists(unlinkat(&dir, file_name(old), AtFlags::empty()).map_err(io::Error::from))?;
-        dir.sync_all()
+        let _owner = act_as_owner(&self.data_dir)?;
+        let dir = self.data_dir.join(record::DIR);
+        if_exists(fs::remove_file(dir.join(file_name(old))))?;
+        sync_directory(&dir)
     }
 }
 
@@ -124,8 +120,10 @@ fn file_name(old: &str) -> String {
 }
 
 fn read_note(data_dir: &Path, file_name: &str) -> io::Result<String> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = File::from(openat(open_record_dir(data_dir)?, file_name, flags, Mode::empty())?);
+    // A pipe must not block the command.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let path = data_dir.join(record::DIR).join(file_name);
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
 
     let mut name = Vec::new();
     file.take(RenameNotes::NAME_BYTES_MAX as u64).read_to_end(&mut name)?;

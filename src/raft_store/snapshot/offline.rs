@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ring::digest::{Context, SHA256};
-use solder_base::system::{create_private, rename_durably, with_suffix};
+use solder_base::system::{act_as_owner, create_private, rename_durably, with_suffix};
 use solder_base::types::{Entry, Index, Membership, NodeId, Payload};
 
 use super::{SnapshotCursor, SnapshotError, SnapshotScope, SnapshotSummary, next_chunk, verify};
@@ -121,6 +121,8 @@ fn write_with_checksum(
 
 /// Opens the store of a data directory, and applies the committed entries of its WAL in memory.
 fn open(dir: &Path) -> Result<Store, SnapshotError> {
+    let _owner =
+        act_as_owner(dir).map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
     let no_store = |what| SnapshotError::NoStore { path: dir.to_path_buf(), what };
     if !data_path(dir).exists() {
         return Err(no_store("no store found. Check that this is a data directory"));

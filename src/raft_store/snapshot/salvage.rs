@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use solder_base::system::with_suffix;
+use solder_base::system::{act_as_owner, with_suffix};
 
 use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 use crate::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
@@ -28,10 +28,17 @@ impl Salvage {
         if out.exists() {
             return Err(SnapshotError::Exists { path: out.to_owned() });
         }
+        let is_out_inside = is_inside(out, dir);
+        let owner =
+            act_as_owner(dir).map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
         let remains = open_remains(dir)?;
         let (outline, _) = remains.outline();
         let log = read_wal(&dir.join("wal"), &outline);
 
+        // Elsewhere, only root may be able to create the temporary store.
+        if !is_out_inside {
+            drop(owner);
+        }
         let scratch = ScratchDir::create(with_suffix(out, ".salvage"))?;
         let backend = Arc::new(Lmdb::open(&scratch.0, &LmdbOptions::default())?);
         let entries = log.as_ref().map(|log| log.entries.as_slice());
@@ -50,6 +57,11 @@ impl Salvage {
     pub fn save(&self, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
         offline::save_store(&self.salvaged.store, &self.out, scope)
     }
+}
+
+fn is_inside(file: &Path, dir: &Path) -> bool {
+    let parent = file.with_file_name(".").canonicalize();
+    parent.is_ok_and(|parent| dir.canonicalize().is_ok_and(|dir| parent.starts_with(dir)))
 }
 
 /// Opens the database, or the database from before an unfinished repair.

@@ -14,9 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{
-    DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown,
-};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
@@ -133,19 +131,9 @@ impl PendingSegment {
         result
     }
 
-    /// Salvage runs as root in the directory of the service's user. So this follows no link, and
-    /// gives root's file to that user.
     fn create_temp_file(&self) -> io::Result<File> {
         if_exists(fs::remove_file(&self.temp_path))?;
-        let file =
-            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.temp_path)?;
-
-        let directory = fs::metadata(self.temp_path.with_file_name("."))?;
-        if file.metadata()?.uid() == 0 && directory.uid() != 0 {
-            // A server that runs as root in a container may lack the right, and does not need it.
-            let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
-        }
-        Ok(file)
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.temp_path)
     }
 
     /// Fills the temporary file with `content` and zeros. Syncs it after each chunk and at the end.

@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::signal::join_all;
+use solder_base::system::act_as_owner;
 use solder_base::types::append_reason;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::FORMING;
@@ -184,6 +185,7 @@ async fn defragment(target: &Target, session: &Session) -> Outcome<()> {
 }
 
 fn defrag_offline(dir: &Path) -> CliResult<DefragmentedDirectory> {
+    let _owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
     let data_dir = dir.display().to_string();
     let done = progress::during("defragmenting", || startup::defragment(dir)).map_err(|error| {
         CliError::other(format!("failed to defragment etcd data[{data_dir}] ({error})"))

@@ -8,6 +8,7 @@
 //!   off vent        a command keeps the output off
 //! ```
 
+use solder_base::system::act_as_owner;
 use solder_config::{Flags, ProgramSettings, Sources};
 use solder_devices::GuardFile;
 
@@ -18,6 +19,8 @@ use crate::{CliError, CliResult};
 
 pub(super) fn list(flags: &Flags) -> CliResult {
     let settings = load_settings(flags)?;
+    let _owner = act_as_owner(&settings.data_dir)
+        .map_err(|error| CliError::file(&settings.data_dir, &error))?;
     let guards =
         GuardFile::read(&settings.data_dir).map_err(|error| CliError::other(error.to_string()))?;
 

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use solder_base::signal::within;
+use solder_base::system::act_as_owner;
 use solder_base::system::is_own_address;
 use solder_base::types::KeyRange;
 use solder_client::client::{Client, Endpoint, Options};
@@ -47,6 +48,7 @@ impl LocalServer {
         {
             board = name.trim_end().to_owned();
         } else if settings.is_default_name
+            && let Ok(_owner) = act_as_owner(&settings.data_dir)
             && let Some(stored) = BoardName::read(&settings.data_dir)
         {
             board = stored.name;

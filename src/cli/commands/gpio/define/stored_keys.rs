@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use solder_base::system::act_as_owner;
 use solder_base::types::{self, KeyRange};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::RangeRequest;
@@ -50,6 +51,7 @@ impl StoredKeys {
     }
 
     pub(super) fn from_disk(data_dir: &Path) -> CliResult<StoredKeys> {
+        let _owner = act_as_owner(data_dir).map_err(|error| CliError::file(data_dir, &error))?;
         let mut stored = StoredKeys::default();
         let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(stored) };
         if !replay_whole_wal(&mut store, data_dir)? {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Subcommand;
-use solder_base::system::sync_directory;
+use solder_base::system::{act_as_owner, sync_directory};
 use solder_raft_store::snapshot;
 use solder_raft_store::store::{FileLock, Store};
 use solder_raft_store::wal::{
@@ -55,12 +55,20 @@ pub(crate) enum WalCommand {
 }
 
 pub(crate) fn run(command: WalCommand, printer: Printer) -> CliResult {
+    let (WalCommand::Dump { directory }
+    | WalCommand::Verify { directory }
+    | WalCommand::Salvage { directory, .. }) = &command;
+    let paths = WalPaths::new(directory);
+
+    // The second guard applies if root owns the data directory, but not the WAL.
+    let failed = |error| CliError::file(directory, &error);
+    let _owner = act_as_owner(directory).map_err(failed)?;
+    let _wal_owner = act_as_owner(&paths.wal).map_err(failed)?;
+
     match command {
-        WalCommand::Dump { directory } => dump(&WalPaths::new(&directory), printer),
-        WalCommand::Verify { directory } => verify(&WalPaths::new(&directory), printer),
-        WalCommand::Salvage { directory, give_up } => {
-            salvage(&WalPaths::new(&directory), give_up, printer)
-        }
+        WalCommand::Dump { .. } => dump(&paths, printer),
+        WalCommand::Verify { .. } => verify(&paths, printer),
+        WalCommand::Salvage { give_up, .. } => salvage(&paths, give_up, printer),
     }
 }
 
@@ -251,7 +259,8 @@ fn back_up_segment(paths: &WalPaths, slot: Slot) -> CliResult<PathBuf> {
     let file = paths.read_only()?.path(slot);
     let mut names =
         (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
-    let copy = names.find(|name| !name.exists()).expect("an unused file name exists");
+    let copy =
+        names.find(|name| fs::symlink_metadata(name).is_err()).expect("an unused file name exists");
 
     // Salvage never writes to the file, so a link will do. It needs no space, and works even if
     // blocks are unreadable. FAT has no links.
