@@ -30,6 +30,7 @@ mod join;
 mod json;
 mod keys;
 mod leases;
+mod links;
 mod lists;
 mod locks;
 mod lost_responses;

@@ -32,6 +32,7 @@ const DEPTH_MAX: usize = 4;
 
 /// Until this is dropped, the thread has the identity of a directory's owner. Threads and programs
 /// that it starts meanwhile keep that identity, so do not hold the guard across an `await`.
+#[derive(Default)]
 #[must_use = "the thread is root again as soon as the guard is dropped"]
 pub struct OwnerGuard {
     /// `None`: the identity has not changed.
@@ -53,22 +54,19 @@ impl Drop for OwnerGuard {
 /// Makes root act as the owner of `dir`, or of its nearest parent if `dir` does not exist. Does
 /// nothing for other users. Guards can be nested, but an inner guard never changes the user.
 pub fn act_as_owner(dir: &Path) -> io::Result<OwnerGuard> {
-    let mut guard = OwnerGuard { previous: None, _not_send: PhantomData };
     if !getuid().is_root() {
-        return Ok(guard);
+        return Ok(OwnerGuard::default());
     }
     let ancestors = existing_ancestors(dir)?;
-    let Some((_, owner)) = ancestors.last() else { return Ok(guard) };
+    let Some((_, owner)) = ancestors.last().filter(|_| !has_store_of_root(dir)) else {
+        return Ok(OwnerGuard::default());
+    };
+
     let user = owner.uid();
-    let acts_as_other_user = ![0, user].contains(&geteuid().as_raw());
-    if user == 0 || acts_as_other_user || has_store_of_root(dir) {
+    let guard = act_as_user(user, owner.gid())?;
+    if guard.previous.is_none() {
         return Ok(guard);
     }
-
-    guard.previous = Some(ThreadIdentity::current()?);
-    ThreadIdentity::owner_of(owner)
-        .assume()
-        .map_err(|error| io::Error::other(format!("cannot act as user {user}: {error}")))?;
 
     // Test the user's topmost directory, because the user can make those below it unreachable.
     let topmost = ancestors.iter().find(|(_, metadata)| metadata.uid() == user);
@@ -90,6 +88,25 @@ pub fn write_as_owner(dir: &Path) -> io::Result<OwnerGuard> {
     Ok(guard)
 }
 
+/// Like [`act_as_owner`], for a caller that knows the user. It makes no exceptions.
+pub fn act_as_user(uid: u32, gid: u32) -> io::Result<OwnerGuard> {
+    let acts_as_other_user = ![0, uid].contains(&geteuid().as_raw());
+    if uid == 0 || !getuid().is_root() || acts_as_other_user {
+        return Ok(OwnerGuard::default());
+    }
+
+    let guard = OwnerGuard { previous: Some(ThreadIdentity::current()?), _not_send: PhantomData };
+    let user = ThreadIdentity {
+        uid: Uid::from_raw(uid),
+        gid: Gid::from_raw(gid),
+        groups: Vec::new(),
+        capabilities: CapabilitySet::empty(),
+    };
+    user.assume()
+        .map_err(|error| io::Error::other(format!("cannot act as user {uid}: {error}")))?;
+    Ok(guard)
+}
+
 /// What the kernel checks when a thread uses a file. The real user remains root, so the thread can
 /// change back, and the owner cannot trace or signal it.
 struct ThreadIdentity {
@@ -107,15 +124,6 @@ impl ThreadIdentity {
             groups: getgroups()?,
             capabilities: capabilities(None)?.effective,
         })
-    }
-
-    fn owner_of(dir: &Metadata) -> ThreadIdentity {
-        ThreadIdentity {
-            uid: Uid::from_raw(dir.uid()),
-            gid: Gid::from_raw(dir.gid()),
-            groups: Vec::new(),
-            capabilities: CapabilitySet::empty(),
-        }
     }
 
     fn assume(&self) -> io::Result<()> {

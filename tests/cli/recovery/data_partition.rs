@@ -250,6 +250,23 @@ fn root_does_not_follow_links_in_the_data_directory() {
     assert_eq!(fs::metadata(private.join("file")).unwrap().uid(), 0);
 }
 
+#[test]
+#[ignore = "needs root"]
+fn root_restores_its_private_backup_on_another_users_partition() {
+    use crate::cli::links::{OWNER, give_away};
+
+    let (service, backup) = service_with_backup();
+    let data = service.path("data");
+    let partition = BindMount::partition(&data);
+    service.systemctl("stop");
+    give_away(&data);
+
+    restore_backup(&service, &backup);
+
+    assert_eq!(fs::metadata(data.join("db/data.mdb")).unwrap().uid(), OWNER);
+    partition.assert_clean_with_backups(1);
+}
+
 /// An interrupted `snapshot restore` leaves a marker that lists the files to delete next time.
 #[test]
 fn snapshot_restore_does_not_delete_files_outside_the_data_directory() {

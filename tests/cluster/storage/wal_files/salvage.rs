@@ -9,6 +9,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
 use std::process::{Output, Stdio};
 
 use rustix::fs::{FlockOperation, flock};
@@ -16,8 +17,9 @@ use solder_base::types::{
     Entry, EntryId, Membership, MembershipChange, NodeId, Payload, ProposalId,
 };
 use solder_raft_store::wal::Record;
+use tempfile::TempDir;
 use test_support::wal::{MEMBER, members, options, write_and_sync};
-use test_support::{assert_contains, golden};
+use test_support::{assert_contains, golden, require};
 
 use super::fixture::{IN_FIRST_BATCH, IN_SECOND_BATCH, WalFiles, write_sample};
 
@@ -59,6 +61,30 @@ fn discards_the_damaged_part_and_keeps_backups() {
     assert_eq!(fs::read(files.path("01.seg.before-salvage-1")).unwrap(), damaged_file);
     assert!(files.path("03.seg.before-salvage-1").exists());
     assert_eq!(files.cli().json("wal salvage .")["event"], "undamaged");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_does_not_save_the_backup_through_a_link() {
+    const OWNER: u32 = 1234;
+    require::root("to change the owner of files");
+    let files = damaged_sample();
+    let segments = files.names().into_iter().map(|name| files.path(&name));
+    for path in segments.chain([files.wal_dir(), files.data_dir().to_owned()]) {
+        lchown(path, Some(OWNER), Some(OWNER)).unwrap();
+    }
+    let private = TempDir::new().unwrap();
+    let target = private.path().join("file");
+    symlink(&target, files.path("01.seg.before-salvage-1")).unwrap();
+
+    files.cli().ok(SALVAGE);
+
+    assert!(!target.exists());
+    assert!(files.path("01.seg.before-salvage-2").exists());
+    fs::remove_file(files.path("01.seg.before-salvage-1")).unwrap();
+    for name in files.names() {
+        assert_eq!(fs::metadata(files.path(&name)).unwrap().uid(), OWNER, "{name}");
+    }
 }
 
 #[test]
