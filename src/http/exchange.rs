@@ -90,9 +90,10 @@ impl<'a> Exchange<'a> {
     }
 
     /// Returns true if the client connects over loopback, and not through a proxy that identifies
-    /// itself.
+    /// itself or through a health check.
     pub fn is_local(&self) -> bool {
-        self.peer().to_canonical().is_loopback() && !self.is_forwarded()
+        let is_indirect = self.is_forwarded() || self.requester().is_health_check();
+        self.peer().to_canonical().is_loopback() && !is_indirect
     }
 
     pub fn requester(&self) -> Requester<'_> {

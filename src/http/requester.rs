@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use solder_base::system::local_server::HEALTH_CHECK_HEADER;
+
 use super::head::RequestHead;
 use super::socket::ClientSocket;
 
@@ -44,6 +46,11 @@ impl<'a> Requester<'a> {
     /// anywhere.
     pub fn is_forwarded(&self) -> bool {
         ["x-forwarded-for", "forwarded", "via"].iter().any(|name| self.header(name).is_some())
+    }
+
+    /// Returns true if a board has sent the request as the health check of a service.
+    pub fn is_health_check(&self) -> bool {
+        self.header(HEALTH_CHECK_HEADER).is_some()
     }
 
     /// The client uses TLS.

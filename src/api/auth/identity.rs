@@ -74,7 +74,7 @@ impl Api {
         if is_login { Ok(unauthenticated(error)) } else { Err(error) }
     }
 
-    /// While authentication is disabled, a client needs an access token in three cases:
+    /// While authentication is disabled, a client needs an access token in four cases:
     ///
     /// - It uses HTTPS without a trusted client certificate. Open HTTPS, such as that of
     ///   `--auto-tls`, counts as plain HTTP.
@@ -82,6 +82,7 @@ impl Api {
     ///   discovery service is exempt.
     /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must
     ///   not appear to work.
+    /// - It is a service's health check, and requests more than a monitoring endpoint.
     fn needs_access_token(
         &self,
         route: &Route,
@@ -94,7 +95,9 @@ impl Api {
 
         let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
         let sends_kv_password = matches!(route, Route::Key(_)) && header.is_some_and(is_basic);
-        (requester.is_forwarded() && !is_public) || sends_kv_password
+        (requester.is_forwarded() && !is_public)
+            || sends_kv_password
+            || is_check_beyond_monitoring(route, requester)
     }
 
     /// Returns the caller for an access token, or `None` if the credential is not valid.
@@ -273,8 +276,17 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
         | Route::SelfInfo(_)
         | Route::WebUi(_) => true,
         Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
-        _ => exchange.requester().is_restricted_tls(),
+        _ => {
+            let requester = exchange.requester();
+            requester.is_restricted_tls() || is_check_beyond_monitoring(route, &requester)
+        }
     }
+}
+
+/// A client with a limited token can choose the URL of a health check, so the check must bring its
+/// own credential. Even the status of a GET reveals whether a key exists.
+fn is_check_beyond_monitoring(route: &Route, requester: &Requester<'_>) -> bool {
+    requester.is_health_check() && !matches!(route, Route::Probe(_) | Route::Metrics)
 }
 
 /// Converts the error for a missing credential to status 401, which makes browsers prompt for a

@@ -20,6 +20,10 @@ const NAME_COLUMN: usize = 7;
 /// The address that commands try first, so it need not be announced.
 pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
+/// Marks the request of a health check. It comes from this board, but a client with few rights may
+/// have chosen it, so the server must not take it for the request of a local command.
+pub const HEALTH_CHECK_HEADER: &str = "Solder-Health-Check";
+
 /// Announces the addresses at which clients are served, until the returned socket is dropped.
 pub fn announce(addresses: &[SocketAddr]) -> io::Result<Option<net::UnixDatagram>> {
     let Some(address) = local_address(addresses) else { return Ok(None) };

@@ -249,6 +249,13 @@ mod tests {
         assert_eq!(PigpioRequest::parse(b"POST / HTTP/1.1\r"), None);
         assert_eq!(PigpioRequest::parse(b"GET /kv/a HTTP/1"), None);
 
+        // No other request of a health check is valid either. The last starts a TLS handshake.
+        for start in [b"HEAD", b"POST", b"OPTI", b"\x16\x03\x01\x00"] {
+            let mut bytes = [0; REQUEST_BYTES];
+            bytes[..start.len()].copy_from_slice(start);
+            assert_eq!(PigpioRequest::parse(&bytes), None);
+        }
+
         let long = [4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 16, 0, 0];
         assert_eq!(PigpioRequest::parse(&long), None);
     }

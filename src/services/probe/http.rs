@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use solder_base::blocking::unblock;
 use solder_base::secret::{Secret, SecretUrl};
+use solder_base::system::local_server::HEALTH_CHECK_HEADER;
 use solder_base::tls::{self, Trust};
 use solder_client::client::{Endpoint, Security, send_for_status};
 
@@ -108,10 +109,10 @@ impl HttpCheck {
     }
 
     fn request_headers(&self) -> Vec<(&str, &str)> {
-        let mut headers = vec![("Connection", "close")];
+        let mut headers = vec![("Connection", "close"), (HEALTH_CHECK_HEADER, "1")];
         if self.method == "POST" {
-            // Solder's own API trusts local clients unless they send `Via`. Without it, a client
-            // with a limited token could have a check write any key.
+            // Older boards know only `Via` as a reason to distrust a client. A GET omits it,
+            // because they would also refuse `/health`.
             headers.extend([("Via", "1.1 solder"), ("Content-Length", "0")]);
         }
 
