@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
+use solder_base::input;
 use solder_base::logging::hide_secrets;
 
 /// A service on one board. Other programs may write such values too, and only need to give an
@@ -99,6 +100,9 @@ fn without_secrets<'de, D: Deserializer<'de>>(field: D) -> Result<String, D::Err
 /// Longer values are ignored, because every board holds all instances in memory.
 pub(super) const VALUE_BYTES_MAX: usize = 4096;
 
+/// The metadata key whose value lists the keys to publish in TXT records.
+const TXT_KEYS_KEY: &str = "dns-txt";
+
 pub(super) const DEFAULT_WEIGHT: u16 = 1;
 
 fn is_default_weight(weight: &u16) -> bool {
@@ -156,6 +160,18 @@ impl Instance {
         // The publisher keeps the values of up to 1000 instances.
         json.shrink_to_fit();
         json
+    }
+
+    /// Returns the metadata that `dns-txt` selects, as `key=value`. The rest may hold passwords, so
+    /// it must not appear in DNS or multicast DNS, which have no authentication.
+    pub(crate) fn public_meta(&self) -> impl Iterator<Item = String> {
+        let chosen = self.meta.get(TXT_KEYS_KEY).map_or("", String::as_str);
+        self.meta
+            .iter()
+            .filter(move |(key, _)| {
+                input::split_words(chosen).any(|it| it.eq_ignore_ascii_case(key))
+            })
+            .map(|(key, value)| format!("{key}={value}"))
     }
 
     /// Returns what is shown of the instance while its board is offline. The value does not depend

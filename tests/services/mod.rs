@@ -4,6 +4,7 @@
 mod catalog;
 mod checks;
 mod consul;
+mod exposure;
 mod lease;
 mod load;
 mod singletons;

@@ -159,7 +159,7 @@ connect_board_to laptop eth0 10.0.0
 start_avahi laptop
 echo 'dns = "127.0.0.1:8600,172.17.0.1:53"' >"$work/solder.toml"
 start_solder
-solder service add web --port 80 --check off --meta path=/shop
+solder service add web --port 80 --check off --meta path=/shop,password=tulip,dns-txt=path
 solder service add nas --address 10.0.0.9 --port 445 --check off --meta dns-sd=_smb._tcp
 
 # The steps build on each other. The laptop must see the same services from the built-in responder, whose host name is

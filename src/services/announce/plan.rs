@@ -123,7 +123,7 @@ impl AnnouncementPlan {
                 service_type,
                 host: host.clone(),
                 port: instance.port,
-                attributes: attributes(&instance.meta),
+                attributes: attributes(instance),
             });
         }
 
@@ -156,16 +156,15 @@ fn service_types(service: &str, instance: &Instance) -> BTreeSet<ServiceType> {
     types.iter().filter_map(|text| ServiceType::parse(text)).collect()
 }
 
-/// Converts metadata to `key=value` strings. Omits a pair that does not fit, because a shortened
+/// Returns the strings of the TXT record. Omits a pair that does not fit, because a shortened
 /// value would be wrong.
-fn attributes(meta: &BTreeMap<String, String>) -> Vec<String> {
+fn attributes(instance: &Instance) -> Vec<String> {
     let mut attributes = Vec::new();
     let mut free_bytes = TXT_BYTES_MAX;
 
-    for (key, value) in meta {
-        let pair = format!("{key}={value}");
+    for pair in instance.public_meta() {
         let encoded_bytes = 1 + pair.len();
-        if key != TYPES_KEY && pair.len() <= ATTRIBUTE_BYTES_MAX && encoded_bytes <= free_bytes {
+        if pair.len() <= ATTRIBUTE_BYTES_MAX && encoded_bytes <= free_bytes {
             free_bytes -= encoded_bytes;
             attributes.push(pair);
         }
@@ -218,9 +217,22 @@ mod tests {
     }
 
     #[test]
-    fn omits_only_the_metadata_that_is_too_long() {
-        let meta = [("long".into(), "x".repeat(251)), ("path".into(), "/shop".into())];
+    fn lists_only_the_chosen_metadata_that_fits() {
+        for (chosen, expected) in [
+            (None, ""),
+            (Some(""), ""),
+            (Some("pa *"), ""),
+            (Some("long path"), "path=/shop"),
+            (Some("'V', path"), "path=/shop v=2"),
+        ] {
+            let long = "x".repeat(251);
+            let pairs = [("long", &*long), ("password", "tulip"), ("path", "/shop"), ("v", "2")];
+            let pairs = pairs.into_iter().chain(chosen.map(|keys| ("dns-txt", keys)));
+            let meta = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
 
-        assert_eq!(attributes(&meta.into()), ["path=/shop"]);
+            let listed = attributes(&Instance { meta, ..Instance::default() });
+
+            assert_eq!(listed.join(" "), expected, "{chosen:?}");
+        }
     }
 }

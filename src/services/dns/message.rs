@@ -330,16 +330,15 @@ fn srv_record(entry: &Entry) -> Srv<Name<Vec<u8>>> {
     Srv::new(SRV_PRIORITY, instance.weight, instance.port, target)
 }
 
-/// Returns the TXT record with an instance's metadata, or `None` if it has none.
+/// Returns the TXT record with an instance's public metadata, or `None` if it has none.
 fn txt_record(entry: &Entry) -> Option<Txt<Vec<u8>>> {
-    if entry.instance.meta.is_empty() {
-        return None;
-    }
+    let mut pairs = entry.instance.public_meta().peekable();
+    pairs.peek()?;
 
     let mut text = TxtBuilder::<Vec<u8>>::new();
-    for (key, value) in &entry.instance.meta {
+    for pair in pairs {
         // Skip a pair of more than 255 bytes, which is the limit of DNS.
-        if let Ok(pair) = CharStr::from_slice(format!("{key}={value}").as_bytes()) {
+        if let Ok(pair) = CharStr::from_slice(pair.as_bytes()) {
             text.append_charstr(pair).ok()?;
         }
     }
@@ -397,7 +396,7 @@ mod tests {
             let instance = Instance {
                 addresses: vec![IpAddr::from([10, 0, 0, index])],
                 port: 80,
-                meta: [("path".to_owned(), "/shop".to_owned())].into(),
+                meta: [("path".into(), "/shop".into()), ("dns-txt".into(), "path".into())].into(),
                 ..Instance::default()
             };
             instances.push(entry(instance));

@@ -48,7 +48,8 @@ pub(crate) struct ServiceArgs {
     #[arg(long, value_name = "N")]
     weight: Option<String>,
     /// Add metadata for the service's clients, for example path=/shop. Separate several pairs with
-    /// commas. A value that contains '=' is not split, as in base=dc=home,dc=lan.
+    /// commas. A value that contains '=' is not split, as in base=dc=home,dc=lan. DNS
+    /// publishes only the keys that dns-txt lists, as in dns-txt=path.
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
 }
