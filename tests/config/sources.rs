@@ -184,13 +184,11 @@ fn the_commented_settings_of_the_packaged_example_are_valid() {
         lines.push(if is_explanation { line } else { line.strip_prefix('#').unwrap_or(line) });
     }
 
-    // `listen-client-urls` appears twice, and the URL of `discovery` is only a placeholder.
-    let text = lines
-        .join("\n")
-        .replacen("listen-client-urls", "#listen-client-urls", 1)
-        .replace("\ndiscovery", "\n#discovery");
+    // The URL of `discovery` is only a placeholder.
+    let text = lines.join("\n").replace("\ndiscovery", "\n#discovery");
     let settings = ConfigFile::new(text).settings();
 
-    assert_eq!(settings.clients.listen_client.len(), 2);
+    assert!(settings.clients.listen_client.iter().all(|address| address.ip().is_loopback()));
+    assert!(settings.peers.listen_peer.iter().all(|url| url.is_tls));
     assert_eq!(settings.store.quota_bytes, Some(256 << 20));
 }
