@@ -66,6 +66,7 @@ mod store;
 mod suggest;
 mod tls;
 mod variables;
+mod writers;
 mod yaml;
 
 pub use arguments::{Dialect, Flags, normalize_args};
@@ -88,6 +89,7 @@ pub use settings::{
 };
 use sources::ConfigFile;
 pub use sources::{ProgramSettings, Sources};
+pub use writers::writable_program_warning;
 
 /// Loads the settings of `solder serve` on this machine.
 pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {

@@ -17,7 +17,7 @@ use crate::raw::RawSettings;
 use crate::reader::{SettingsReader, SettingsReport, parse_bool};
 use crate::{
     BoardSettings, Handling, HostInfo, IntegrationSettings, ProgramSettings, Settings, clients,
-    cluster, endurance, member, peers, services, store, tls,
+    cluster, endurance, member, peers, services, store, tls, writers,
 };
 #[cfg(feature = "gpio")]
 use crate::{devices, integrations};
@@ -62,6 +62,7 @@ fn read_settings(reader: &mut SettingsReader<'_>) -> Result<Settings, ConfigErro
     let log = log_options(reader)?;
     let board = board_settings(reader)?;
     let on_alert = on_alert(reader)?;
+    reader.warnings.extend(writers::warnings(reader.raw));
 
     Ok(Settings {
         dialect: reader.raw.dialect,

@@ -16,6 +16,7 @@ mod services;
 mod sources;
 mod values;
 mod virtual_devices;
+mod writers;
 mod yaml;
 
 use std::ffi::OsString;

@@ -44,6 +44,14 @@ pub(crate) fn expand(mut args: Vec<OsString>) -> CliResult<Vec<OsString>> {
     let words = read(path, command).map_err(|error| {
         CliError::usage(format!("cannot read the arguments in {path}: {error}"))
     })?;
+    let is_program_flag =
+        |word: &String| matches!(word.split('=').next(), Some("--check" | "--reload"));
+    if words.iter().any(is_program_flag)
+        && let Some(warning) = solder_config::writable_program_warning(path.as_ref())
+    {
+        errln!("Warning: {warning}");
+    }
+
     args.splice(2..3, words.into_iter().map(OsString::from));
     Ok(args)
 }
