@@ -20,24 +20,26 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::{io, panic, thread};
 
 use rustix::fs::{
     Access, CWD, Dir, Mode, OFlags, RenameFlags, access, openat, renameat_with, statvfs,
 };
 use rustix::io::Errno;
-use rustix::process::{Gid, Uid, geteuid};
-use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
-use solder_base::system::{if_exists, sync_directory, with_suffix};
+use rustix::process::{geteuid, getuid};
+use solder_base::system::{
+    OwnerGuard, act_as_owner, act_as_user, if_exists, sync_directory, with_suffix, write_as_owner,
+};
 use solder_base::types::crash_point;
 use solder_cluster::board::record::{self, BoardName};
 use solder_cluster::board::swap::ContentSwap;
-use solder_cluster::board::{has_data, swap};
+use solder_cluster::board::{has_data, swap, tls_dir};
 use solder_cluster::startup;
+use solder_peer::TlsIdentity;
 
 use crate::{CliError, CliResult, Progress};
 
@@ -57,21 +59,21 @@ impl Owner {
     }
 
     /// Runs `work` without root's permissions, so that this user's links lead nowhere else.
-    pub(crate) fn run<T: Send>(self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
-        if self.uid == Owner::ROOT.uid || !geteuid().is_root() {
-            return Ok(work());
-        }
-
-        // Linux keeps credentials for each thread. The real IDs stay, so the user cannot trace it.
-        let as_user = || {
-            set_thread_groups(&[])?;
-            set_thread_res_gid(Gid::ROOT, Gid::from_raw(self.gid), Gid::ROOT)?;
-            set_thread_res_uid(Uid::ROOT, Uid::from_raw(self.uid), Uid::ROOT)?;
-            Ok(work())
-        };
-        thread::scope(|scope| scope.spawn(as_user).join())
-            .unwrap_or_else(|payload| panic::resume_unwind(payload))
+    pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> io::Result<T> {
+        let _user = act_as_user(self.uid, self.gid)?;
+        Ok(work())
     }
+}
+
+/// Reads an optional fact from a data directory, with the permissions of its owner.
+pub(crate) fn inspect<T>(dir: &Path, read: impl FnOnce(&Path) -> Option<T>) -> Option<T> {
+    let _owner = act_as_owner(dir).ok()?;
+    read(dir)
+}
+
+/// The board's certificates and keys, if they are intact.
+pub(crate) fn keys(dir: &Path) -> Option<TlsIdentity> {
+    inspect(dir, |dir| TlsIdentity::open(&tls_dir(dir)).ok()?)
 }
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
@@ -91,9 +93,13 @@ pub(crate) fn replace(
     let _progress = Progress::start("preparing the data directory");
     let dir = resolve(dir, owner).map_err(|error| CliError::file(dir, &error))?;
     let failed = |error: io::Error| CliError::file(&dir, &error);
-    let swap = ContentSwap::lock(&dir).map_err(failed)?;
+    let swap = lock(&dir).map_err(failed)?;
+    // Older versions leave a scratch directory that only root can delete.
+    swap.remove_scratch().map_err(failed)?;
 
-    let new = if can_rename(&dir) {
+    let is_in_place = !can_rename(&dir);
+    let _owner = guard_swap(&dir, is_in_place).map_err(failed)?;
+    let new = if !is_in_place {
         swap::unused_path(&with_suffix(&dir, ".new"))
     } else {
         swap.create_scratch().map_err(failed)?.join("data")
@@ -114,18 +120,32 @@ pub(crate) fn replace(
     Ok(Replacement { dir, backup })
 }
 
+/// Taking the lock also moves the files of an interrupted swap.
+fn lock(dir: &Path) -> io::Result<ContentSwap> {
+    let _owner = act_as_owner(dir)?;
+    ContentSwap::lock(dir)
+}
+
+/// Acts as the owner of `dir` if that user controls the directory that holds the other data.
+fn guard_swap(dir: &Path, is_in_place: bool) -> io::Result<Option<OwnerGuard>> {
+    let owns_parent = Owner::of(dir.parent().unwrap_or(dir))?.uid == Owner::of(dir)?.uid;
+    (is_in_place || owns_parent).then(|| write_as_owner(dir)).transpose()
+}
+
 impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client
     /// ever used that store.
     pub(crate) fn commit(self) -> Option<PathBuf> {
         // If the store cannot be read, it counts as used and is kept.
         let no_discovery_token = "";
-        let evidence_of_use = startup::find_store_use(
-            &self.backup,
-            no_discovery_token,
-            &solder_daemon::DeviceKeyLayout,
-        );
-        let is_unused = matches!(evidence_of_use, Ok(None));
+        let evidence_of_use = act_as_owner(&self.backup).map(|_owner| {
+            startup::find_store_use(
+                &self.backup,
+                no_discovery_token,
+                &solder_daemon::DeviceKeyLayout,
+            )
+        });
+        let is_unused = matches!(evidence_of_use, Ok(Ok(None)));
         if is_unused && fs::remove_dir_all(&self.backup).is_ok() {
             return None;
         }
@@ -135,8 +155,11 @@ impl Replacement {
     /// Restores the old data and deletes the new data.
     pub(crate) fn undo(self) -> CliResult {
         let Replacement { dir, backup } = &self;
-        let rejected = ContentSwap::lock(dir)
-            .and_then(|swap| install(&swap, backup, dir))
+        let rejected = lock(dir)
+            .and_then(|swap| {
+                let _owner = guard_swap(dir, backup.starts_with(dir))?;
+                install(&swap, backup, dir)
+            })
             .map_err(|error| {
                 CliError::other(format!(
                     "cannot move the old data from {} back to {}: {error}",
@@ -157,7 +180,7 @@ impl Replacement {
 pub(crate) fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliResult<T> {
     let failed = |error: io::Error| CliError::file(dir, &error);
     let dir = std::path::absolute(dir).map_err(failed)?;
-    let owner = dir.ancestors().find_map(|path| Owner::of(path).ok());
+    let _owner = write_as_owner(&dir).map_err(failed)?;
 
     let new_parents: Vec<_> = dir.ancestors().skip(1).take_while(|path| !path.exists()).collect();
     if let Some(parent) = new_parents.first() {
@@ -173,16 +196,8 @@ pub(crate) fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliR
         sync_directory(above).map_err(failed)?;
     }
 
-    if let Some(owner) = owner.filter(|owner| owner.uid != 0 && geteuid().is_root()) {
-        let top = new_parents.last().copied().unwrap_or(&dir);
-        match resolve(top, owner).and_then(|top| hand_over(&top, owner)) {
-            Ok(()) => errln!("The files belong to user {}, like their directory", owner.uid),
-            Err(error) => errln!(
-                "Warning: cannot change the owner of {}: {error}. Give its files to the user that \
-                 runs the server",
-                dir.display()
-            ),
-        }
+    if geteuid() != getuid() {
+        errln!("The files belong to user {}, like their directory", geteuid().as_raw());
     }
     Ok(filled)
 }
@@ -328,7 +343,7 @@ pub(crate) fn copy_record(dir: &Path, new: &Path) -> CliResult {
 
     if !has_data(new)
         && BoardName::read(new).is_none()
-        && let Some(name) = BoardName::read(dir)
+        && let Some(name) = inspect(dir, BoardName::read)
     {
         name.save(new).map_err(|error| CliError::file(new, &error))?;
     }
@@ -363,16 +378,17 @@ pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
 
 /// Copies files out of a data directory. It follows links, because `wal` may be on another disk.
 #[derive(Clone, Copy)]
-struct Copier {
+struct Copier<'a> {
+    dir: &'a Path,
     /// The user who owns the data directory, and will be able to read the copy.
     user: u32,
     /// A symbolic link has led out of the data directory.
     is_behind_link: bool,
 }
 
-impl Copier {
-    fn new(dir: &Path) -> io::Result<Copier> {
-        Ok(Copier { user: fs::metadata(dir)?.uid(), is_behind_link: false })
+impl Copier<'_> {
+    fn new(dir: &Path) -> io::Result<Copier<'_>> {
+        Ok(Copier { dir, user: fs::metadata(dir)?.uid(), is_behind_link: false })
     }
 
     /// Copies a directory or a regular file. Skips sockets, pipes and devices, which hold no data.
@@ -394,8 +410,10 @@ impl Copier {
                 }
             }
         } else if metadata.is_file() {
+            // The file may have become a link since the check above.
+            let mut original = act_as_owner(self.dir).and_then(|_owner| File::open(from))?;
             let mut copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
-            io::copy(&mut File::open(from)?, &mut copy)?;
+            io::copy(&mut original, &mut copy)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use solder_peer::TlsIdentity;
 use solder_services::saved_instance_ids;
 
 use super::{BoardPart, join_settings};
-use crate::support::data_dir::Owner;
+use crate::support::data_dir::{self, Owner};
 use crate::support::systemd::Unit;
 use crate::support::systemd::config_copy::ConfigCopy;
 use crate::{CliError, CliResult, ErrorCode};
@@ -60,7 +60,7 @@ impl LocalBoard {
     pub(crate) fn other_name(&self, part: &BoardPart) -> Option<String> {
         let dir = &self.settings.data_dir;
         let saved = &part.record;
-        let name = match BoardName::read(dir) {
+        let name = match data_dir::inspect(dir, BoardName::read) {
             Some(current) if self.settings.is_default_name => current.name,
             _ => self.settings.name.clone(),
         };
@@ -73,10 +73,12 @@ impl LocalBoard {
             return None;
         }
 
-        let keys = TlsIdentity::open(&board::tls_dir(dir));
+        let has_keys_or_services = || {
+            !matches!(TlsIdentity::open(&board::tls_dir(dir)), Ok(None))
+                || saved_instance_ids(dir).is_ok_and(|ids| !ids.is_empty())
+        };
         let is_set_up = !self.settings.is_default_name
-            || !matches!(keys, Ok(None))
-            || saved_instance_ids(dir).is_ok_and(|ids| !ids.is_empty())
+            || self.owner.run(has_keys_or_services).unwrap_or(true)
             || self.has_own_tables(part);
         is_set_up.then_some(name)
     }

@@ -19,6 +19,7 @@ use solder_peer::IdentityError;
 use solder_services::{add_saved_instances, saved_instance_ids};
 
 use super::entry::read_regular_file;
+use crate::support::data_dir;
 use crate::{CliError, CliResult, ErrorCode};
 
 const STAGE_FILE: &str = "restored";
@@ -89,7 +90,7 @@ impl SavedRecord {
 
     /// Whether the backup was made from this very data directory.
     pub(crate) fn is_from(&self, dir: &Path) -> bool {
-        self.incarnation.is_some() && self.incarnation == board::incarnation(dir)
+        self.incarnation.is_some() && self.incarnation == data_dir::inspect(dir, board::incarnation)
     }
 
     pub(crate) fn has_ca(&self) -> bool {
@@ -120,7 +121,8 @@ impl SavedRecord {
 
     /// How far this backup was restored in `dir`.
     pub(crate) fn stage(&self, dir: &Path) -> Option<Stage> {
-        let json = read_regular_file(&dir.join(record::DIR).join(STAGE_FILE)).ok()?;
+        let path = dir.join(record::DIR).join(STAGE_FILE);
+        let json = data_dir::inspect(dir, |_| read_regular_file(&path).ok())?;
         let (id, stage): (String, Stage) = serde_json::from_slice(&json).ok()?;
         (id == self.id).then_some(stage)
     }

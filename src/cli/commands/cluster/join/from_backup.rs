@@ -7,6 +7,7 @@ use serde::Serialize;
 use solder_client::rpc::MemberRemoveRequest;
 use solder_cluster::board;
 use solder_cluster::join::JoinUrl;
+use solder_cluster::member::CaBackup;
 use solder_config::Settings;
 
 use super::config_file::ConfigFiles;
@@ -73,8 +74,9 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
         return print_plan(&plan, action, args.dry_run, printer);
     }
 
+    let ca = part.record.ca(file)?;
     let mut attempt =
-        JoinAttempt { installation: Installation::new(plan), replacement: None, action };
+        JoinAttempt { installation: Installation::new(plan), replacement: None, action, ca };
     let result = attempt.run(unit, &url, &parsed);
     let JoinAttempt { installation, replacement, .. } = attempt;
     let (joined, settings) = match result {
@@ -164,6 +166,8 @@ struct JoinAttempt<'a> {
     installation: Installation<'a>,
     replacement: Option<Replacement>,
     action: Action,
+    /// It has the board's old HTTPS key, which saved logins trust.
+    ca: Option<CaBackup>,
 }
 
 impl JoinAttempt<'_> {
@@ -188,6 +192,9 @@ impl JoinAttempt<'_> {
             self.replacement = Some(data_dir::replace(dir, unit.require_owner(dir)?, |new| {
                 data_dir::create_empty(new)?;
                 data_dir::copy_record(dir, new)?;
+                if let Some(ca) = &self.ca {
+                    ca.hand_over_https_key(&board::tls_dir(new))?;
+                }
                 self.installation.write_record(new)
             })?);
         } else {
@@ -200,7 +207,7 @@ impl JoinAttempt<'_> {
 
         // The data directory has the name even if the server requires a login.
         let wanted = &self.installation.plan.part.record.name;
-        match board::member_name(dir) {
+        match data_dir::inspect(dir, board::member_name) {
             Some(own) if own != *wanted => Err(leave(settings, &own, wanted)),
             _ => Ok(joined),
         }

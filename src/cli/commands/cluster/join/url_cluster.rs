@@ -16,6 +16,8 @@ use solder_cluster::{board, startup};
 use solder_config::Settings;
 use solder_peer::{MemberList, MemberListClient, PeerUrl, Tls, TlsIdentity};
 
+use crate::support::data_dir;
+
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that misses this is restarted, so the limit allows for a very busy board.
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,7 +50,7 @@ impl ClusterQuery {
     /// Returns `None` unless the board has data, and an intact certificate from its cluster's CA.
     pub(super) fn new(settings: &Settings) -> Option<ClusterQuery> {
         let tls_dir = board::tls_dir(&settings.data_dir);
-        let keys = TlsIdentity::open(&tls_dir).ok()??;
+        let keys = data_dir::keys(&settings.data_dir)?;
         if !keys.has_certificate() || !board::has_data(&settings.data_dir) {
             return None;
         }
@@ -58,7 +60,7 @@ impl ClusterQuery {
             url.host = "localhost".to_owned();
         }
 
-        let own_token = KeyOrigin::token(&tls_dir);
+        let own_token = data_dir::inspect(&tls_dir, |dir| Some(KeyOrigin::token(dir)))?;
         let client = MemberListClient::new(Some(Tls::Board(tls_dir)), SystemTime::now).ok()?;
         Some(ClusterQuery { client, keys, own_urls, own_token })
     }

@@ -13,6 +13,7 @@ use solder_raft_store::snapshot::{
 use solder_services::SERVICES_PREFIX;
 
 use crate::commands::cluster::board_part;
+use crate::support::data_dir;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
 use crate::{CliResult, progress};
 
@@ -66,7 +67,8 @@ impl Backup {
 
     /// Whether the backup lists this data directory's incarnation, which is its random ID.
     pub(super) fn lists_board(&self, dir: &Path) -> bool {
-        board::incarnation(dir).is_some_and(|own| self.cluster.identity().contains(&own))
+        data_dir::inspect(dir, board::incarnation)
+            .is_some_and(|own| self.cluster.identity().contains(&own))
     }
 
     /// Whether the file is from `solder backup --full`.

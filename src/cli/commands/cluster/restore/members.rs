@@ -9,11 +9,10 @@ use solder_cluster::board;
 use solder_cluster::member::CaBackup;
 use solder_cluster::startup::{ClusterSummary, Predecessor};
 use solder_config::Settings;
-use solder_peer::{
-    CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls, TlsIdentity,
-};
+use solder_peer::{CredentialsClient, CredentialsError, CredentialsResponse, PeerUrl, Tls};
 
 use super::probe::parse_urls;
+use crate::support::data_dir;
 
 /// A member as a backup or a board lists it.
 pub(super) struct KnownMember {
@@ -63,7 +62,7 @@ pub(super) async fn ask(
 /// Returns a client for each way in which this board can authenticate. Keys that cannot be loaded
 /// are skipped, because damaged files are a common reason to restore.
 pub(super) fn clients(settings: &Settings, ca: Option<&CaBackup>) -> Vec<CredentialsClient> {
-    let own = TlsIdentity::open(&board::tls_dir(&settings.data_dir)).ok().flatten();
+    let own = data_dir::keys(&settings.data_dir);
     let saved = ca.and_then(|ca| ca.temporary_identity().ok());
 
     let mut clients: Vec<_> =

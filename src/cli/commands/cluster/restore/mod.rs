@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use async_signal::Signals;
 use clap::Args;
 use serde::Serialize;
+use solder_base::system::act_as_owner;
 use solder_base::types::{AuthState, Revision};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
@@ -282,6 +283,7 @@ impl<'a> RestoreAttempt<'a> {
     fn read_current_data(&mut self) -> (Option<CurrentData>, Option<CaBackup>) {
         let dir = &self.settings.data_dir;
         let saved_ca = self.saved_ca.take();
+        let Ok(_owner) = act_as_owner(dir) else { return (None, saved_ca) };
         let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
 
         let own_ca = CaBackup::from_key_dir(&board::tls_dir(dir), self.backup.cluster.id)
@@ -355,7 +357,7 @@ impl<'a> RestoreAttempt<'a> {
             if let Some(installation) = &self.installation {
                 options.name.clone_from(&installation.plan.part.record.name);
                 options.naming.host_name = None;
-            } else if let Some(current) = board::record::BoardName::read(dir) {
+            } else if let Some(current) = data_dir::inspect(dir, board::record::BoardName::read) {
                 options.name = current.name;
             }
         }

@@ -1,5 +1,7 @@
 //! `solder restore --dry-run`: describes a restore while the service keeps running.
 
+use std::path::Path;
+
 use serde::Serialize;
 use solder_cluster::board::{self, record::BoardName};
 use solder_cluster::member::CaBackup;
@@ -10,6 +12,7 @@ use super::access::{choose_auth, choose_tokens};
 use super::backup::Backup;
 use super::survey::{Survey, SurveyReport};
 use crate::commands::cluster::board_part::{PartPlan, PartReport};
+use crate::support::data_dir;
 use crate::{CliResult, Format, Output, Printer, Report};
 
 #[derive(Serialize)]
@@ -37,7 +40,7 @@ pub(super) fn print(
     printer: Printer,
 ) -> CliResult {
     let dir = &settings.data_dir;
-    let name = match (plan, BoardName::read(dir)) {
+    let name = match (plan, data_dir::inspect(dir, BoardName::read)) {
         (Some(plan), _) => plan.part.record.name.clone(),
         (None, Some(current)) if settings.is_default_name => current.name,
         (None, _) => settings.name.clone(),
@@ -46,8 +49,9 @@ pub(super) fn print(
     // The server has locked its store, so it can only respond as a member.
     let survey = Survey::take(settings, backup, None, saved_ca);
     let newest = survey.newest(None);
-    let has_own_ca = (newest.is_some() || backup.lists_board(dir))
-        && CaBackup::from_key_dir(&board::tls_dir(dir), backup.cluster.id).is_ok();
+    let read_ca = |dir: &Path| CaBackup::from_key_dir(&board::tls_dir(dir), backup.cluster.id).ok();
+    let has_own_ca =
+        (newest.is_some() || backup.lists_board(dir)) && data_dir::inspect(dir, read_ca).is_some();
     let keeps_ca = saved_ca.is_some() || has_own_ca;
 
     let choice = args.accesses.clone().unwrap_or_else(|| "all".to_owned());

@@ -9,6 +9,7 @@
 use std::time::{Duration, SystemTime};
 
 use solder_base::signal::join_all;
+use solder_base::system::act_as_owner;
 use solder_base::types::MemberRow;
 use solder_cluster::board;
 use solder_config::Settings;
@@ -17,7 +18,7 @@ use solder_peer::{
 };
 
 use super::members::display_name;
-use crate::CliResult;
+use crate::{CliError, CliResult};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -51,7 +52,9 @@ pub(super) enum ProbeError {
 
 impl Prober {
     pub(super) fn new(settings: &Settings) -> CliResult<Prober> {
-        let tls_dir = board::tls_dir(&settings.data_dir);
+        let dir = &settings.data_dir;
+        let owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
+        let tls_dir = board::tls_dir(dir);
         let keys = TlsIdentity::open(&tls_dir)?.filter(|keys| keys.has_certificate());
 
         // Connect as the server does: with the certificate from the cluster's own CA if the board
@@ -60,6 +63,8 @@ impl Prober {
         let (tls, mut own_urls) = match &peers.network {
             Some(network) if keys.is_some() => (Some(Tls::Board(tls_dir)), network.listen.clone()),
             _ => {
+                // The certificate files are not in the data directory.
+                drop(owner);
                 let mut urls = parse_urls(&peers.advertise_peer_urls);
                 urls.extend_from_slice(&peers.listen_peer);
                 (peers.peer_tls.clone(), urls)

@@ -15,6 +15,7 @@ use std::path::Path;
 use async_io::block_on;
 use clap::Args;
 use serde::Serialize;
+use solder_base::system::act_as_owner;
 use solder_client::client::ClientError;
 use solder_client::rpc::conditions::CLUSTER_REPLACED;
 use solder_cluster::startup::{Predecessor, Recovery};
@@ -242,7 +243,8 @@ fn convert(
     unit.stop()?;
 
     let dir = &settings.data_dir;
-    let own = Predecessor::read(dir)?.ok_or_else(|| {
+    let stored = act_as_owner(dir).map(|_owner| Predecessor::read(dir));
+    let own = stored.map_err(|error| CliError::file(dir, &error))??.ok_or_else(|| {
         CliError::other("this board has no data. Run `sudo solder recover` on another board")
     })?;
     let responses =
@@ -253,7 +255,7 @@ fn convert(
     unrevoked.retain_shared(&newest.inherited, &[]);
     let tokens = tokens::select(choice, &unrevoked.token_names())?;
 
-    let incarnation = board::incarnation(dir);
+    let incarnation = data_dir::inspect(dir, board::incarnation);
     let recovery = Recovery {
         kept_tokens: &tokens,
         revision: revision::for_recovery(own.revision.max(newest.revision)),

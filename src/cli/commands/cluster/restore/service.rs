@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use rustix::fs::{Access, access};
+use solder_base::system::act_as_owner;
 use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
 use solder_cluster::board;
@@ -29,6 +30,7 @@ pub(super) fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<
     }
 
     // The caller reads the current data, which an interrupted command may have left half moved.
+    let _owner = act_as_owner(dir).map_err(|error| CliError::file(dir, &error))?;
     board::swap::settle_interrupted(dir)?;
     Ok(unit.require_owner(dir)?)
 }

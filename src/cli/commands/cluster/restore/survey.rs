@@ -17,6 +17,7 @@ use solder_config::Settings;
 use super::access::CurrentData;
 use super::backup::Backup;
 use super::members::{self, MemberData, MemberResponses, display_name};
+use crate::support::data_dir;
 
 pub(super) struct Survey {
     /// The newest credentials, if any board has newer data than the backup.
@@ -54,7 +55,7 @@ impl Survey {
             remote().filter(|store| relation(store, backup) == BackupRelation::Newer);
         let latest = latest_copies(own_newer.into_iter().chain(remote_newer));
 
-        let incarnation = board::incarnation(&settings.data_dir);
+        let incarnation = data_dir::inspect(&settings.data_dir, board::incarnation);
         let is_complete = !latest.is_empty()
             && (responses.others(incarnation).next().is_some()
                 || related.is_some_and(|own| is_only_witness(own, backup)))

@@ -12,6 +12,7 @@
 
 use std::path::{Path, PathBuf};
 
+use solder_base::system::act_as_owner;
 use solder_base::types::{Bytes, ClusterId, Index, hex};
 use solder_cluster::board;
 use solder_cluster::member::CaBackup;
@@ -53,6 +54,7 @@ pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
         None => systemd::settings::data_dir()?,
     };
 
+    let _owner = act_as_owner(&dir).map_err(|error| CliError::file(&dir, &error))?;
     let cluster = board::cluster(&dir)?;
     let (copy, member_key) = CaBackup::from_key_dir(&board::tls_dir(&dir), cluster)?;
     Ok(LocalCa { copy, member_key, incarnation: board::incarnation(&dir) })

@@ -62,7 +62,8 @@ pub(crate) fn run(args: &CheckDowngradeArgs, printer: Printer) -> CliResult {
         );
     }
 
-    let mut requirements = requirements::find(&sources, &data_dir);
+    let mut requirements = requirements::find(&sources, &data_dir)
+        .map_err(|error| CliError::file(&data_dir, &error))?;
     let needs = requirements.iter().map(|it| it.version).fold(Version::V0_2, Version::max);
 
     requirements.retain(|it| args.target.is_none_or(|target| target < it.version));

@@ -2,9 +2,11 @@
 //! feature that older versions would ignore or reject needs an entry here.
 
 use std::fmt;
+use std::io;
 use std::path::Path;
 
 use serde::Serialize;
+use solder_base::system::act_as_owner;
 use solder_cluster::board;
 use solder_cluster::startup::InheritedTokens;
 use solder_config::Sources;
@@ -33,7 +35,11 @@ impl fmt::Display for Requirement {
     }
 }
 
-pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
+pub(super) fn find(sources: &Sources, data_dir: &Path) -> io::Result<Vec<Requirement>> {
+    // Only root may be able to read the settings of singletons.
+    let newer_settings = [sources.newer_settings(), singleton::settings::newer_settings()].concat();
+    let _owner = act_as_owner(data_dir)?;
+
     let large_request = board::has_large_requests(data_dir)
         .then(|| "it has accepted a request above 1.5 MiB or 128 operations".to_owned());
 
@@ -57,7 +63,7 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
         Requirement {
             version: Version::V0_3,
             problem: "reject or misread these settings",
-            items: [sources.newer_settings(), singleton::settings::newer_settings()].concat(),
+            items: newer_settings,
             fix: "Remove or replace them. If an output is safe only with such a setting, remove its \
                   rules and switch it off first.",
         },
@@ -96,7 +102,7 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> Vec<Requirement> {
         },
     ]);
     requirements.retain(|requirement| !requirement.items.is_empty());
-    requirements
+    Ok(requirements)
 }
 
 fn scoped_tokens(data_dir: &Path) -> Vec<String> {
