@@ -31,7 +31,10 @@ long_dependencies_of() {
 
 part_tutorial() { step tests/system/tutorial.sh "$amd64_package_dir"/*.deb; }
 
-part_backups() { step tests/system/backups.sh "$amd64_package_dir"/*.deb; }
+part_backups() {
+    step tests/system/backups.sh "$amd64_package_dir"/*.deb
+    step tests/system/full-backup.sh "$amd64_package_dir"/*.deb
+}
 
 part_recover() { step tests/system/recover.sh "$amd64_package_dir"/*.deb; }
 
