@@ -63,7 +63,7 @@ pub fn act_as_owner(dir: &Path) -> io::Result<OwnerGuard> {
     };
 
     let user = owner.uid();
-    let guard = act_as_user(user, owner.gid())?;
+    let guard = act_as_user(user, owner.gid(), &[])?;
     if guard.previous.is_none() {
         return Ok(guard);
     }
@@ -89,7 +89,7 @@ pub fn write_as_owner(dir: &Path) -> io::Result<OwnerGuard> {
 }
 
 /// Like [`act_as_owner`], for a caller that knows the user. It makes no exceptions.
-pub fn act_as_user(uid: u32, gid: u32) -> io::Result<OwnerGuard> {
+pub fn act_as_user(uid: u32, gid: u32, groups: &[u32]) -> io::Result<OwnerGuard> {
     let acts_as_other_user = ![0, uid].contains(&geteuid().as_raw());
     if uid == 0 || !getuid().is_root() || acts_as_other_user {
         return Ok(OwnerGuard::default());
@@ -99,7 +99,7 @@ pub fn act_as_user(uid: u32, gid: u32) -> io::Result<OwnerGuard> {
     let user = ThreadIdentity {
         uid: Uid::from_raw(uid),
         gid: Gid::from_raw(gid),
-        groups: Vec::new(),
+        groups: groups.iter().copied().map(Gid::from_raw).collect(),
         capabilities: CapabilitySet::empty(),
     };
     user.assume()

@@ -60,7 +60,7 @@ impl Owner {
 
     /// Runs `work` without root's permissions, so that this user's links lead nowhere else.
     pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> io::Result<T> {
-        let _user = act_as_user(self.uid, self.gid)?;
+        let _user = act_as_user(self.uid, self.gid, &[])?;
         Ok(work())
     }
 }

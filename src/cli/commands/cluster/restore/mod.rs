@@ -62,7 +62,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     dry_run: bool,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
-    /// prompts for them.
+    /// prompts for them. In a script, a full backup keeps all that are not known to be revoked.
     #[arg(long, value_name = "NAMES")]
     accesses: Option<String>,
     /// Use the backup's users and passwords, even if that brings back deleted users or turns
@@ -254,6 +254,8 @@ impl<'a> RestoreAttempt<'a> {
         let backup = self.backup;
         let has_unchosen_tokens = keeps_certificate
             && backup.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let is_date_unconfirmed =
+            raised.is_some() && self.is_alone() && revision::depends_on_unconfirmed_date(&survey);
         let outcome = RestoreOutcome {
             backup,
             settings: self.settings.clone(),
@@ -269,6 +271,7 @@ impl<'a> RestoreAttempt<'a> {
             keys,
             awaits_quorum,
             has_unchosen_tokens,
+            is_date_unconfirmed,
             survey: survey.report,
         })
     }
@@ -389,6 +392,8 @@ struct RestoredBoard<'a> {
     awaits_quorum: bool,
     /// The backup has tokens that were left out only because the operator made no choice.
     has_unchosen_tokens: bool,
+    /// The new revision comes from a clock that may be wrong.
+    is_date_unconfirmed: bool,
     survey: SurveyReport,
 }
 
@@ -447,6 +452,13 @@ impl RestoredBoard<'_> {
             );
         }
         self.survey.print();
+        if self.is_date_unconfirmed {
+            errln!(
+                "This board's date is not confirmed. If it is wrong, and the cluster was restored \
+                 or recovered since the backup, fencing revisions can go back. In that case, set \
+                 the date and restore again"
+            );
+        }
         self.outcome.print_next_steps();
 
         if self.has_unchosen_tokens {

@@ -30,8 +30,8 @@ pub(super) const BUMP_MAX: i64 = 1_000_000_000_000_000;
 
 const HOUR_US: i64 = 3_600_000_000;
 
-/// Returns the revision of a restored cluster, and warns if revisions can repeat. `None` keeps the
-/// backup's revision and history. `bump` is `--bump-revision`.
+/// Returns the revision of a restored cluster. `None` keeps the backup's revision and history.
+/// `bump` is `--bump-revision`.
 pub(super) fn for_restore(
     settings: &Settings,
     backup: &Backup,
@@ -50,18 +50,15 @@ pub(super) fn for_restore(
         return Some(for_static_member(saved, survey.revision, bump));
     }
 
-    let now_us = unix_time_us();
-    let is_clock_reliable =
-        is_usable(now_us, survey.revision) && clock::confirm_locally() != Some(false);
-    if survey.report.revocations_may_be_missing && !is_clock_reliable {
-        errln!(
-            "This board's date is not confirmed. If it is wrong, and the cluster was restored or \
-             recovered since the backup, fencing revisions can go back. In that case, set the date \
-             and restore again"
-        );
-    }
     let requested = Revision(saved.0.saturating_add(bump.unwrap_or(0)));
-    Some(raise(survey.revision, now_us).max(requested))
+    Some(raise(survey.revision, unix_time_us()).max(requested))
+}
+
+/// Whether only the clock keeps revisions from repeating, and that clock may be wrong.
+pub(super) fn depends_on_unconfirmed_date(survey: &Survey) -> bool {
+    let is_clock_reliable =
+        is_usable(unix_time_us(), survey.revision) && clock::confirm_locally() != Some(false);
+    survey.report.revocations_may_be_missing && !is_clock_reliable
 }
 
 /// Static members must all reach the same revision. They have only the backup and the flags in
