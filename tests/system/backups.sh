@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests backup, restore, member removal and rejoining on two Debian machines.
-# The commands are those in docs/operate/backup.md and docs/operate/cluster.md.
+# Tests plain snapshots, restore, member removal and rejoining on two Debian machines.
+# Full backups are tested by backup-timer.sh and by the maintenance test.
 #
 # Usage: tests/system/backups.sh PACKAGE.deb
 #
@@ -33,7 +33,7 @@ done
 expect "is a member of the cluster: $hall, $kitchen" "$hall" sh -c "echo '$(invite)' | solder join"
 
 # The scenarios build on each other. The first saves a key, two access tokens and a service to `file`.
-say "-- a backup, as in the manual"
+say "-- a snapshot from a cron job"
 on "$kitchen" mkdir -p /mnt/backup /etc/cron.daily
 on "$kitchen" sh -c 'cat >/etc/cron.daily/solder; chmod +x /etc/cron.daily/solder' <<'CRON'
 #!/bin/sh

@@ -106,6 +106,8 @@ codes! {
         CARD_WEAR = "card-wear",
         STORAGE_UNSAFE = "storage-unsafe",
         STORAGE_ROLLED_BACK = "storage-rolled-back",
+        BACKUP_FAILED = "backup-failed",
+        BACKUP_OVERDUE = "backup-overdue",
         OTHER_DATA_DIR = "other-data-dir",
         PEERS_DISCONNECTED = "peers-disconnected",
         DUPLICATE_PEER_URL = "duplicate-peer-url",
