@@ -30,6 +30,9 @@ RELAY_PROGRAM = f"""#!/bin/sh
 echo "$2" >>{HARDWARE_DIR}/$1
 """
 
+# The service that applications.py runs as a singleton.
+RADIO_UNIT = "[Service]\nExecStart=sleep infinity\n"
+
 # Every command logs in, so use the cheapest password hash.
 SETTINGS = "bcrypt-cost = 4\n"
 
@@ -135,12 +138,17 @@ class Board(Machine):
         self.sync()
         self.is_downgraded = package == "previous"
 
-    def set_up_new_card(self) -> None:
-        """Boots a fresh Debian, and installs Solder with the devices. The board is then a cluster of its own."""
+    def install_on_new_card(self, hostname: str) -> None:
+        """Boots a fresh Debian, and installs what no backup contains: Solder, and the singleton's service."""
         self.flash()
-        self.power_on()
+        self.power_on(hostname)
         self.install("current")
         self.config_before_typo = None
+        self.write("/etc/systemd/system/radio.service", RADIO_UNIT)
+
+    def set_up_new_card(self) -> None:
+        """Installs Solder with the devices on a new card. The board is then a cluster of its own."""
+        self.install_on_new_card(self.name)
 
         self.path("/usr/local/bin/relay").touch(0o755)
         self.write("/usr/local/bin/relay", RELAY_PROGRAM)
@@ -172,6 +180,8 @@ class Backup:
 class House:
     def __init__(self, lab: Lab) -> None:
         self.boards = [Board(lab, "kitchen", 1), Board(lab, "hall", 2), Board(lab, "shed", 3, has_data_partition=True)]
+        # A client, which stays off until applications.py needs it.
+        self.laptop = Machine(lab, "laptop", 4, has_data_partition=False)
         # The last acknowledged value of the key `counter`.
         self.counter = 0
         self.backups: list[Backup] = []

@@ -76,6 +76,7 @@ class Machine:
         self.lab = lab
         self.name = name
         self.number = number
+        self.address = f"10.88.0.{number}"
         self.is_powered = False
         self.root = lab.directory / name
         self.hardware = lab.directory / f"{name}-hardware"
@@ -112,7 +113,8 @@ class Machine:
             self.partitions[DATA_DIR].unlink(missing_ok=True)
             run("mkfs.ext4", "-q", "-m", "0", self.partitions[DATA_DIR], "1G")
 
-    def power_on(self) -> None:
+    def power_on(self, hostname: str | None = None) -> None:
+        """Boots the machine. A new card gets `hostname`, or else the machine's name."""
         for mount_point, image in self.partitions.items():
             run("mount", "--mkdir", "-o", "loop,noinit_itable", image, self.path(mount_point))
         run("mount", "--mkdir", "--bind", self.hardware, self.path(HARDWARE_DIR))
@@ -122,8 +124,8 @@ class Machine:
         # A new card needs its identity. debian-host takes the machine's address from /.id.
         if not self.path("/.id").exists():
             self.write("/.id", f"{self.number}\n")
-            self.write("/etc/hostname", f"{self.name}\n")
-            self.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {self.name}\n")
+            self.write("/etc/hostname", f"{hostname or self.name}\n")
+            self.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {hostname or self.name}\n")
             self.write("/etc/resolv.conf", "")
 
         cgroup = tempfile.mkdtemp(dir=self.lab.cgroup)
@@ -132,6 +134,20 @@ class Machine:
 
     def cut_power(self) -> None:
         """Kills every process, and discards whatever has not been synced to the card."""
+        self.halt()
+
+        # The mount namespaces of other machines can keep the stopped file system alive, so continue with a copy.
+        for image in self.partitions.values():
+            copy = image.with_suffix(".copy")
+            run("cp", "--sparse=always", image, copy)
+            copy.replace(image)
+
+    def destroy_card(self) -> None:
+        self.halt()
+        for image in self.partitions.values():
+            image.unlink()
+
+    def halt(self) -> None:
         attempt(DEBIAN_HOST, "kill", self.name)
         # The host's page cache outlives the container, and a normal unmount would write it to the image. Shutting the
         # file system down first loses that data, as a power cut does.
@@ -141,12 +157,6 @@ class Machine:
             os.close(descriptor)
         run("umount", "--lazy", "--no-canonicalize", self.root)
         self.is_powered = False
-
-        # The mount namespaces of other machines can keep the stopped file system alive, so continue with a copy.
-        for image in self.partitions.values():
-            copy = image.with_suffix(".copy")
-            run("cp", "--sparse=always", image, copy)
-            copy.replace(image)
 
     def fill_disk(self) -> None:
         """Takes all free space of the partition that holds Solder's data."""

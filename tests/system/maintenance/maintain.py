@@ -22,6 +22,8 @@ from invariants import check_all
 from machine import Failure, Lab
 from steps import STEPS, use_house
 
+STEPS_BY_NAME = {step.__name__: step for step in STEPS}
+
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="run.sh")
@@ -29,20 +31,26 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("current", type=Path, help="the package to test")
     parser.add_argument("previous", type=Path, help="the package to downgrade to")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--steps", type=int, default=len(STEPS), help="default: each kind of step once")
-    parser.add_argument("--only", nargs="+", choices=[step.__name__ for step in STEPS], metavar="STEP")
-    return parser.parse_args()
+    parser.add_argument("--steps", type=int, help="default: each kind of step once")
+    parser.add_argument(
+        "--only", nargs="+", choices=STEPS_BY_NAME, metavar="STEP", help="use only these steps, at first in this order"
+    )
+
+    arguments = parser.parse_args()
+    if arguments.steps is None:
+        arguments.steps = len(arguments.only or STEPS)
+    return arguments
 
 
 def maintain(house: House, arguments: argparse.Namespace) -> None:
     random = Random(arguments.seed)
-    kinds = [step for step in STEPS if not arguments.only or step.__name__ in arguments.only]
+    kinds = [STEPS_BY_NAME[name] for name in arguments.only or STEPS_BY_NAME]
     started = time.monotonic()
     house.set_up()
     check_all(house)
 
     # The first round has every kind of step once, so that a short run covers them all.
-    deck = random.sample(kinds, len(kinds))
+    deck = kinds[::-1] if arguments.only else random.sample(kinds, len(kinds))
     weights = [STEPS[kind] for kind in kinds]
     for number in range(1, arguments.steps + 1):
         # Each later round is a shuffled deck in which a step appears as often as its weight says.
@@ -81,9 +89,9 @@ def main() -> None:
             print(f"To repeat: tests/system/maintenance/run.sh {shlex.join(sys.argv[2:])}", flush=True)
             raise
         finally:
-            for board in house.boards:
-                if board.is_powered:
-                    board.cut_power()
+            for machine in [*house.boards, house.laptop]:
+                if machine.is_powered:
+                    machine.destroy_card()
             lab.close()
 
     print(f"test result: ok. {arguments.steps} passed; 0 failed")

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Runs the installed package on three Debian machines through random maintenance: restores, config edits, upgrades,
-# downgrades, removals, power cuts and full disks. After each step, authentication must still be on, no output may be
-# wrongly on, every machine must have booted, and `solder status` must agree with what happened.
+# downgrades, removals, power cuts, full disks and lost SD cards. After each step, authentication must still be on, no
+# output may be wrongly on, every machine must have booted, and `solder status` must agree with what happened.
 #
 # Usage: tests/system/maintenance/run.sh PACKAGE.deb PREVIOUS.deb [--seed N] [--steps N] [--only STEP...]
+#
+# For example, `--only lose_card lose_all_cards` destroys one card and then all three, and recovers from the backups.
 #
 # Requires root and loop devices. tests/tools/previous-package builds PREVIOUS.deb.
 #

@@ -20,10 +20,12 @@ root. `check_login_required` checks that other clients cannot read. Steps call i
 authentication settings or fail to apply them: without a quorum, with a full disk, and after a restore.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from random import Random
 
+import applications
 from house import CONFIG_FILE, Backup, Board, House, eventually, require
 from invariants import check_all, check_level, check_login_required, check_outputs, check_reports
 from machine import SHARED_DIR
@@ -277,11 +279,63 @@ def restore(house: House, board: Board, random: Random) -> None:
 
 
 def reflash_and_restore(house: House, board: Board, random: Random) -> None:
-    board.cut_power()
+    board.destroy_card()
     board.set_up_new_card()
     board.requested -= {"heater", "pump"}
     check_outputs(house)
     restore(house, board, random)
+
+
+def lose_card(house: House, board: Board, random: Random) -> None:
+    """Follows "Replace one SD card" in docs/operate/backup.md."""
+    with applications_running(house, board):
+        backup = applications.back_up(board)
+        member = random.choice(house.others(board))
+        # The backup must not undo this later write.
+        house.count(member)
+
+        # By default, the old member must be offline for a minute before the new card takes its place.
+        member.solder("cluster set --replace-after 10s")
+        replace_cards([board], random)
+        board.join(member, f"--from-backup {backup}")
+        member.solder("cluster set --replace-after 10m")
+
+
+def lose_all_cards(house: House, board: Board, random: Random) -> None:
+    """Follows "Restore the cluster" in docs/operate/backup.md."""
+    with applications_running(house, random.choice(house.boards)):
+        backups = {other: applications.back_up(other) for other in house.boards}
+
+        replace_cards(house.boards, random)
+        board.run(f"solder restore {backups[board]}")
+        check_login_required(board)
+        for other in house.others(board):
+            other.join(board, f"--from-backup {backups[other]}")
+
+
+@contextmanager
+def applications_running(house: House, drained: Board) -> Iterator[None]:
+    """Sets up the applications, and checks that they and the thermostats still work after the block."""
+    for board in house.boards:
+        board.fix_typo()
+        ensure_upgraded(house, board)
+    applications.set_up(house, drained)
+    applications.check(house, drained)
+
+    yield
+
+    check_all(house)
+    applications.check(house, drained)
+    change_weather(house, not house.is_cold)
+    applications.remove(house, drained)
+
+
+def replace_cards(boards: list[Board], random: Random) -> None:
+    for board in boards:
+        board.destroy_card()
+        board.requested -= {"heater", "pump"}
+    for board in boards:
+        board.install_on_new_card(random.choice((board.name, "raspberrypi")))
 
 
 # The weight of each step in the random draw. The slow steps are rarer.
@@ -300,4 +354,6 @@ STEPS: dict[Step, int] = {
     remove_package: 2,
     restore: 3,
     reflash_and_restore: 2,
+    lose_card: 1,
+    lose_all_cards: 1,
 }
