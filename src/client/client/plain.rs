@@ -73,10 +73,20 @@ pub async fn send_plain(
     request: PlainRequest<'_>,
     timeout: Duration,
 ) -> Result<PlainAnswer, PlainError> {
+    send_plain_as(endpoint, None, request, timeout).await
+}
+
+/// Like `send_plain`. `authorization` is a header value that overrides the endpoint's credentials.
+pub async fn send_plain_as(
+    endpoint: &Endpoint,
+    authorization: Option<&str>,
+    request: PlainRequest<'_>,
+    timeout: Duration,
+) -> Result<PlainAnswer, PlainError> {
     let PlainRequest { method, path, content_type, body } = request;
     let http_request = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
 
-    let exchange = fetch(endpoint, &http_request, timeout);
+    let exchange = fetch(endpoint, authorization, &http_request, timeout);
     with_timeout(timeout, exchange)
         .await
         .map_err(|cause| PlainError { endpoint: endpoint.to_string(), cause })
@@ -97,7 +107,7 @@ pub async fn send_for_status(
 ) -> Result<u16, String> {
     let request = Request { method, path, headers, content_type: "", body: b"" };
 
-    match with_timeout(timeout, send(endpoint, &request, timeout)).await {
+    match with_timeout(timeout, send(endpoint, None, &request, timeout)).await {
         Ok((status, _connection)) => Ok(status),
         Err(error) => Err(error.to_string()),
     }
@@ -106,10 +116,11 @@ pub async fn send_for_status(
 /// Connects, sends the request, and reads the whole response.
 async fn fetch(
     endpoint: &Endpoint,
+    authorization: Option<&str>,
     request: &Request<'_>,
     timeout: Duration,
 ) -> Result<PlainAnswer, ExchangeError> {
-    let (status, mut connection) = send(endpoint, request, timeout).await?;
+    let (status, mut connection) = send(endpoint, authorization, request, timeout).await?;
 
     let mut body = Vec::new();
     while connection.read_chunk(&mut body).await? {
@@ -124,11 +135,13 @@ async fn fetch(
 /// from.
 async fn send(
     endpoint: &Endpoint,
+    authorization: Option<&str>,
     request: &Request<'_>,
     timeout: Duration,
 ) -> Result<(u16, Connection), ExchangeError> {
     let keepalive = Keepalive { time: timeout, timeout };
     let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
+    connection.authorization = authorization.map(str::to_owned);
     let status = connection.send(request).await?;
     Ok((status, connection))
 }

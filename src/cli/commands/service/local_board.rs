@@ -9,7 +9,9 @@ use async_io::Timer;
 use serde_json::json;
 use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
-use solder_client::client::{Endpoint, ErrorKind, PlainError, PlainRequest, send_plain};
+use solder_client::client::{
+    Endpoint, ErrorKind, Options, PlainError, PlainRequest, send_plain_as,
+};
 use solder_services::{Instance, InstanceId, UNCHANGED_MARKER};
 
 use super::description::Description;
@@ -26,23 +28,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The board on which this command runs.
 pub(super) struct LocalBoard<'a> {
     endpoint: &'a Endpoint,
-    timeout: Duration,
+    options: &'a Options,
 }
 
 impl LocalBoard<'_> {
     /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one
     /// board, so the choice must be unambiguous.
     pub(super) async fn find(session: &Session) -> CliResult<LocalBoard<'_>> {
-        let timeout = session.client.options().command_timeout;
+        let options = session.client.options();
         for endpoint in session.endpoints() {
             let addresses = endpoint.resolve().await.unwrap_or_default();
             if addresses.iter().any(|address: &SocketAddr| is_own_address(address.ip())) {
-                return Ok(LocalBoard { endpoint, timeout });
+                return Ok(LocalBoard { endpoint, options });
             }
         }
 
         match session.endpoints() {
-            [endpoint] => Ok(LocalBoard { endpoint, timeout }),
+            [endpoint] => Ok(LocalBoard { endpoint, options }),
             _ => Err(CliError::usage(
                 "cannot tell which board the service belongs to. \
                  Run this command on that board, or pass only that board to --endpoints",
@@ -52,11 +54,11 @@ impl LocalBoard<'_> {
 
     /// Picks the first endpoint that responds, for a request that any board can handle.
     pub(super) async fn any(session: &Session) -> CliResult<LocalBoard<'_>> {
-        let timeout = session.client.options().command_timeout;
+        let options = session.client.options();
         let mut failure = CliError::usage("no endpoint is given");
 
         for endpoint in session.endpoints() {
-            let board = LocalBoard { endpoint, timeout };
+            let board = LocalBoard { endpoint, options };
             match board.exchange("GET", "/version", "").await {
                 Ok(_) => return Ok(board),
                 Err(error) => failure = error,
@@ -183,7 +185,10 @@ impl LocalBoard<'_> {
     /// Returns the status and the body of any response.
     async fn exchange(&self, method: &str, path: &str, body: &str) -> CliResult<(u16, String)> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
-        let response = send_plain(self.endpoint, request, self.timeout).await.map_err(|error| {
+        let authorization = self.options.authorization.as_deref();
+        let timeout = self.options.command_timeout;
+        let sending = send_plain_as(self.endpoint, authorization, request, timeout);
+        let response = sending.await.map_err(|error| {
             let message = if error.kind().is_server_certificate() {
                 error.to_string()
             } else {
