@@ -34,6 +34,7 @@ part_tutorial() { step tests/system/tutorial.sh "$amd64_package_dir"/*.deb; }
 part_backups() {
     step tests/system/backups.sh "$amd64_package_dir"/*.deb
     step tests/system/full-backup.sh "$amd64_package_dir"/*.deb
+    step tests/system/backup-timer.sh "$amd64_package_dir"/*.deb
 }
 
 part_recover() { step tests/system/recover.sh "$amd64_package_dir"/*.deb; }

@@ -25,6 +25,7 @@ mod admission;
 mod advertise;
 mod alerts;
 mod auto_tls;
+mod backup_timer;
 mod bootstrap;
 mod device_keys;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
@@ -255,7 +256,7 @@ fn wait_for_admission(
     result
 }
 
-/// Starts the tasks that follow this board's addresses, Wi-Fi, clock and authentication.
+/// Starts the tasks that follow this board's addresses, Wi-Fi, backups, clock and authentication.
 fn spawn_monitors(
     member: &Member,
     settings: &Settings,
@@ -265,6 +266,7 @@ fn spawn_monitors(
     let mut tasks = vec![
         executor.spawn(addresses::watch(member.clone(), missing_addresses).boxed_local()),
         executor.spawn(wifi::watch(member.clone()).boxed_local()),
+        executor.spawn(backup_timer::watch(member.clone()).boxed_local()),
         executor.spawn(member.clone().correct_role_times().boxed_local()),
     ];
 
