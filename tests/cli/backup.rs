@@ -4,7 +4,9 @@
 use std::fs::{self, File};
 use std::thread;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
+use solder_raft_store::snapshot::envelope;
 use tempfile::TempDir;
 use test_support::golden::assert_message;
 use test_support::process::open_terminal;
@@ -198,6 +200,19 @@ fn a_truncated_transfer_fails() {
     let output = server.cli().run("backup -");
 
     assert_eq!(output.code, Some(1), "{output:?}");
+}
+
+/// Otherwise a server could choose the files that a later restore installs as root.
+#[test]
+fn rejects_a_transfer_that_poses_as_a_full_backup() {
+    let chunk = json!({ "result": { "blob": BASE64_STANDARD.encode(envelope::MAGIC) } });
+    let reply = Reply::Response { status: 200, body: format!("{chunk}\n") };
+    let server = MockServer::with_replies(vec![reply]);
+
+    let output = server.cli().run("backup -");
+
+    assert_contains(&output.stderr, "did not send a snapshot");
+    assert!(!output.is_success() && output.stdout.is_empty(), "{output:?}");
 }
 
 #[test]

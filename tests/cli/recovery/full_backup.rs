@@ -8,8 +8,8 @@ use test_support::fault::CRASH_AT;
 use test_support::{Service, assert_contains, wait};
 
 use super::{
-    invite, restore_backup, restore_backup_with_flags, save_backup, save_backup_with_flags,
-    start_board, start_cluster, stop_and_erase_data, value_of, wait_for_healthy_status,
+    invite, restore_backup, save_backup, save_backup_with_flags, start_board, start_cluster,
+    stop_and_erase_data, value_of, wait_for_healthy_status,
 };
 
 const DROP_IN: &str = "conf.d/nas.toml";
@@ -49,7 +49,7 @@ fn restores_a_new_card_even_after_an_interruption() {
     assert_eq!(crashing.run(["restore", &backup]).code, None);
     assert_contains(&hall.cli().fails(["backup", "--full", &backup]), "was interrupted");
 
-    restore_backup_with_flags(&hall, &backup, "--accesses all");
+    restore_backup(&hall, &backup);
     assert_eq!(value_of(&hall, "k"), "saved");
     assert_contains(&hall.cli().ok("access list"), "phone");
     wait_for_services(&hall);
