@@ -12,7 +12,9 @@ pub use self::files::{
     create_private, create_temporary, if_exists, rename_durably, restrict_to_owner, sync_directory,
     with_suffix, write_atomic,
 };
-pub use self::owner::{OwnerGuard, act_as_owner, act_as_user, write_as_owner};
+pub use self::owner::{
+    OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, write_as_owner,
+};
 pub use self::priority::lower_priority;
 pub use self::sockets::{
     ListenAddress, explain_bind_error, host_name, is_own_address, listen, listen_freebind,

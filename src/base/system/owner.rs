@@ -139,6 +139,12 @@ impl ThreadIdentity {
     }
 }
 
+/// Fails if `path` leads through a user's link to another user's file. Root's links are trusted.
+pub fn check_links(path: &Path) -> io::Result<()> {
+    existing_ancestors(path)?;
+    Ok(())
+}
+
 /// Lists the directories from `/` down to `dir`, as far as they exist.
 fn existing_ancestors(dir: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
     let mut ancestors = Vec::new();
@@ -195,7 +201,8 @@ fn reject_foreign_links(path: &Path, user: u32, depth: usize) -> io::Result<()> 
     Ok(())
 }
 
-fn foreign_link_error(path: &Path) -> io::Error {
+/// The error for a link that root must not follow.
+pub fn foreign_link_error(path: &Path) -> io::Error {
     let message = format!(
         "{} leads through a link to another user's file. Remove the link, then try again",
         path.display()

@@ -32,7 +32,8 @@ use rustix::fs::{
 use rustix::io::Errno;
 use rustix::process::{geteuid, getuid};
 use solder_base::system::{
-    OwnerGuard, act_as_owner, act_as_user, if_exists, sync_directory, with_suffix, write_as_owner,
+    OwnerGuard, act_as_owner, act_as_user, check_links, foreign_link_error, if_exists,
+    sync_directory, with_suffix, write_as_owner,
 };
 use solder_base::types::crash_point;
 use solder_cluster::board::record::{self, BoardName};
@@ -206,13 +207,7 @@ pub(crate) fn create<T>(dir: &Path, fill: impl FnOnce() -> CliResult<T>) -> CliR
 fn resolve(dir: &Path, owner: Owner) -> io::Result<PathBuf> {
     // A trailing slash would hide a link.
     let dir: PathBuf = dir.components().collect();
-    for path in dir.ancestors().filter(|path| path.is_symlink()) {
-        let link_owner = fs::symlink_metadata(path)?.uid();
-        // Trust root's links, and links to something that the link's creator owns.
-        if link_owner != 0 && link_owner != fs::metadata(path)?.uid() {
-            return Err(foreign_link_error(path));
-        }
-    }
+    check_links(&dir)?;
 
     if if_exists(fs::symlink_metadata(&dir))?.is_none() {
         DirBuilder::new().mode(0o700).create(&dir)?;
@@ -417,13 +412,6 @@ impl Copier<'_> {
         }
         Ok(())
     }
-}
-
-fn foreign_link_error(path: &Path) -> io::Error {
-    io::Error::other(format!(
-        "{} leads through a link to another user's file. Remove the link, then try again",
-        path.display()
-    ))
 }
 
 #[cfg(test)]

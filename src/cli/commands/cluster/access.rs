@@ -138,8 +138,8 @@ async fn new(args: NewArgs, session: &Session) -> CliResult {
     let files = AccessFiles::check(&args.files, name, session).await?;
     let created = wanted.ensure(session).await?;
     let changed = files.save(created.as_ref()).await?;
-    if let Some(report) = files.report(changed) {
-        return session.printer().print(&report);
+    if let Some(report) = files.report() {
+        return session.printer().print_change(&report, changed);
     }
 
     match created {
@@ -148,7 +148,7 @@ async fn new(args: NewArgs, session: &Session) -> CliResult {
             print_instructions(name, &created.page);
         }
         None => {
-            session.printer().print(&TokenUnchanged { name, changed })?;
+            session.printer().print_change(&TokenUnchanged { name }, changed)?;
             errln!(
                 "access token {name} already exists with these rights. Its secret cannot be shown \
                  again\nfor a new secret, run `solder access revoke {name}` and repeat this command"
@@ -241,7 +241,6 @@ impl WantedToken<'_> {
 #[derive(Serialize)]
 struct TokenUnchanged<'a> {
     name: &'a str,
-    changed: bool,
 }
 
 impl Report for TokenUnchanged<'_> {
@@ -268,7 +267,7 @@ async fn revoke(name: &str, wires: bool, session: &Session) -> CliResult {
     let request = AccessEndRequest { name: name.to_owned(), wires };
     match session.client.access_end(&request).await {
         Ok(revoked) => {
-            session.printer().print(&TokenRevoked::new(name, &revoked, wires))?;
+            session.printer().print_change(&TokenRevoked::new(name, &revoked, wires), true)?;
             warn_after_revoke(&revoked, wires);
         }
         Err(error) => {
@@ -278,7 +277,8 @@ async fn revoke(name: &str, wires: bool, session: &Session) -> CliResult {
                 return Err(error.into());
             }
 
-            session.printer().print(&TokenRevoked { name, ..TokenRevoked::default() })?;
+            let report = TokenRevoked { name, ..TokenRevoked::default() };
+            session.printer().print_change(&report, false)?;
             if wires {
                 errln!(
                     "Warning: no wires were removed, because the token's prefixes are no longer \
@@ -293,7 +293,6 @@ async fn revoke(name: &str, wires: bool, session: &Session) -> CliResult {
 #[derive(Default, Serialize)]
 struct TokenRevoked<'a> {
     name: &'a str,
-    changed: bool,
     /// The wires that switch outputs that the token could control.
     wires: Vec<TokenWire<'a>>,
     wires_removed: bool,
@@ -311,19 +310,22 @@ impl<'a> TokenRevoked<'a> {
     fn new(name: &'a str, response: &'a AccessEndResponse, wires_removed: bool) -> Self {
         let wires = response.wires.iter();
         let wires = wires.map(|WireEnds { input, output }| TokenWire { input, output }).collect();
-        TokenRevoked { name, changed: true, wires, wires_removed, unaware: &response.unaware }
+        TokenRevoked { name, wires, wires_removed, unaware: &response.unaware }
     }
 }
 
 impl Report for TokenRevoked<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        let state = if self.changed { "revoked" } else { "was already revoked" };
-        output.line(format_args!("access token {} {state}", self.name));
+        output.line(format_args!("access token {} revoked", self.name));
         if self.wires_removed {
             for wire in &self.wires {
                 output.line(format_args!("{} no longer switches {}", wire.input, wire.output));
             }
         }
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("access token {} was already revoked", self.name));
     }
 }
 

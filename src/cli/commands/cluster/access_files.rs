@@ -49,12 +49,20 @@ pub(super) struct FilesReport<'a> {
     name: &'a str,
     token_file: String,
     ca_file: Option<String>,
-    changed: bool,
 }
 
 impl Report for FilesReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        let state = if self.changed { "is saved" } else { "was already saved" };
+        self.write_files("is saved", output);
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        self.write_files("was already saved", output);
+    }
+}
+
+impl FilesReport<'_> {
+    fn write_files(&self, state: &str, output: &mut Output) {
         output.line(format_args!("access token {} {state} in {}", self.name, self.token_file));
         if let Some(file) = &self.ca_file {
             output.line(format_args!("the CA certificate {state} in {file}"));
@@ -114,15 +122,10 @@ impl<'a> AccessFiles<'a> {
     }
 
     /// Returns `None` without `--token-file`.
-    pub(super) fn report(&self, changed: bool) -> Option<FilesReport<'a>> {
+    pub(super) fn report(&self) -> Option<FilesReport<'a>> {
         let path = |file: &OutputFile| file.path.display().to_string();
         let token_file = self.token.as_ref().map(path)?;
-        Some(FilesReport {
-            name: self.name,
-            token_file,
-            ca_file: self.ca.as_ref().map(path),
-            changed,
-        })
+        Some(FilesReport { name: self.name, token_file, ca_file: self.ca.as_ref().map(path) })
     }
 
     /// Writes the files for a token that was just created, or else revokes the token.

@@ -47,7 +47,6 @@ struct LoginReport<'a> {
     ca_file: String,
     /// The secret for `Authorization: Bearer`. The text report leaves it out.
     token: &'a str,
-    changed: bool,
 }
 
 impl Report for LoginReport<'_> {
@@ -63,17 +62,15 @@ impl Report for LoginReport<'_> {
 #[derive(Serialize)]
 struct BoardsReport<'a> {
     boards: &'a [String],
-    changed: bool,
 }
 
 impl Report for BoardsReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        let outcome = if self.changed {
-            "updated the list of boards"
-        } else {
-            "the list of boards is up to date"
-        };
-        output.line(format_args!("{outcome}: {}", self.boards.join(", ")));
+        output.line(format_args!("updated the list of boards: {}", self.boards.join(", ")));
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("the list of boards is up to date: {}", self.boards.join(", ")));
     }
 }
 
@@ -110,13 +107,15 @@ impl Report for ListReport<'_> {
 #[derive(Serialize)]
 struct SelectReport {
     selected: String,
-    changed: bool,
 }
 
 impl Report for SelectReport {
     fn write_text(&self, output: &mut Output, _: Format) {
-        let when = if self.changed { "now" } else { "already" };
-        output.line(format_args!("commands on this machine {when} use {}", self.selected));
+        output.line(format_args!("commands on this machine now use {}", self.selected));
+    }
+
+    fn write_unchanged(&self, output: &mut Output, _: Format) {
+        output.line(format_args!("commands on this machine already use {}", self.selected));
     }
 }
 
@@ -126,7 +125,6 @@ struct LogoutReport {
     deleted: Option<String>,
     /// The login that commands use from now on.
     selected: Option<String>,
-    changed: bool,
 }
 
 impl Report for LogoutReport {
@@ -171,7 +169,8 @@ fn log_in(url: Option<String>, globals: &GlobalArgs, printer: Printer) -> CliRes
     let boards = login.boards();
     let ca_file = SavedLogins::ca_path()?.display().to_string();
     let token = &url.credential.to_token();
-    printer.print(&LoginReport { name, boards, ca_file: ca_file.clone(), token, changed })?;
+    printer
+        .print_change(&LoginReport { name, boards, ca_file: ca_file.clone(), token }, changed)?;
     errln!(
         "with curl: curl --cacert {ca_file} -u {name}:{} https://{}/kv/KEY\nwith other programs: \
          send the token {token} in the Authorization header\nto log out, run `solder logout`",
@@ -196,7 +195,7 @@ fn forget_boards(globals: &GlobalArgs, printer: Printer) -> CliResult {
         saved.replace_boards(&login);
         Ok(())
     })?;
-    printer.print(&BoardsReport { boards: login.boards(), changed: login != old })
+    printer.print_change(&BoardsReport { boards: login.boards() }, login != old)
 }
 
 /// Returns a login that knows the cluster's current boards, and the cluster's CA certificate.
@@ -219,11 +218,11 @@ fn list(printer: Printer) -> CliResult {
 }
 
 fn select(name: &str, printer: Printer) -> CliResult {
-    let report = SavedLogins::update(|saved| {
+    let (selected, changed) = SavedLogins::update(|saved| {
         let login = saved.get(name)?;
-        Ok(SelectReport { selected: login.full_name(), changed: saved.select(login, None) })
+        Ok((login.full_name(), saved.select(login, None)))
     })?;
-    printer.print(&report)
+    printer.print_change(&SelectReport { selected }, changed)
 }
 
 pub(crate) fn logout(args: LogoutArgs, globals: &GlobalArgs, printer: Printer) -> CliResult {
@@ -241,8 +240,7 @@ pub(crate) fn logout(args: LogoutArgs, globals: &GlobalArgs, printer: Printer) -
             logged_out: true,
             deleted: login.as_ref().map(Login::full_name),
             selected: saved.selected().map(Login::full_name),
-            changed: login.is_some(),
         })
     })?;
-    printer.print(&report)
+    printer.print_change(&report, report.deleted.is_some())
 }
