@@ -52,7 +52,7 @@ pub(super) fn decide(
         return Ok(DataDecision::Join);
     };
 
-    // An invited or restored board has no token of its own. Unless the store shows otherwise, a
+    // An invited or restored board has no discovery token. Unless the store shows otherwise, a
     // discovery URL may be the URL that has founded this cluster.
     let is_discovery_url = url.ca_fingerprint().is_none();
     if is_discovery_url

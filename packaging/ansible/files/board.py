@@ -162,7 +162,7 @@ def identify_cluster(cluster_id: int, data_dir: Path, is_alone: bool) -> str:
     if is_alone:
         return uuid.uuid4().hex
 
-    # A cluster with a static member list has no CA of its own, but its ID depends on that list.
+    # A cluster with a static member list creates no CA, but its ID depends on that list.
     ca_file = data_dir / "tls/ca.crt"
     ca = ca_file.read_bytes() if ca_file.exists() else b""
     return f"{cluster_id:x}-{hashlib.sha256(ca).hexdigest()}"

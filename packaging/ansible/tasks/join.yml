@@ -1,4 +1,4 @@
-# Joins this board with an invitation of its own.
+# Joins this board with a single-use invitation.
 
 - name: Report the join in check mode
   ansible.builtin.debug:

@@ -70,7 +70,7 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Root may save a file of its own, such as a backup, where another user has left a link.
+/// Root may save a private file, such as a backup, where another user has left a link.
 fn open_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(PRIVATE_FILE);

@@ -31,7 +31,7 @@ use super::if_exists;
 const DEPTH_MAX: usize = 4;
 
 /// Until this is dropped, the thread has the identity of a directory's owner. Threads and programs
-/// that it starts meanwhile keep that identity, so do not hold the guard across an `await`.
+/// that it starts inherit that identity, so do not hold the guard across an `await`.
 #[derive(Default)]
 #[must_use = "the thread is root again as soon as the guard is dropped"]
 pub struct OwnerGuard {

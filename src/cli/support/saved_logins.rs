@@ -87,7 +87,7 @@ impl SavedLogins {
         Ok(saved)
     }
 
-    /// Loads the logins, and saves what `change` makes of them. Other changes wait meanwhile.
+    /// Loads the logins, applies `change` and saves them, all under a lock.
     pub(crate) fn update<T>(change: impl FnOnce(&mut SavedLogins) -> CliResult<T>) -> CliResult<T> {
         let dir = config_dir()?;
         let _lock = lock(&dir).map_err(|error| CliError::file(&dir, &error))?;
@@ -178,7 +178,7 @@ impl SavedLogins {
         }
     }
 
-    /// Replaces the boards of the login with this token, unless that login was deleted meanwhile.
+    /// Replaces the boards of the login with this token, unless that login has been deleted.
     pub(crate) fn replace_boards(&mut self, updated: &Login) {
         for Entry { login, .. } in &mut self.entries {
             if login.has_token_of(updated) {

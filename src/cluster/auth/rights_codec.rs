@@ -7,7 +7,7 @@
 //!   /_solder/needs-0.4/{"write_prefixes":["app/"],"read_prefixes":[],"switch_devices":true}
 //! ```
 //!
-//! A field of its own would get lost, because version 0.3 drops unknown fields when it adds an
+//! A separate field would get lost, because version 0.3 drops unknown fields when it adds an
 //! expiry date to a stored token.
 
 use solder_base::types::Bytes;

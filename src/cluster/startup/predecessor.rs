@@ -90,7 +90,7 @@ impl Predecessor {
     }
 
     /// Removes the credentials that `other` lacks. The two copies are from clusters that have split
-    /// after the backup, so each may have revocations of its own.
+    /// after the backup, so each may have different revocations.
     pub fn merge_revocations(
         &mut self,
         other: &Predecessor,

@@ -147,7 +147,7 @@ class Board(Machine):
         self.write("/etc/systemd/system/radio.service", RADIO_UNIT)
 
     def set_up_new_card(self) -> None:
-        """Installs Solder with the devices on a new card. The board is then a cluster of its own."""
+        """Installs Solder with the devices on a new card. The board is then a separate cluster."""
         self.install_on_new_card(self.name)
 
         self.path("/usr/local/bin/relay").touch(0o755)

@@ -250,7 +250,7 @@ impl OutputFile {
         self.replace(text, mode).map_err(|error| cannot_write(&self.path, &error))
     }
 
-    /// Replaces the file atomically, unless another command has written something else meanwhile.
+    /// Replaces the file atomically, unless another command has changed it since it was read.
     fn replace(&self, text: &str, mode: u32) -> io::Result<()> {
         let dir = File::open(self.path.parent().unwrap_or(&self.path))?;
         // Some network file systems have no locks.

@@ -29,7 +29,7 @@ const VOLATILE_DIRS: [&str; 4] = ["/dev", "/proc", "/run", "/sys"];
 
 #[derive(Debug, thiserror::Error)]
 enum Omission {
-    #[error("part of a package")]
+    #[error("in a directory that packages manage")]
     Packaged,
     #[error("not a permanent file")]
     Volatile,

@@ -25,7 +25,7 @@ pub(super) fn enabled() -> io::Result<Vec<String>> {
     Ok(units.into_iter().filter(|unit| is_optional(unit)).collect())
 }
 
-/// The drop-ins of Solder's units, and those that keep a singleton's unit from starting by itself.
+/// The drop-ins of Solder's units, and those that keep a singleton's unit from starting at boot.
 pub(super) fn drop_ins() -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for dir in directories(".d")? {

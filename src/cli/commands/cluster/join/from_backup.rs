@@ -223,8 +223,10 @@ fn leave(settings: &Settings, own: &str, wanted: &str) -> CliError {
     };
 
     let mut message = format!(
-        "{wanted} is still running, or the cluster does not remove members automatically. Switch \
-         that board off, run `solder member remove {wanted}` on a member, and try again"
+        "the backup is from {wanted}, which is still running or was not removed automatically. \
+         Check that this is the right backup\n\
+         To replace {wanted}, switch it off, run `solder member remove {wanted}` on a member, and \
+         try again"
     );
     if remove().is_err() {
         message += &format!("\nIf `solder member list` shows {own}, remove that member too");

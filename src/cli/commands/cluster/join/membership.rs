@@ -1,7 +1,7 @@
 //! Decides whether `solder join` has anything to do, before it changes a file or stops the server.
 //!
-//! A script may run the command on all boards at once. So a running member is left alone, unless
-//! there is evidence that it needs the URL.
+//! A script may run the command on all boards in parallel. So a running member is left alone,
+//! unless there is evidence that it needs the URL.
 
 use std::time::{Duration, Instant};
 
