@@ -147,7 +147,7 @@ class NumberTile {
   update(device) {
     this.device = device;
     const text = this.sender.currentText(device);
-    if (!this.isTyping && this.input.value !== text) this.input.value = text;
+    if (!this.isTyping && this.input.value !== text) this.replaceText(text);
 
     announce(this.name, device.name);
     announce(this.unit, device.unit);
@@ -169,6 +169,17 @@ class NumberTile {
       control.hidden = !isSetPoint(device) || !maySwitch(device);
       control.disabled = text === "";
     }
+  }
+
+  /**
+   * Keeps a selected value selected, so that typing still replaces it.
+   * @param {string} text
+   */
+  replaceText(text) {
+    const { input } = this;
+    const wasSelected = input === document.activeElement && input.selectionStart !== input.selectionEnd;
+    input.value = text;
+    if (wasSelected) input.select();
   }
 
   /** @param {1 | -1} direction */

@@ -70,6 +70,20 @@ fn typed_value_survives_updates_and_reverts_if_it_is_rejected() {
     wait_for_value(&dialog.server, "devices/house/outside", "0");
 }
 
+/// Otherwise the next digits would be appended to the new value.
+#[test]
+#[ignore = "needs chromium"]
+fn selected_value_stays_selected_after_an_update() {
+    let mut dialog = open_thermostat();
+    let field = element(FIELD);
+    dialog.browser.eval(&format!("{field}.focus(); {field}.select()"));
+
+    assert_eq!(send(&dialog.server, "PUT", "/devices/house/target", "18").status, 200);
+    wait_for_field(&mut dialog, FIELD, "18");
+
+    assert_eq!(dialog.browser.eval(&format!("{field}.selectionEnd - {field}.selectionStart")), 2);
+}
+
 #[test]
 #[ignore = "needs chromium"]
 fn read_only_token_sees_an_alert_and_can_edit_nothing() {
