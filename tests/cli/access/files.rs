@@ -1,10 +1,11 @@
 //! `access new --token-file --ca-file`, which saves a program's credentials.
 
 use std::fs;
+use std::os::unix::fs::{lchown, symlink};
 
 use tempfile::TempDir;
 use test_support::files::permissions;
-use test_support::{Cli, Server, assert_contains};
+use test_support::{Cli, Server, assert_contains, require};
 
 const CREATE: &str = "access new app --token-file token --ca-file ca.crt";
 
@@ -93,4 +94,18 @@ fn only_the_saved_token_remains_if_two_commands_write_one_file() {
         assert_eq!(read(&dir, "token").starts_with(name), has_succeeded);
         assert_eq!(tokens.contains(name), has_succeeded);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_does_not_write_through_another_users_link() {
+    require::root("to change the owner of a link");
+    let (_server, dir, cli) = start();
+    let link = dir.path().join("token");
+    fs::write(dir.path().join("private"), "").unwrap();
+    symlink("private", &link).unwrap();
+    lchown(&link, Some(1234), None).unwrap();
+
+    assert_contains(&cli.fails(CREATE), "another user's file");
+    assert_eq!(read(&dir, "private"), "");
 }

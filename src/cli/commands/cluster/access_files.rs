@@ -11,10 +11,11 @@ use std::path::{self, Path, PathBuf};
 
 use clap::Args;
 use rustix::fs::{FlockOperation, flock};
+use rustix::process::geteuid;
 use serde::Serialize;
 use solder_base::input;
 use solder_base::secret::Secret;
-use solder_base::system::{if_exists, rename_durably};
+use solder_base::system::{check_links, if_exists, rename_durably};
 use solder_base::tls::pem;
 use solder_client::client::{Client, ErrorKind};
 use solder_client::rpc::{AccessEndRequest, AccessNewResponse, AuthenticateRequest};
@@ -313,6 +314,10 @@ fn resolve(given: &Path) -> io::Result<PathBuf> {
     let is_special = if_exists(fs::metadata(given))?.is_some_and(|found| !found.is_file());
     if is_special || given == Path::new("-") || given.as_os_str().as_bytes().ends_with(b"/") {
         return Err(io::Error::other("it is not a regular file"));
+    }
+
+    if geteuid().is_root() {
+        check_links(given)?;
     }
 
     let path = path::absolute(given)?;
