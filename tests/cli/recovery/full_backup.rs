@@ -164,3 +164,22 @@ fn a_running_server_keeps_the_services_of_an_unpacked_file() {
         hall.read("data/services.toml").matches("[services.").count() == 4
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_learners_backup_drops_the_tokens_only_on_request() {
+    let [kitchen, shed] = start_cluster(["kitchen", "shed"]);
+    shed.cli().ok("access new phone");
+    let backup = set_up_and_save(&shed);
+    stop_and_erase_data(&kitchen);
+    erase_card(&shed);
+
+    for flags in ["--dry-run", "", "--accesses all"] {
+        let error = shed.cli().fails(format!("restore {backup} {flags}"));
+        assert_contains(&error, "full backup of a voter");
+        assert!(!shed.path(DROP_IN).exists());
+    }
+
+    shed.cli().ok(format!("restore {backup} --accesses none"));
+    assert_eq!(value_of(&shed, "k"), "saved");
+}

@@ -23,7 +23,7 @@ use solder_cluster::startup::{BackupRelation, InheritedTokens, Predecessor};
 
 use super::backup::Backup;
 use super::tokens;
-use crate::CliResult;
+use crate::{CliError, CliResult, ErrorCode};
 
 /// The data that a restore replaces.
 #[derive(Clone)]
@@ -98,6 +98,7 @@ pub(super) fn choose_tokens(
         None => backup.token_names(),
     };
     if !keeps_certificate {
+        check_tokens_may_be_lost(backup, choice.as_deref())?;
         return Ok(ChosenTokens { kept: InheritedTokens::default(), undecided });
     }
 
@@ -127,4 +128,23 @@ pub(super) fn choose_tokens(
     let decided = if choice.is_some() { &offered } else { &names };
     undecided.retain(|name| !decided.contains(name));
     Ok(ChosenTokens { kept, undecided })
+}
+
+/// A full backup is expected to restore the tokens, but that of a learner has no CA key.
+fn check_tokens_may_be_lost(backup: &Backup, choice: Option<&str>) -> CliResult {
+    if !backup.is_full() || !backup.cluster.has_ca() {
+        return Ok(());
+    }
+
+    let wanted = tokens::parse_choice(choice.unwrap_or("all"), &backup.token_names())?;
+    if wanted.is_empty() {
+        return Ok(());
+    }
+
+    Err(CliError::other(format!(
+        "the cluster's CA cannot be restored, so these access tokens would stop working: {}\n\
+         Restore the full backup of a voter, or pass `--accesses none` to discard the tokens",
+        wanted.join(", ")
+    ))
+    .with_code(ErrorCode::Rejected))
 }
