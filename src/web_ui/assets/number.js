@@ -177,9 +177,9 @@ class NumberTile {
    */
   replaceText(text) {
     const { input } = this;
-    const wasSelected = input === document.activeElement && input.selectionStart !== input.selectionEnd;
+    const wasSelected = input.selectionStart !== input.selectionEnd;
     input.value = text;
-    if (wasSelected) input.select();
+    if (wasSelected && input === document.activeElement) input.select();
   }
 
   /** @param {1 | -1} direction */
