@@ -55,6 +55,8 @@ power_cut() { "$host" kill $cellar && boot; }
 
 # expect_fallback TEXT: the board serves, and reports an error with this text.
 expect_fallback() {
+    # The status of a failed service has the text too, so first wait for the server.
+    soon "is healthy" $cellar solder endpoint health
     soon "$1" $cellar solder status
     run 'solder get key; solder status -w json 2>&1 | grep -q "config-invalid[^}]*\"severity\":\"error\""'
 }
