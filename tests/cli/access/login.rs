@@ -15,6 +15,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_peer::{HttpsIdentity, TlsIdentity};
 use tempfile::TempDir;
+use test_support::fault::Network;
 use test_support::{Cli, golden, wait};
 
 use super::{create_guest_token, secret_of, start_kitchen_board};
@@ -34,8 +35,10 @@ fn json_output_includes_a_bearer_token() {
 /// A board that was removed or stolen can still present a certificate from the cluster's CA. So a
 /// login also remembers the public keys of the current members.
 #[test]
-#[ignore = "slow"]
+#[ignore = "needs root"]
 fn does_not_send_the_secret_to_a_removed_board() {
+    // A login connects to the board's published address, which is not on loopback.
+    let _network = Network::create(0);
     let server = start_kitchen_board();
     let url = create_guest_token(&server);
     let home = TempDir::new().unwrap();

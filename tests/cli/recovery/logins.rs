@@ -1,6 +1,7 @@
 //! A laptop's login trusts the boards' HTTPS keys. A restored board has a new key, which the key in
 //! its backup has signed.
 
+use test_support::fault::Network;
 use test_support::{Cli, Service, assert_contains, wait};
 
 use super::{
@@ -25,8 +26,10 @@ fn restore_on_new_card(board: &Service, backup: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "needs root"]
 fn a_login_follows_restores_and_then_rejects_the_old_key() {
+    // A login connects to the board's published address, which is not on loopback.
+    let _network = Network::create(0);
     let board = start_board("kitchen");
     let create_token = format!("access new laptop --ca-file {}", board.path("ca.crt").display());
     let url = board.cli().ok(&create_token);
