@@ -122,6 +122,17 @@ impl CliError {
         CliError::new(status, message).caused_by(error.clone()).diagnose_if(needs_diagnosis(error))
     }
 
+    /// Converts a failed request for `/page/`, whose rejections are worded for a browser.
+    pub(crate) fn web_ui_request(error: &ClientError) -> CliError {
+        const UNAUTHORIZED: &str = "the access token or password is missing, wrong or no longer \
+            valid\nRun `solder access new NAME` on a board and `solder login` here, or use --user";
+
+        CliError::request(Status::Error, error, |error| match error.kind() {
+            ErrorKind::HttpStatus(401) => UNAUTHORIZED.to_owned(),
+            _ => error.to_string(),
+        })
+    }
+
     /// Records the failed request that the message describes.
     pub(crate) fn caused_by(self, error: ClientError) -> CliError {
         CliError { cause: Some(error), ..self }

@@ -46,8 +46,8 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "SOLDER_INSECURE_SKIP_TLS_VERIFY", help_heading = HEADING)]
     #[arg(value_parser = values::boolean)]
     insecure_skip_tls_verify: bool,
-    /// A user's name and password, or an access token's name and secret. If you omit the password,
-    /// Solder prompts for it.
+    /// A user's name and password, or an access token as NAME:SECRET or NAME.SECRET (the content of
+    /// a token file). If you omit the password, Solder prompts for it.
     #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", help_heading = HEADING)]
     credential: Option<Secret>,
     /// The password, if --user does not include it.

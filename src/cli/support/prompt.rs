@@ -12,6 +12,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use solder_base::input::{self, LineReader};
+use solder_cluster::auth::Credential;
 
 use crate::{CliError, CliResult};
 
@@ -90,13 +91,16 @@ fn has_more_input() -> bool {
     poll(&mut fds, pause.as_ref()).is_ok_and(|ready| ready > 0)
 }
 
-/// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for
-/// it.
+/// Returns `NAME:PASSWORD` for `--user`, which may also be an access token's `NAME.SECRET`. If
+/// `user` is only a name, takes `password` or prompts for it.
 pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
     match (user.contains(':'), password) {
         (true, None) => Ok(user.to_owned()),
         (false, Some(password)) => Ok(format!("{user}:{password}")),
-        (false, None) => Ok(format!("{user}:{}", read_password("Password: ")?)),
+        (false, None) => match Credential::from_header(input::unquote(user).as_bytes()) {
+            Some(token) => Ok(format!("{}:{}", token.name, token.secret.expose_hex())),
+            None => Ok(format!("{user}:{}", read_password("Password: ")?)),
+        },
         (true, Some(_)) => Err(CliError::usage(
             "the password was given twice. With --password, pass only the name to --user",
         )),

@@ -45,6 +45,27 @@ fn writes_working_files_once() {
 }
 
 #[test]
+fn commands_accept_a_token_file_until_the_token_is_revoked() {
+    let (server, dir, cli) = start();
+    cli.ok("access new my.app --prefix app/ --token-file token --ca-file ca.crt");
+    let token = read(&dir, "token");
+    let https = format!("https://{}", server.address());
+    let program = cli.clone().endpoint(https).env("SOLDER_CACERT", "ca.crt");
+
+    program.ok(["put", "app/a", "1", "--user", token.trim()]);
+    assert_contains(&program.fails(["login", token.trim()]), "SOLDER_USER");
+
+    // An editor on Windows has saved the file.
+    let program = program.env("SOLDER_USER", format!("\u{feff}{}\r\n", token.trim()));
+    program.ok("put app/a 2");
+    assert_eq!(program.error_code("put other 1"), "permission-denied");
+
+    cli.ok("access revoke my.app");
+    assert_contains(&program.fails("status"), "`solder login`");
+    assert_eq!(program.error_code("status"), "login-required");
+}
+
+#[test]
 fn creates_no_token_if_a_file_is_unusable() {
     let (_server, dir, cli) = start();
     fs::write(dir.path().join("other"), "another secret").unwrap();
@@ -69,7 +90,10 @@ fn creates_no_token_if_a_file_is_unusable() {
 fn fails_if_the_file_lacks_the_secret_of_an_existing_token() {
     let (_server, dir, cli) = start();
     cli.ok("access new app");
-    assert_contains(&cli.fails(CREATE), "solder access revoke app");
+    let stderr = cli.fails(CREATE);
+    for advice in ["copy its file back", "solder access revoke app", "/etc/solder"] {
+        assert_contains(&stderr, advice);
+    }
 
     let wrong = format!("app.{}", "0f".repeat(16));
     fs::write(dir.path().join("token"), &wrong).unwrap();

@@ -1,9 +1,13 @@
 //! A user has one login for each cluster and token name. Commands use the selected login.
+//!
+//! A login connects to the board's published address, which is not on loopback. So a test either
+//! overrides the endpoint, or has its own network.
 
 use std::fs;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
+use test_support::fault::Network;
 use test_support::files::permissions;
 use test_support::{Cli, Server, assert_contains};
 
@@ -49,7 +53,7 @@ fn logout_returns_to_the_previous_login() {
     let guest = create_guest_token(&server);
     let reader = create_reader(&server, "reader");
     let laptop = Laptop::new();
-    let cli = &laptop.cli;
+    let cli = laptop.cli.clone().endpoint(format!("https://{}", server.address()));
 
     assert_eq!(cli.json(["login", &guest])["changed"], true);
     assert_eq!(cli.json(["login", &guest])["changed"], false);
@@ -74,7 +78,9 @@ fn logout_returns_to_the_previous_login() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn keeps_one_login_for_each_cluster_and_name() {
+    let _network = Network::create(0);
     let home = Server::new().started();
     let cabin = Server::new().started();
     home.cli().ok("put site home");
@@ -114,4 +120,12 @@ fn concurrent_logins_and_a_damaged_file_lose_nothing() {
     let mut names = laptop.logins();
     names.sort();
     assert_eq!(names, ["a", "b", "c", "guest"]);
+}
+
+#[test]
+fn a_name_instead_of_a_url_suggests_selecting_a_login() {
+    let laptop = Laptop::new();
+
+    assert_contains(&laptop.cli.fails("login guest"), "solder login --use NAME");
+    assert!(!laptop.cli.fails("login https://127.0.0.1/access/guest").contains("--use"));
 }

@@ -205,8 +205,11 @@ fn missing_secret(name: &str, file: &OutputFile) -> CliError {
     let move_file = if file.text().is_empty() { "" } else { ", move the file away" };
     CliError::other(format!(
         "access token {name} exists, but {} does not contain its secret, which Solder does not \
-         store\nTo replace the token, run `solder access revoke {name}`{move_file}, and run this \
-         command again",
+         store\n\
+         To keep the token, copy its file back from the old SD card or a machine that uses it\n\
+         To replace the token, run `solder access revoke {name}`{move_file}, and run this command \
+         again. Every program that used the old token then needs the new file\n\
+         On a board, keep token files in /etc/solder, so that a full backup includes them",
         file.path.display()
     ))
     .with_code(ErrorCode::AlreadyExists)

@@ -4,7 +4,8 @@
 use clap::Args;
 use serde::Serialize;
 use solder_client::client::Client;
-use solder_cluster::access::AccessUrl;
+use solder_cluster::access::{AccessUrl, AccessUrlError};
+use solder_cluster::auth::Credential;
 
 use super::access_ca;
 use crate::support::login::{Login, endpoints};
@@ -156,8 +157,7 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs, printer: Printer) -> Cl
 fn log_in(url: Option<String>, globals: &GlobalArgs, printer: Printer) -> CliResult {
     let prompt = "Login URL (run `solder access new` on a board)";
     let given = prompt::secret_url(url, prompt, |text| AccessUrl::parse(text).is_ok())?;
-    let url = AccessUrl::parse(&given)
-        .map_err(|error| CliError::other(error).with_code(ErrorCode::InvalidInput))?;
+    let url = AccessUrl::parse(&given).map_err(|error| invalid_url(&given, error))?;
 
     let (login, ca) = async_io::block_on(connect(&url, globals))?;
     let (previous, changed) = SavedLogins::update(|saved| {
@@ -181,6 +181,18 @@ fn log_in(url: Option<String>, globals: &GlobalArgs, printer: Printer) -> CliRes
         errln!("to return to your previous login, run `solder login --use {previous}`");
     }
     Ok(())
+}
+
+/// Adds advice if `given` is a token or a name. The message omits `given`, which may be a secret.
+fn invalid_url(given: &str, error: AccessUrlError) -> CliError {
+    let advice = if given.is_empty() || given.contains(['/', '#']) {
+        ""
+    } else if Credential::from_header(given.as_bytes()).is_some() {
+        "\nTo use a token file, pass its content to any command with --user or SOLDER_USER"
+    } else {
+        "\nTo select a saved login, run `solder login --use NAME`. See `solder login --list`"
+    };
+    CliError::other(format!("{error}{advice}")).with_code(ErrorCode::InvalidInput)
 }
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login

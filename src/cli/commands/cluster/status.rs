@@ -164,7 +164,7 @@ async fn fetch_overview(session: &Session) -> CliResult<String> {
         let report = ServerDownReport { is_healthy: false, boards: [], conditions: [condition] };
         session.printer().print(&report)?;
     }
-    Err(error.into())
+    Err(CliError::web_ui_request(&error))
 }
 
 /// Returns the line that tells the user how to open the web UI.
