@@ -44,6 +44,7 @@ chown -hR solder:solder keys
 solder reload
 systemctl enable --now solder-render@site solder-singleton@web
 solder access new phone 2>&1
+solder access new app --token-file app.token --ca-file app-ca.crt
 SETUP
 soon hello "$old" cat /etc/solder/render/site.out
 url=$(on "$old" solder invite 2>/dev/null | tail -n 1)
@@ -72,6 +73,7 @@ expect "the server is stopped" "$old" solder backup --full /root/backup
 on "$old" tar -cP /root/backup /etc/systemd/system/web.service | on "$new" tar -xP
 expect "Board $old" "$new" solder restore /root/backup --accesses all
 expect phone "$new" solder access list
+expect "app was already saved" "$new" solder access new app --token-file /etc/solder/app.token --ca-file /etc/solder/app-ca.crt
 expect "root:solder 640" "$new" stat -c '%U:%G %a' /etc/solder/conf.d/pump.toml
 expect "solder pi " "$new" stat --printf '%U ' /etc/solder/keys/key /home/pi/changed
 expect Nice=3 "$new" systemctl show --property=Nice solder

@@ -115,7 +115,7 @@ fn the_list_and_the_downgrade_check_show_the_scope() {
 
     assert_eq!(
         server.cli().ok("access list"),
-        "app, read and write; read, app/ locks/app/; services/db/, until revoked\n\
+        "app, mixed, read and write: app/ locks/app/; read: services/db/, until revoked\n\
          plain, read, a/, until revoked\n"
     );
 

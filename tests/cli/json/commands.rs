@@ -11,6 +11,7 @@
 //! The steps are constants, so that the last test can check that every command has one.
 
 use serde_json::json;
+use test_support::fault::Network;
 use test_support::server::free_address;
 use test_support::{Cli, Cluster, Server, require};
 
@@ -146,8 +147,10 @@ const WAL_STEPS: &[Step] =
     &[Local("wal dump $DATA"), Local("wal verify $DATA"), Local("wal salvage $DATA")];
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "needs root"]
 fn administrative_commands_print_json() {
+    // A login connects to the board's published address, which is not on loopback.
+    let _network = Network::create(0);
     let service = start_board("kitchen");
     let mut script = Script::new(service.cli());
     // This makes `boot` look like the boot partition of an SD card, for `invite --card`.

@@ -154,6 +154,6 @@ async fn fetch(device: &str, session: &Session) -> CliResult<HistoryResponse> {
             Err(CliError::other("the server's version of Solder has no device history")
                 .with_code(ErrorCode::Unsupported))
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(CliError::web_ui_request(&error)),
     }
 }

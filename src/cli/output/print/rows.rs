@@ -188,7 +188,7 @@ fn invitation(invite: &InviteStatus) -> Row {
     ]
 }
 
-/// The columns Rights and Keys list the same parts, such as `read and write; read` and `a/ b/; c/`.
+/// If the rights differ between keys, the column Keys names them: `read and write: a/ b/; read: c/`.
 fn access_token(token: &TokenStatus) -> Row {
     let mut parts = Vec::new();
     for (right, prefixes) in
@@ -204,11 +204,18 @@ fn access_token(token: &TokenStatus) -> Row {
         parts.push(("switch devices", "devices/".to_owned()));
     }
 
-    let (rights, keys): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+    let (rights, keys) = match &parts[..] {
+        [] => ("unknown", String::new()),
+        [only] => only.clone(),
+        _ => {
+            let labeled = parts.iter().map(|(right, keys)| format!("{right}: {keys}"));
+            ("mixed", labeled.collect::<Vec<_>>().join("; "))
+        }
+    };
     vec![
         ("Name", token.name.clone()),
-        ("Rights", rights.join("; ")),
-        ("Keys", keys.join("; ")),
+        ("Rights", rights.to_owned()),
+        ("Keys", keys),
         ("Valid For", time_left(token.ttl, "until revoked")),
     ]
 }
