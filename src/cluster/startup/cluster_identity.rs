@@ -16,8 +16,8 @@
 //! The founder is stored in an extra row of the `members` table:
 //!
 //! ```text
-//! | 0    | 1 ..                                                   |
-//! | 0xff | postcard(founder, ancestors, backup, undecided_tokens) |
+//! | 0    | 1 ..                                                   | since version 0.4     |
+//! | 0xff | postcard(founder, ancestors, backup, undecided_tokens) | postcard(lost_tokens) |
 //! ```
 //!
 //! The row is written when the store is created, and reaches other boards with their first copy of
@@ -32,6 +32,8 @@ use solder_base::types::{
 };
 use solder_raft_store::snapshot::SnapshotExtract;
 
+use super::inherited::InheritedTokens;
+use super::lost_tokens::LostTokens;
 use crate::board::ids::derive_id;
 use crate::engine::opened::OpenedMember;
 
@@ -58,6 +60,9 @@ pub(super) struct IdentityRow {
     /// The names of the backup's access tokens that the restore left out as a precaution, without
     /// an operator's decision. A second restore of the same backup may bring them back.
     pub(super) undecided_tokens: Vec<String>,
+    /// Identifies such tokens in other backups. Encoded separately, because older rows end here.
+    #[serde(skip)]
+    pub(super) lost_tokens: LostTokens,
 }
 
 impl IdentityRow {
@@ -66,13 +71,15 @@ impl IdentityRow {
     }
 
     pub(super) fn encode(&self) -> (NodeId, Bytes) {
-        let bytes = postcard::to_io(self, vec![TAG]).expect("writing to a Vec cannot fail");
+        let fields = (self, &self.lost_tokens);
+        let bytes = postcard::to_io(&fields, vec![TAG]).expect("writing to a Vec cannot fail");
         (IDENTITY_ROW, bytes.into())
     }
 
     /// Ignores any fields that a newer version has appended.
     fn decode(bytes: &[u8]) -> Option<IdentityRow> {
-        postcard::from_bytes(bytes.strip_prefix(&[TAG])?).ok()
+        let (row, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[TAG])?).ok()?;
+        Some(IdentityRow { lost_tokens: postcard::from_bytes(rest).unwrap_or_default(), ..row })
     }
 }
 
@@ -150,13 +157,24 @@ impl ClusterSummary {
         self.restored_from != ClusterId(0) || self.boards.iter().any(|board| !board.key.is_empty())
     }
 
-    /// Returns `IdentityRow::undecided_tokens` if this cluster was restored from `backup`. Returns
-    /// nothing for any other backup, where the same names could belong to revoked tokens.
-    pub fn undecided_tokens(&self, backup: &ClusterSummary) -> &[String] {
-        match &self.identity_row {
-            Some(row) if row.backup == Some(backup.fingerprint()) => &row.undecided_tokens,
-            _ => &[],
+    /// The names of the backup's tokens (`saved`) that this cluster lacks, but has not revoked.
+    pub fn undecided_tokens(
+        &self,
+        backup: &ClusterSummary,
+        saved: &InheritedTokens,
+    ) -> Vec<String> {
+        let Some(row) = &self.identity_row else { return Vec::new() };
+        let mut names = BTreeSet::from_iter(row.lost_tokens.matching_secrets(saved));
+
+        // In any other backup, the same names could belong to revoked tokens.
+        if row.backup == Some(backup.fingerprint()) {
+            names.extend(row.undecided_tokens.iter().cloned());
         }
+        names.into_iter().collect()
+    }
+
+    pub fn lost_tokens(&self) -> LostTokens {
+        self.identity_row.as_ref().map(|row| row.lost_tokens.clone()).unwrap_or_default()
     }
 
     /// A hash of the cluster and its log position, by which a backup is recognized later.

@@ -186,7 +186,7 @@ fn name_after_prefix<'a>(prefix: &str, row: &'a InternalKey) -> Option<&'a str> 
 }
 
 /// `None` for an invitation, whose random ID is never reused.
-fn secret_hash(row: &InternalKey) -> Option<Value> {
+pub(super) fn secret_hash(row: &InternalKey) -> Option<Value> {
     let json: Value = serde_json::from_slice(&row.value).ok()?;
     json.get("hash").cloned()
 }

@@ -107,14 +107,15 @@ impl Predecessor {
         }
 
         // An undecided token is missing, but nobody has revoked it.
-        let undecided = other.cluster.undecided_tokens(backup);
-        self.inherited.retain_shared(&other.inherited, undecided);
+        let undecided = other.cluster.undecided_tokens(backup, saved_tokens);
+        self.inherited.retain_shared(&other.inherited, &undecided);
 
         let mut unrevoked = saved_tokens.clone();
-        unrevoked.retain_shared(&other.inherited, undecided);
+        unrevoked.retain_shared(&other.inherited, &undecided);
         let unrevoked = unrevoked.token_names();
         if let Some(row) = &mut self.cluster.identity_row {
             row.undecided_tokens.retain(|name| unrevoked.contains(name));
+            row.lost_tokens.retain_shared(&other.cluster.lost_tokens(), &other.inherited);
         }
     }
 }

@@ -17,6 +17,7 @@ use super::cluster_identity::{ClusterSummary, IdentityRow};
 use super::founding::{initial_identity, initial_membership, new_identity, restored_membership};
 use super::inherited::InheritedTokens;
 use super::lineage::{BackupRelation, ancestors_after_restore};
+use super::lost_tokens::LostTokens;
 use crate::board::data_dir::{lock_data_dir, random_id, tls_dir};
 use crate::board::former_cluster::FormerCluster;
 use crate::board::identity::Identity;
@@ -65,6 +66,8 @@ pub struct RestoreConfig<'a> {
     /// The names of the snapshot's access tokens that are left out as a precaution. They are
     /// recorded, so that a second restore of this snapshot can bring them back.
     pub undecided_tokens: &'a [String],
+    /// Lets a restore of another backup bring such tokens back too.
+    pub lost_tokens: Option<&'a LostTokens>,
     /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub auth: Option<&'a AuthState>,
     /// The newest data on this board or on a running member, and how it relates to the snapshot.
@@ -206,6 +209,7 @@ impl RestorePlan<'_> {
             ancestors: ancestors_after_restore(self.backup, self.config.replaced),
             backup: Some(self.backup.fingerprint()),
             undecided_tokens: self.config.undecided_tokens.to_vec(),
+            lost_tokens: self.config.lost_tokens.cloned().unwrap_or_default(),
         };
         rows.push(identity_row.encode());
         (membership, rows)

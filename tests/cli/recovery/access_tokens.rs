@@ -117,3 +117,51 @@ fn rejects_the_ca_of_another_cluster_with_the_same_id() {
 
     golden::assert_message("error", &board.cli().fails(["restore", &backup]));
 }
+
+/// Saves a full backup. Then revokes `stolen`, and replaces `phone`. Only `laptop` is unchanged.
+fn save_and_revoke(board: &Service) -> String {
+    for name in ["laptop", "phone", "stolen"] {
+        board.cli().ok(["access", "new", name]);
+    }
+    let backup = save_backup_with_flags(board, "older", "--full");
+    for command in ["access revoke stolen", "access revoke phone", "access new phone"] {
+        board.cli().ok(command);
+    }
+    backup
+}
+
+#[test]
+fn another_backup_returns_lost_tokens_but_not_revoked_tokens() {
+    let board = start_board("kitchen");
+    let older = save_and_revoke(&board);
+    let without_ca = save_backup_with_flags(&board, "newer", "--with-authority");
+    std::fs::remove_file(board.path("newer.authority")).unwrap();
+    stop_and_erase_data(&board);
+    restore_backup(&board, &without_ca);
+    restore_backup(&board, &save_backup(&board, "without-tokens"));
+    assert!(!has_token(&board, "laptop"));
+
+    restore_backup(&board, &older);
+    assert!(has_token(&board, "laptop"));
+    assert!(!has_token(&board, "phone") && !has_token(&board, "stolen"));
+
+    board.cli().ok("access revoke laptop");
+    restore_backup(&board, &older);
+    assert!(!has_token(&board, "laptop"));
+}
+
+#[test]
+fn after_a_plain_snapshot_an_older_backup_returns_only_named_tokens() {
+    let board = start_board("kitchen");
+    let older = save_and_revoke(&board);
+    let plain = save_backup(&board, "newer");
+    stop_and_erase_data(&board);
+    restore_backup(&board, &plain);
+
+    let notes = restore_backup_with_flags(&board, &older, "--accesses=all");
+    assert_contains(&notes, "since the backup: laptop, phone\n");
+    assert!(!has_token(&board, "phone"));
+
+    restore_backup_with_flags(&board, &older, "--accesses=laptop");
+    assert!(has_token(&board, "laptop") && !has_token(&board, "phone"));
+}

@@ -183,3 +183,35 @@ fn a_learners_backup_drops_the_tokens_only_on_request() {
     shed.cli().ok(format!("restore {backup} --accesses none"));
     assert_eq!(value_of(&shed, "k"), "saved");
 }
+
+#[test]
+fn data_only_keeps_the_boards_files() {
+    let hall = start_board("hall");
+    hall.cli().ok("access new phone");
+    let backup = set_up_and_save(&hall);
+    hall.write(DROP_IN, "# edited");
+    stop_and_erase_data(&hall);
+
+    hall.cli().ok(["restore", &backup, "--data-only"]);
+
+    assert_eq!(value_of(&hall, "k"), "saved");
+    assert_contains(&hall.cli().ok("access list"), "phone");
+    assert_eq!(hall.read(DROP_IN), "# edited");
+}
+
+#[test]
+fn explains_a_directory_and_a_truncated_file() {
+    let hall = start_board("hall");
+    let older = save_backup_with_flags(&hall, "hall-20260501T000000Z.backup", "--full");
+    let newer = save_backup_with_flags(&hall, "hall-20260502T000000Z.backup", "--full");
+    fs::write(&older, &fs::read(&older).unwrap()[..100]).unwrap();
+
+    for command in ["restore", "join --from-backup"] {
+        let error = hall.cli().fails(format!("{command} {}", hall.dir().display()));
+        assert!(error.contains(&newer) && !error.contains(&older), "{error}");
+
+        let error = hall.cli().fails(format!("{command} {older}"));
+        assert_contains(&error, "truncated");
+        assert_contains(&error, "use another backup");
+    }
+}

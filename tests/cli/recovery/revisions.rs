@@ -1,6 +1,7 @@
 //! The revision and the history after `solder restore`.
 
-use test_support::Service;
+use test_support::server::free_address;
+use test_support::{Service, assert_contains};
 
 use super::{restore_backup, restore_backup_with_flags, save_backup, stop_and_erase_data};
 use crate::cli::inspect::current_revision;
@@ -38,4 +39,32 @@ fn keeps_the_history_on_request() {
     assert!(current_revision(&cli) > seen);
     assert_eq!(cli.ok(format!("get k --rev={first}")), "k\nfirst\n");
     assert_eq!(cli.ok("get k"), "k\nsecond\n");
+}
+
+#[test]
+fn warns_that_compaction_by_revision_discards_the_history() {
+    let board = Service::with_config(
+        "auto-compaction-mode = 'revision'\nauto-compaction-retention = '100'\n",
+    );
+    let backup = save_backup(&board, "backup");
+
+    for flags in ["--keep-history --dry-run", "--keep-history"] {
+        assert_contains(&restore_backup_with_flags(&board, &backup, flags), "last 100 revisions");
+    }
+}
+
+#[test]
+fn a_new_static_member_warns_that_revisions_can_repeat() {
+    let source = Service::start();
+    let backup = save_backup(&source, "backup");
+    let [own, other] = [free_address(), free_address()];
+    let config = format!(
+        "name = 'a'\n\
+         listen-peer-urls = 'http://{own}'\n\
+         initial-advertise-peer-urls = 'http://{own}'\n\
+         initial-cluster = 'a=http://{own},b=http://{other}'\n"
+    );
+    let board = Service::stopped(free_address(), &config);
+
+    assert_contains(&restore_backup_with_flags(&board, &backup, "--dry-run"), "--bump-revision");
 }

@@ -14,12 +14,12 @@
 //! Authentication is on if it is on in either the backup or the current data.
 //!
 //! A token is *undecided* if a restore has left it out although nobody revoked or rejected it, for
-//! example because a script could not prompt. The restored cluster records those names. Otherwise a
-//! second restore of the same backup would find newer data without these tokens, and take them for
-//! revoked.
+//! example because a script could not prompt. The restored cluster records those tokens. Otherwise
+//! the next restore would find newer data without these tokens, and take them for revoked.
 
+use solder_base::input;
 use solder_base::types::{AuthState, ROOT};
-use solder_cluster::startup::{BackupRelation, InheritedTokens, Predecessor};
+use solder_cluster::startup::{BackupRelation, InheritedTokens, LostTokens, Predecessor};
 
 use super::backup::Backup;
 use super::tokens;
@@ -78,6 +78,8 @@ pub(super) struct ChosenTokens {
     pub(super) kept: InheritedTokens,
     /// The backup's tokens that are left out, although they were not revoked or rejected.
     pub(super) undecided: Vec<String>,
+    /// All such tokens, including those that this backup lacks.
+    pub(super) lost: LostTokens,
 }
 
 /// Chooses the tokens and invitations. `choice` is the operator's selection of tokens (`all`,
@@ -94,12 +96,13 @@ pub(super) fn choose_tokens(
     // Find the backup's tokens that may come back. A token that newer data lacks was revoked,
     // unless that data lists it as undecided.
     let mut undecided = match newer {
-        Some(newer) => newer.store.cluster.undecided_tokens(&backup.cluster).to_vec(),
+        Some(newer) => newer.store.cluster.undecided_tokens(&backup.cluster, &backup.tokens),
         None => backup.token_names(),
     };
+    let mut lost = unrevoked_tokens(backup, newer);
     if !keeps_certificate {
         check_tokens_may_be_lost(backup, choice.as_deref())?;
-        return Ok(ChosenTokens { kept: InheritedTokens::default(), undecided });
+        return Ok(ChosenTokens { kept: InheritedTokens::default(), undecided, lost });
     }
 
     // Collect the candidates: the most recent set of tokens, and the undecided tokens.
@@ -109,6 +112,7 @@ pub(super) fn choose_tokens(
     if let Some(related) = current.filter(|current| current.is_related()) {
         kept.add_missing_tokens(&related.store.inherited, &undecided);
     }
+    add_doubtful_tokens(&mut kept, backup, &lost, choice.as_deref());
 
     // Keep the candidates that the operator selects. Without a selection, keep only tokens that are
     // known to be unrevoked. A full backup must not lock clients out, so the survey only warns.
@@ -127,7 +131,42 @@ pub(super) fn choose_tokens(
     // whatever was left out stays undecided.
     let decided = if choice.is_some() { &offered } else { &names };
     undecided.retain(|name| !decided.contains(name));
-    Ok(ChosenTokens { kept, undecided })
+    lost.remove(decided);
+    Ok(ChosenTokens { kept, undecided, lost })
+}
+
+/// The tokens that are lost unless this restore keeps or rejects them.
+fn unrevoked_tokens(backup: &Backup, newer: Option<&CurrentData>) -> LostTokens {
+    let Some(newer) = newer else { return backup.unrevoked_tokens() };
+    let mut tokens = newer.store.cluster.lost_tokens();
+    tokens.add(&newer.store.inherited);
+    tokens
+}
+
+/// If only the name of a lost token is known, the backup's token may be its revoked predecessor. So
+/// the operator must name the token, and `all` does not include it.
+fn add_doubtful_tokens(
+    kept: &mut InheritedTokens,
+    backup: &Backup,
+    lost: &LostTokens,
+    choice: Option<&str>,
+) {
+    let mut doubtful = lost.matching_names(&backup.tokens, backup.cluster.id);
+    let choice = input::unquote(choice.unwrap_or_default());
+    let mut named = doubtful.clone();
+    named.retain(|name| input::split_words(choice).any(|word| word == name));
+    kept.add_missing_tokens(&backup.tokens, &named);
+
+    let present = kept.token_names();
+    doubtful.retain(|name| !present.contains(name));
+    if !doubtful.is_empty() {
+        errln!(
+            "These access tokens are left out, because they may have been revoked and created \
+             again since the backup: {}\nIf they were not, restore with `--accesses NAMES`, and \
+             name every token to keep",
+            doubtful.join(", ")
+        );
+    }
 }
 
 /// A full backup is expected to restore the tokens, but that of a learner has no CA key.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use solder_base::types::is_private;
 use solder_cluster::board::{self, Options};
 use solder_cluster::startup::{
-    self, ClusterSummary, InheritedTokens, RestoreConfig, SnapshotOrigin,
+    self, ClusterSummary, InheritedTokens, LostTokens, RestoreConfig, SnapshotOrigin,
 };
 use solder_raft_store::snapshot::{
     self, BlockReader, RestoreReport, SnapshotError, SnapshotExtract,
@@ -13,9 +13,10 @@ use solder_raft_store::snapshot::{
 use solder_services::SERVICES_PREFIX;
 
 use crate::commands::cluster::board_part;
+use crate::commands::cluster::snapshot::reject_directory;
 use crate::support::data_dir;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliResult, progress};
+use crate::{CliError, CliResult, progress};
 
 /// A verified snapshot, with the parts that a restore decides on or reports.
 pub(crate) struct Backup {
@@ -34,6 +35,8 @@ pub(super) enum BackupFile {
 impl Backup {
     /// Reads and verifies the whole file.
     pub(crate) fn read(path: &Path, skip_hash_check: bool) -> CliResult<Backup> {
+        reject_directory(path)?;
+
         // Tokens and invitations are under `/_solder/`, which `is_private` matches. The services
         // are for the final report.
         let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
@@ -49,7 +52,7 @@ impl Backup {
                 let etcd = EtcdSnapshot::open(path, check)?;
                 Ok(Backup::new(etcd.extract(), BackupFile::Etcd(Box::new(etcd))))
             }
-            Err(error) => Err(error.into()),
+            Err(error) => Err(read_error(error)),
         }
     }
 
@@ -63,6 +66,14 @@ impl Backup {
     /// the tokens themselves, but still lists their names.
     pub(crate) fn token_names(&self) -> Vec<String> {
         [self.tokens.token_names(), snapshot::omitted_tokens(&self.contents.members)].concat()
+    }
+
+    /// The tokens that were valid or lost at the time of the backup.
+    pub(crate) fn unrevoked_tokens(&self) -> LostTokens {
+        let mut tokens = self.cluster.lost_tokens();
+        tokens.add(&self.tokens);
+        tokens.add_names(&snapshot::omitted_tokens(&self.contents.members), self.cluster.id);
+        tokens
     }
 
     /// Whether the backup lists this data directory's incarnation, which is its random ID.
@@ -94,4 +105,15 @@ impl Backup {
             }
         }
     }
+}
+
+/// The usual advice is to save the snapshot again, but its cluster may no longer exist.
+fn read_error(error: SnapshotError) -> CliError {
+    let SnapshotError::Corrupt { path, offset, what } = &error else { return error.into() };
+    let message = format!(
+        "{} is not a valid snapshot: {what} (offset {offset})\nIf the file is an incomplete or \
+         damaged copy, copy it again. Otherwise use another backup",
+        path.display()
+    );
+    CliError::from(error).map_message(|_| message)
 }

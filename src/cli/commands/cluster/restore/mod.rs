@@ -61,6 +61,10 @@ pub(crate) struct RestoreArgs {
     /// Verify the file and show what would change. The service keeps running.
     #[arg(long)]
     dry_run: bool,
+    /// Restore only the store, the access tokens and the CA from a full backup. This board keeps
+    /// its name, files, services and units.
+    #[arg(long)]
+    data_only: bool,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them. In a script, a full backup keeps all that are not known to be revoked.
     #[arg(long, value_name = "NAMES")]
@@ -107,7 +111,7 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         part.as_ref().is_some_and(|part| part.record.has_ca()) || ca_copy::path(file).exists();
     let saved_ca = has_ca.then(|| ca_copy::load(file, &backup.cluster)).transpose()?;
 
-    let part = part.filter(|part| takes_part(&board, part));
+    let part = part.filter(|part| !args.data_only && takes_part(&board, part));
     match &part {
         Some(part) => check_name_is_free(part, settings, &backup, saved_ca.as_ref())?,
         None => {
@@ -238,6 +242,9 @@ impl<'a> RestoreAttempt<'a> {
         let newest = survey.newest(current.as_ref());
         let raised =
             revision::for_restore(&self.settings, self.backup, &survey, self.args.bump_revision);
+        if raised.is_some() && self.args.keep_history {
+            revision::warn_of_compaction(&self.settings);
+        }
         let credentials = self.choose_credentials(newest, ca, choice)?;
         let NewData { board_name, keys, services } =
             self.replace_data(newest, &credentials, raised)?;
@@ -349,6 +356,7 @@ impl<'a> RestoreAttempt<'a> {
             ca: ca.as_ref(),
             inherited: Some(&tokens.kept),
             undecided_tokens: &tokens.undecided,
+            lost_tokens: Some(&tokens.lost),
             auth: Some(auth),
             replaced: current.map(|current| (&current.store.cluster, current.relation)),
             ..RestoreConfig::default()

@@ -7,10 +7,10 @@ use solder_cluster::board::{self, record::BoardName};
 use solder_cluster::member::CaBackup;
 use solder_config::Settings;
 
-use super::RestoreArgs;
 use super::access::{choose_auth, choose_tokens};
 use super::backup::Backup;
 use super::survey::{Survey, SurveyReport};
+use super::{RestoreArgs, revision};
 use crate::commands::cluster::board_part::{PartPlan, PartReport};
 use crate::support::data_dir;
 use crate::{CliResult, Format, Output, Printer, Report};
@@ -76,6 +76,10 @@ pub(super) fn print(
     printer.print_change(&preview, false)?;
 
     survey.report.print();
+    let raised = revision::for_restore(settings, backup, &survey, args.bump_revision);
+    if raised.is_some() && args.keep_history {
+        revision::warn_of_compaction(settings);
+    }
     if args.accesses.is_none() && !backup.is_full() && !preview.access_tokens.is_empty() {
         errln!("The restore prompts for the tokens to keep. In a script, pass `--accesses all`");
     }

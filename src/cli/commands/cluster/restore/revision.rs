@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use solder_base::types::Revision;
+use solder_cluster::board::AutoCompaction;
 use solder_cluster::clock;
 use solder_config::Settings;
 
@@ -54,6 +55,17 @@ pub(super) fn for_restore(
     Some(raise(survey.revision, unix_time_us()).max(requested))
 }
 
+/// Warns if the raised revision makes all of the backup's history old enough to be compacted.
+pub(super) fn warn_of_compaction(settings: &Settings) {
+    if let Some(AutoCompaction::Revisions(count)) = settings.store.auto_compaction {
+        errln!(
+            "Warning: this board keeps only the last {count} revisions, so it discards the \
+             backup's history within minutes. To keep the history, set auto-compaction-retention \
+             to 0 and restart Solder"
+        );
+    }
+}
+
 /// Whether only the clock keeps revisions from repeating, and that clock may be wrong.
 pub(super) fn depends_on_unconfirmed_date(survey: &Survey) -> bool {
     let is_clock_reliable =
@@ -71,6 +83,13 @@ fn for_static_member(saved: Revision, highest: Revision, bump: Option<i64>) -> R
         errln!(
             "Warning: the cluster had already reached revision {highest}, so fencing revisions \
              will repeat. To prevent that, restore every board with `--bump-revision {needed}`"
+        );
+    } else if bump.is_none() {
+        // A new SD card has no record of an earlier restore.
+        errln!(
+            "If the cluster was already restored or recovered since this backup, fencing revisions \
+             will repeat. In that case, restore every board with the same `--bump-revision N`, \
+             where N is above every revision that clients have seen"
         );
     }
     raised

@@ -29,7 +29,7 @@ use super::restore::backup::Backup;
 use super::restore::next_steps::RestoreOutcome;
 use crate::support::data_dir;
 use crate::support::etcd_snapshot::{EtcdSnapshot, HashCheck};
-use crate::{CliError, CliResult, Format, Output, Report, Response, Session, progress};
+use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, progress};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -138,6 +138,23 @@ pub(crate) fn reject_stdin(file: &Path) -> CliResult {
     Ok(())
 }
 
+/// Rejects a directory as the backup to read, and suggests files in it.
+pub(crate) fn reject_directory(path: &Path) -> CliResult {
+    if !path.is_dir() {
+        return Ok(());
+    }
+
+    let mut message = format!("{} is a directory. Pass a backup file", path.display());
+    let newest = rotation::newest_backups(path);
+    if !newest.is_empty() {
+        message += ". The newest backup of each board is:";
+    }
+    for file in newest {
+        message += &format!("\n  {}", file.display());
+    }
+    Err(CliError::other(message).with_code(ErrorCode::InvalidInput))
+}
+
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
         SnapshotCommand::Save(args) => save::run(&args, session).await,
@@ -149,6 +166,7 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
 
 fn status(file: &Path, session: &Session) -> CliResult {
     reject_stdin(file)?;
+    reject_directory(file)?;
 
     let skip_hash_check = false;
     match snapshot::verify(file, skip_hash_check) {
@@ -220,11 +238,14 @@ fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
     // Record that nobody revoked the dropped tokens, so that another restore may bring them back.
     let undecided_tokens =
         if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
+    let mut lost_tokens = backup.unrevoked_tokens();
+    lost_tokens.remove(&tokens.token_names());
 
     let restore_config = startup::RestoreConfig {
         ca: ca.as_ref(),
         inherited: rewrites_tokens.then_some(&tokens),
         undecided_tokens: &undecided_tokens,
+        lost_tokens: Some(&lost_tokens),
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
         ..startup::RestoreConfig::default()

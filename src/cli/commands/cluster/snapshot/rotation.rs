@@ -4,6 +4,7 @@
 //! is later than that of every existing backup, even if the clock has gone back. The order of the
 //! names is therefore the order in which the backups were made.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroUsize;
@@ -113,6 +114,26 @@ impl Series<'_> {
         times.sort_unstable();
         Ok(times)
     }
+}
+
+/// The newest backup of each board in `dir`. Empty if the directory is unreadable.
+pub(super) fn newest_backups(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+    let mut prefixes = BTreeSet::new();
+    for entry in entries.flatten() {
+        if let Some(name) = entry.file_name().to_string_lossy().strip_suffix(COMPLETE_SUFFIX)
+            && let Some((board, _time)) = name.rsplit_once('-')
+        {
+            prefixes.insert(format!("{board}-"));
+        }
+    }
+
+    let newest = |prefix| {
+        let series = Series { dir, prefix };
+        let time = series.list(COMPLETE_SUFFIX).ok()?.pop()?;
+        Some(series.path(time, COMPLETE_SUFFIX))
+    };
+    prefixes.into_iter().filter_map(newest).collect()
 }
 
 fn lock(dir: &Path) -> io::Result<File> {
