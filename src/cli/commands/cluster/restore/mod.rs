@@ -50,6 +50,7 @@ use self::survey::{Survey, SurveyReport};
 use super::board_part::{BoardPart, Installation, LocalBoard, PartPlan, PartReport};
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Replacement};
+use crate::support::prompt;
 use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, child};
 
@@ -65,6 +66,9 @@ pub(crate) struct RestoreArgs {
     /// its name, files, services and units.
     #[arg(long)]
     data_only: bool,
+    /// Install the files of a full backup without asking. Without a terminal, Solder never asks.
+    #[arg(long, short = 'y')]
+    yes: bool,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder
     /// prompts for them. In a script, a full backup keeps all that are not known to be revoked.
     #[arg(long, value_name = "NAMES")]
@@ -126,6 +130,10 @@ pub(crate) fn run(args: &RestoreArgs, printer: Printer) -> CliResult {
         return preview::print(args, settings, &backup, saved_ca.as_ref(), plan.as_ref(), printer);
     }
 
+    if let Some(plan) = plan.as_ref().filter(|plan| !plan.is_empty() && !args.yes) {
+        confirm_installation(plan)?;
+    }
+
     let attempt = RestoreAttempt {
         args,
         unit: &unit,
@@ -147,6 +155,24 @@ fn takes_part(board: &LocalBoard, part: &BoardPart) -> bool {
         part.record.name
     );
     false
+}
+
+/// Nothing in a file proves who wrote it. A compromised server could send a full backup to a client
+/// that requests a snapshot, and only the operator knows where the file came from.
+fn confirm_installation(plan: &PartPlan) -> CliResult {
+    let question = format!(
+        "The backup contains the files and units of {}, which may run as root. Install them only if \
+         you made the file with `sudo solder backup --full` or its timer.\nInstall them?",
+        plan.part.record.name.escape_debug()
+    );
+    if prompt::confirm(&question) != Some(false) {
+        return Ok(());
+    }
+
+    Err(CliError::other(
+        "nothing was changed. Use --dry-run to list the files, or --data-only to leave them out",
+    )
+    .with_code(ErrorCode::Interrupted))
 }
 
 /// Fails if the backup's board responds from another SD card.
