@@ -192,6 +192,7 @@ fn the_fix_names_a_broken_rule_or_a_number_without_a_value() {
     for (output, rule) in [
         ("hall/heater", "on while hall/room below hall/missing"),
         ("hall/pump", "40% while 06:00 to 07:00"),
+        ("attic/lamp", "on while 06:00 to 07:00"),
         ("hall/removed", "on while 06:00 to 07:00"),
     ] {
         board.cli.ok(["put", &format!("devices/{output}/rule/day"), rule]);

@@ -100,10 +100,21 @@ fn limit_repair(output: &str, problem: &ControlProblem, limit: Option<&str>) -> 
             );
         }
     };
-    format!(
-        "restore what the limit needs, or remove only that condition with `solder gpio limit \
-         {output} --remove --while {}`",
+    let removal = format!(
+        "remove only that condition with `solder gpio limit {output} --remove --while {}`",
         condition.as_deref().unwrap_or("CONDITION")
+    );
+    match problem {
+        ControlProblem::LimitBroken(MissingBoard(input)) => rejoin_fix(&input.board, &removal),
+        _ => format!("restore what the limit needs, or {removal}"),
+    }
+}
+
+/// After a restore, rules and limits work again as soon as their boards have joined.
+fn rejoin_fix(board: &str, removal: &str) -> String {
+    format!(
+        "let {board} join again: run `sudo solder join --from-backup FILE` on its new SD card, or \
+         `sudo solder join --fresh` on its old card. If {board} will never return, {removal}"
     )
 }
 
@@ -114,18 +125,23 @@ fn quoted_condition_on(device: &DeviceName, limit: &str) -> Option<String> {
 }
 
 fn rule_fix(output: &str, rule: &str, broken: &BrokenAutomation) -> String {
-    use BrokenAutomation::{MissingBoard, MissingInput, MissingOutput, Miswired};
+    use BrokenAutomation::{
+        MissingBoard, MissingInput, MissingOutput, MissingOutputBoard, Miswired,
+    };
 
     let command = format!("solder gpio rule {output} {}", shell_word(rule));
+    let removal = format!("remove the rule with `{command} --remove`");
     let repair = match broken {
         MissingOutput | MissingInput(_) => "add the device again".to_owned(),
-        MissingBoard(_) => "let the board join again".to_owned(),
+        MissingOutputBoard(board) | MissingBoard(DeviceName { board, .. }) => {
+            return rejoin_fix(board, &removal);
+        }
         Miswired(WiringError::Unsupported { board, .. }) => format!("upgrade Solder on {board}"),
         Miswired(WiringError::NoLocation { board }) => format!("set `location` on {board}"),
         Miswired(WiringError::NotAnOutput(_)) => "make the device an output".to_owned(),
         _ => format!("write the rule again with `{command} --while CONDITION`"),
     };
-    format!("{repair}, or remove the rule with `{command} --remove`")
+    format!("{repair}, or {removal}")
 }
 
 fn broken_fix(output: &str, broken: &BrokenAutomation, has_named_rules: bool) -> String {
@@ -140,7 +156,10 @@ fn broken_fix(output: &str, broken: &BrokenAutomation, has_named_rules: bool) ->
         BrokenAutomation::MissingOutput | BrokenAutomation::MissingInput(_) => {
             "add the device again, or remove the automation"
         }
-        BrokenAutomation::MissingBoard(_) => "let the board join again, or remove the automation",
+        BrokenAutomation::MissingOutputBoard(board)
+        | BrokenAutomation::MissingBoard(DeviceName { board, .. }) => {
+            &rejoin_fix(board, "remove the automation")
+        }
         BrokenAutomation::Invalid(_) | BrokenAutomation::Leased | BrokenAutomation::Miswired(_) => {
             "correct the automation, or remove it"
         }

@@ -355,7 +355,10 @@ fn offline_condition(name_or_id: &str, details: Option<&str>, has_leader: bool) 
     // Removing a member is a write, which needs a leader.
     let mut fix = "check its power, its network and its solder service".to_owned();
     if has_leader {
-        fix += &format!(". If it is lost for good, run `solder member remove {name_or_id}`");
+        fix += &format!(
+            ". To replace its SD card, run `sudo solder join --from-backup FILE` on the new card. \
+             If it is lost for good, run `solder member remove {name_or_id}`"
+        );
     }
     conditions::BOARD_OFFLINE.with(details, fix)
 }

@@ -133,8 +133,9 @@ impl Health {
         }
 
         let details = format!("{MISSING_VOTERS}: {}", format_missing(&missing));
-        let fix = "start the missing boards. If a board is lost for good, run `solder member \
-                   remove NAME`";
+        let fix = "start the missing boards. To replace an SD card, run `sudo solder join \
+                   --from-backup FILE` on the new card. If a board is lost for good, run `solder \
+                   member remove NAME`";
         Some(conditions::BOARD_OFFLINE.with(details, fix))
     }
 

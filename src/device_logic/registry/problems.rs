@@ -47,6 +47,8 @@ pub enum BrokenAutomation {
     /// The limit's key has a lease, so the limit could expire unnoticed.
     Leased,
     MissingOutput,
+    /// The output's board is not in the cluster, as after a restore.
+    MissingOutputBoard(String),
     MissingInput(DeviceName),
     /// The board of this input is not in the cluster.
     MissingBoard(DeviceName),
@@ -62,6 +64,9 @@ impl BrokenAutomation {
             Self::InvalidCombine(error) => format!("mode is invalid, so `all` applies: {error}"),
             Self::Leased => "has a lease, so it counts as tripped".to_owned(),
             Self::MissingOutput => "is stored for this output, which does not exist".to_owned(),
+            Self::MissingOutputBoard(board) => {
+                format!("is waiting for the board {board}, which is not in the cluster")
+            }
             Self::MissingInput(input) => format!("needs {input}, which does not exist"),
             Self::MissingBoard(input) => {
                 format!("needs {input}, but the board {} does not exist", input.board)
@@ -91,7 +96,12 @@ impl DeviceRegistry {
         let Some(entry) = self.entry(output) else { return Vec::new() };
         if self.is_orphaned(output, entry) {
             let rule_name = entry.rules.keys().next().map(String::as_str);
-            return vec![ControlProblem::broken(rule_name, BrokenAutomation::MissingOutput)];
+            let broken = if self.is_in_cluster(&output.board) {
+                BrokenAutomation::MissingOutput
+            } else {
+                BrokenAutomation::MissingOutputBoard(output.board.clone())
+            };
+            return vec![ControlProblem::broken(rule_name, broken)];
         }
         let Some(state) = self.state(output) else { return Vec::new() };
 
@@ -219,13 +229,16 @@ impl DeviceRegistry {
             return Ok(());
         }
 
-        let has_board = self.boards().any(|(board, _)| board == input.board)
-            || self.members.values().any(|member| *member == input.board);
-        if has_board {
+        if self.is_in_cluster(&input.board) {
             Err(BrokenAutomation::MissingInput(input))
         } else {
             Err(BrokenAutomation::MissingBoard(input))
         }
+    }
+
+    fn is_in_cluster(&self, name: &str) -> bool {
+        self.boards().any(|(board, _)| board == name)
+            || self.members.values().any(|member| member == name)
     }
 
     /// Tells whether a device is known not to exist.
