@@ -60,7 +60,7 @@ refuses "" "$old" "grep -q only-for-root /root/backup"
 on "$old" cat /root/backup | on "$new" install -m 600 /dev/stdin /root/backup
 
 say "-- the new card does not take the name of a running board"
-expect "missing  /etc/systemd/system/web.service" "$new" solder join --from-backup /root/backup --dry-run
+refuses "is still running" "$new" "solder join --from-backup /root/backup --dry-run"
 refuses "is still running" "$new" "solder restore /root/backup"
 refuses "is still running" "$new" "solder join --from-backup /root/backup '$url'"
 refuses "" "$new" "test -e /opt/pump"
@@ -70,6 +70,9 @@ expect 1 "$old" sh -c 'solder member list | wc -l'
 say "-- a stopped board with a typo in its config moves to the new card"
 on "$old" sh -c 'echo typo >>/etc/solder/conf.d/pump.toml; systemctl stop solder'
 expect "the server is stopped" "$old" solder backup --full /root/backup
+expect "missing  /etc/systemd/system/web.service" "$new" solder join --from-backup /root/backup --dry-run
+expect "hostnamectl set-hostname $old" "$new" solder join --from-backup /root/backup --dry-run
+expect "hostnamectl set-hostname $old" "$new" solder restore /root/backup --dry-run --accesses all
 on "$old" tar -cP /root/backup /etc/systemd/system/web.service | on "$new" tar -xP
 expect "Board $old" "$new" solder restore /root/backup --accesses all
 expect phone "$new" solder access list

@@ -5,11 +5,12 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
 use test_support::fault::CRASH_AT;
+use test_support::server::free_address;
 use test_support::{Service, assert_contains, wait};
 
 use super::{
-    invite, restore_backup, save_backup, save_backup_with_flags, start_board, start_cluster,
-    stop_and_erase_data, value_of, wait_for_healthy_status,
+    discard_data_and_join, invite, restore_backup, save_backup, save_backup_with_flags,
+    start_board, start_cluster, stop_and_erase_data, value_of, wait_for_healthy_status,
 };
 
 const DROP_IN: &str = "conf.d/nas.toml";
@@ -143,6 +144,73 @@ fn another_board_keeps_its_own_part_and_the_first_joins_once() {
     let starts = shed.start_count();
     assert_eq!(shed.cli().json(join)["changed"], false);
     assert_eq!(shed.start_count(), starts);
+}
+
+#[test]
+fn does_not_join_in_the_place_of_a_running_voter_or_learner() {
+    let boards = start_cluster(["kitchen", "shed"]);
+    let url = format!("'{}'", invite(&boards[0]));
+    let new = start_board("new");
+
+    for board in &boards {
+        let backup = save_backup_with_flags(board, "backup", "--full");
+        for args in ["--dry-run", &url] {
+            let error = new.cli().fails(format!("join --fresh --from-backup {backup} {args}"));
+            assert_contains(&error, "still running. Nothing was changed");
+        }
+    }
+    assert_eq!(new.start_count(), 1);
+}
+
+#[test]
+fn a_fresh_join_keeps_the_drains() {
+    let [kitchen, shed] = ["kitchen", "shed"].map(start_board);
+    set_up_and_save(&shed);
+
+    discard_data_and_join(&shed, &kitchen);
+    wait_for_services(&shed);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_printed_steps_replace_a_static_member() {
+    let peers = ["a", "b", "c"].map(|name| (name, format!("http://{}", free_address())));
+    let list = peers.each_ref().map(|(name, url)| format!("{name}={url}")).join(",");
+    let boards = peers.each_ref().map(|(name, url)| {
+        let config = format!(
+            "name = '{name}'\nlisten-peer-urls = '{url}'\ninitial-cluster = '{list}'\n\
+             dns = 'off'\nno-mdns = true\n"
+        );
+        Service::stopped(free_address(), &config)
+    });
+    for board in &boards {
+        board.systemctl("restart");
+    }
+    let [member, _, lost] = &boards;
+    lost.cli().retry("get k");
+    let backup = set_up_and_save(lost);
+    erase_card(lost);
+
+    for flags in ["--dry-run", ""] {
+        let error = lost.cli().fails(format!("join --from-backup {backup} {flags}"));
+        assert_contains(&error, "solder member add c");
+    }
+
+    restore_backup(lost, &backup);
+    lost.systemctl("stop");
+    fs::rename(lost.path("data"), lost.path("old")).unwrap();
+    fs::create_dir(lost.path("data")).unwrap();
+    for kept in ["services.toml", "past"] {
+        fs::rename(lost.path("old").join(kept), lost.path("data").join(kept)).unwrap();
+    }
+
+    member.cli().retry("member remove c");
+    member.cli().retry(format!("member add c --peer-urls {} --learner", peers[2].1));
+    lost.write("conf.d/state.toml", "initial-cluster-state = 'existing'");
+    lost.systemctl("restart");
+    member.cli().retry("member promote c");
+    wait_for_services(lost);
+    wait_for_healthy_status(member);
 }
 
 #[test]

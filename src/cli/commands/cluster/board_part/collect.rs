@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use solder_base::input;
+use solder_base::system::host_name;
 
 use super::entry::{Entry, EntryKind, is_writable_by};
 use super::install::REPLACED_DIR;
@@ -70,6 +71,8 @@ impl BoardPart {
 
         Ok(BoardPart {
             record,
+            hostname: host_name(),
+            has_static_members: board.has_static_members(),
             config_dir: board.config_dir.clone(),
             entries: collector.entries.into_values().collect(),
             units,

@@ -55,6 +55,15 @@ impl LocalBoard {
         self.config_dir.starts_with("/etc")
     }
 
+    /// Whether the board uses `initial-cluster` or etcd's settings for peer TLS.
+    pub(super) fn has_static_members(&self) -> bool {
+        let peers = &self.settings.peers;
+        let definitions = self.sources.definitions().unwrap_or_default();
+        peers.initial_cluster.len() > 1
+            || peers.peer_tls.is_some()
+            || definitions.iter().any(|found| found.item == Item::Setting("initial-cluster"))
+    }
+
     /// Returns this board's name if it is set up as another board than that of `part`. A new SD
     /// card is not set up, whatever its host name is.
     pub(crate) fn other_name(&self, part: &BoardPart) -> Option<String> {

@@ -17,6 +17,7 @@
 
 mod collect;
 mod entry;
+mod hostname;
 mod install;
 mod join_settings;
 mod local_board;
@@ -44,6 +45,11 @@ use crate::{CliError, CliResult, ErrorCode};
 #[derive(Serialize, Deserialize)]
 pub(crate) struct BoardPart {
     pub(crate) record: SavedRecord,
+    #[serde(default)]
+    hostname: String,
+    /// The board's settings rule out an invite URL.
+    #[serde(default)]
+    pub(crate) has_static_members: bool,
     config_dir: PathBuf,
     /// A directory comes before its files.
     entries: Vec<Entry>,

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use solder_base::system::if_exists;
+use solder_base::system::{host_name, if_exists};
 use solder_base::types::NodeId;
 use solder_raft_store::snapshot::SnapshotExtract;
 use solder_services::RestoredDrains;
 
 use super::entry::{Entry, EntryKind};
+use super::hostname::HostnameMismatch;
 use super::units::{self, list, name};
 use super::{BoardPart, LocalBoard, NotSaved, join_settings};
 use crate::support::systemd::settings::ENVIRONMENT_FILE;
@@ -117,6 +118,7 @@ impl<'a> PartPlan<'a> {
             drains: self.drains.instances().map(|id| id.map(str::to_owned)).collect(),
             enabled_units: self.units_to_enable.clone(),
             missing: self.missing.clone(),
+            hostname: HostnameMismatch::find(&host_name(), &self.part.hostname),
             ..PartReport::default()
         };
 
@@ -155,6 +157,7 @@ pub(crate) struct PartReport {
     enabled_units: Vec<String>,
     /// What the operator must still install.
     missing: Vec<NotSaved>,
+    hostname: Option<HostnameMismatch>,
     /// The directory with the replaced and removed files.
     pub(super) old_files: Option<PathBuf>,
     /// The units that are enabled, but did not start.
@@ -194,6 +197,9 @@ impl PartReport {
         }
         if let Some(dir) = &self.old_files {
             output.line(format_args!("The previous files are in {}", dir.display()));
+        }
+        if let Some(hostname) = &self.hostname {
+            hostname.write_text(output);
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::commands::cluster::board_part::{
     BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage,
 };
 use crate::commands::cluster::restore::backup::Backup;
+use crate::commands::cluster::restore::original_board;
 use crate::commands::cluster::restore::service::roll_back_board;
 use crate::commands::cluster::snapshot::reject_stdin;
 use crate::support::data_dir::{self, Replacement};
@@ -64,17 +65,23 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     let part = read_part(file, &board, args.fresh)?;
     let plan = PartPlan::new(&part, &backup.contents, &board)?;
 
+    let ca = part.record.ca(file)?;
+    let check_offline = || check_offline(&part, &board.settings, &backup, ca.as_ref());
+
     let url_arg = args.url.or(args.discovery);
     if args.dry_run && url_arg.is_none() {
+        check_offline()?;
         return print_plan(&plan, Action::Join, args.dry_run, printer);
     }
     let (url, parsed) = read_url(url_arg)?;
     let action = choose_action(&plan, &board.settings, unit, &parsed, args.fresh);
+    if action == Action::Join {
+        check_offline()?;
+    }
     if args.dry_run || action == Action::Nothing {
         return print_plan(&plan, action, args.dry_run, printer);
     }
 
-    let ca = part.record.ca(file)?;
     let mut attempt =
         JoinAttempt { installation: Installation::new(plan), replacement: None, action, ca };
     let result = attempt.run(unit, &url, &parsed);
@@ -113,7 +120,45 @@ fn read_part(file: &Path, board: &LocalBoard, is_fresh: bool) -> CliResult<Board
         ))
         .with_code(ErrorCode::Rejected));
     }
+    if part.has_static_members {
+        return Err(static_members_error(file, &part.record.name));
+    }
     Ok(part)
+}
+
+fn static_members_error(file: &Path, name: &str) -> CliError {
+    CliError::other(format!(
+        "{name} uses a static member list, so it cannot join with an invite URL. To replace it:\n  \
+         1. Here, run `sudo solder restore '{}'`, then `sudo systemctl stop solder`\n  \
+         2. Delete everything in this board's data directory except services.toml and past/\n  \
+         3. On a member, run `solder member remove {name}`, then \
+         `solder member add {name} --peer-urls URL --learner`\n  \
+         4. Here, put the printed settings in the config file, and run \
+         `sudo systemctl start solder`\n  \
+         5. On a member, run `solder member promote {name}`",
+        file.display()
+    ))
+    .with_code(ErrorCode::Unsupported)
+}
+
+/// Fails if the backup's board responds. If only the leader can reach it, `leave` undoes the join.
+fn check_offline(
+    part: &BoardPart,
+    settings: &Settings,
+    backup: &Backup,
+    ca: Option<&CaBackup>,
+) -> CliResult {
+    if !original_board::is_running(part, settings, backup, ca) {
+        return Ok(());
+    }
+
+    let name = &part.record.name;
+    Err(CliError::other(format!(
+        "the backup is from {name}, which is still running. Nothing was changed\n\
+         Use the backup of the board that `solder status` shows as offline, or switch {name} off \
+         to replace it"
+    ))
+    .with_code(ErrorCode::AlreadyExists))
 }
 
 fn choose_action(

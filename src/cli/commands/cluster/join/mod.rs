@@ -26,6 +26,7 @@ use serde::Serialize;
 use solder_cluster::board;
 use solder_cluster::join::{Discovery, JoinUrl};
 use solder_config::Settings;
+use solder_services::RestoredDrains;
 
 use self::config_file::ConfigFiles;
 use self::error::JoinError;
@@ -224,7 +225,15 @@ fn confirm_fresh(conflict: JoinError) -> Result<(), JoinError> {
 fn back_up_data(unit: &Unit, dir: &std::path::Path) -> CliResult<Replacement> {
     unit.stop()?;
     let owner = unit.require_owner(dir)?;
-    data_dir::replace(dir, owner, data_dir::create_empty)
+    let drains = data_dir::inspect(dir, RestoredDrains::from_data_dir);
+
+    data_dir::replace(dir, owner, |new| {
+        data_dir::create_empty(new)?;
+        if let Some(drains) = drains {
+            drains.save(new).map_err(|error| CliError::file(new, &error))?;
+        }
+        Ok(())
+    })
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.
