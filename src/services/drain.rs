@@ -62,7 +62,7 @@ impl DrainTarget {
         DrainTarget { member, id: Some(id.to_owned()) }
     }
 
-    fn parse(key: &[u8]) -> Option<DrainTarget> {
+    pub(super) fn parse(key: &[u8]) -> Option<DrainTarget> {
         let path = str::from_utf8(key).ok()?.strip_prefix(DRAINS_PREFIX)?;
         match path.split_once('/') {
             Some((member, id)) => {

@@ -1,4 +1,4 @@
-//! The file `past/drains.json`, which passes drains from a backup to a board's next member.
+//! The file `past/drains.json`, which passes a board's drains to its next member.
 //!
 //! A drain is stored under a member ID, and a restored or replaced board has a new ID. Before that
 //! board publishes any service, it stores the drains under its new ID, and deletes the file.
@@ -18,6 +18,8 @@ use solder_base::system::{sync_directory, write_atomic};
 use solder_base::types::{ClusterId, Error, KeyRange, NodeId};
 use solder_cluster::board::{self, record};
 use solder_cluster::member::Cluster;
+use solder_cluster::startup::replay_whole_wal;
+use solder_raft_store::snapshot::{self, InternalKey, InternalKeys};
 use solder_raft_store::store::RevRecord;
 
 use crate::drain::{DRAINS_PREFIX, DrainTable, DrainTarget};
@@ -49,6 +51,25 @@ impl RestoredDrains {
         let own = table.reasons.into_iter().filter(|(target, _)| target.member == member);
         let drains = own.map(|(target, reason)| (target.id, reason)).collect();
         RestoredDrains { cluster: cluster.0, member: member.0, drains }
+    }
+
+    /// Reads the drains of a stopped board. If its store is damaged, only its cluster knows them.
+    pub fn from_data_dir(data_dir: &Path) -> Option<RestoredDrains> {
+        if let Some(pending) = RestoredDrains::read(data_dir) {
+            return Some(pending);
+        }
+
+        let cluster = board::cluster(data_dir).ok()?;
+        let member = board::member_id(data_dir).ok()?;
+        let mut drains = Vec::new();
+        for row in read_private_keys(data_dir).unwrap_or_default() {
+            if let Some(target) = DrainTarget::parse(&row.key)
+                && target.member == member
+            {
+                drains.push((target.id, String::from_utf8_lossy(&row.value).into_owned()));
+            }
+        }
+        Some(RestoredDrains { cluster: cluster.0, member: member.0, drains })
     }
 
     /// The drained instances. `None` is the whole board.
@@ -96,4 +117,15 @@ impl RestoredDrains {
         }
         Ok(())
     }
+}
+
+fn read_private_keys(data_dir: &Path) -> Option<Vec<InternalKey>> {
+    let mut store = snapshot::open_read_only(data_dir).ok()??;
+    if store.receive_mark().is_some() {
+        return None;
+    }
+
+    // This also checks the store. Reading a damaged store could crash LMDB.
+    replay_whole_wal(&mut store, data_dir).ok()?;
+    Some(InternalKeys::from_store(&store).ok()?.rows)
 }

@@ -22,12 +22,12 @@ use solder_base::tls::Clock;
 
 use super::error::{AttemptError, ExchangeError};
 use super::former_peer;
-use crate::link::{Shared, greet_anonymously, read_frame, tcp};
+use crate::link::{Shared, greet_anonymously, read_frame, read_greeting, tcp, write_greeting};
 use crate::protocol::{
     Frame, Greeting, LOOKUPS_MAX, MEMBER_LIST_BYTES_MAX, MemberList, PeerRejection, Purpose,
     greeting_check, with_timeout,
 };
-use crate::tls::{Handshaker, PeerStream, PeerTlsError, Tls, handshake, stream};
+use crate::tls::{Handshaker, PeerStream, PeerTlsError, Tls, handshake, stream, verifier};
 
 /// A client that requests member lists. It owns a thread if peers use TLS, and is usually
 /// short-lived.
@@ -74,6 +74,27 @@ impl MemberListClient {
         }
 
         Err(ExchangeError(errors))
+    }
+
+    /// Reads only the greeting, which a board sends even to a caller without a certificate. Neither
+    /// side is authenticated.
+    pub async fn greet_unverified(&self, url: &Url, timeout: Duration) -> Option<Greeting> {
+        let exchange = async {
+            let addresses = tcp::resolve(&self.lookups, url).await?;
+            let socket = tcp::connect_tcp(&addresses, timeout).await?;
+            let mut stream = match &self.tls {
+                Some(tls) if url.is_tls => {
+                    let config = Arc::new(verifier::anonymous_client_config(None));
+                    tls.thread.connect(socket, config).await?
+                }
+                _ => PeerStream::Plain(socket),
+            };
+
+            let ours = Greeting::anonymous(Purpose::MemberList, MEMBER_LIST_BYTES_MAX);
+            write_greeting(&mut stream, &ours).await?;
+            read_greeting(&mut stream).await
+        };
+        with_timeout(timeout, exchange).await?.ok()
     }
 
     /// Resolves the URL's host.

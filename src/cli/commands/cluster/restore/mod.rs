@@ -19,6 +19,7 @@ mod access;
 pub(super) mod backup;
 mod members;
 pub(super) mod next_steps;
+pub(super) mod original_board;
 mod preview;
 mod probe;
 pub(crate) mod recover;
@@ -183,9 +184,7 @@ fn check_name_is_free(
     ca: Option<&CaBackup>,
 ) -> CliResult {
     let name = &part.record.name;
-    if part.record.is_from(&settings.data_dir)
-        || !Survey::take(settings, backup, None, ca).report.responding_boards.contains(name)
-    {
+    if !original_board::is_running(part, settings, backup, ca) {
         return Ok(());
     }
 
