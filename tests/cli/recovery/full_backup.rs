@@ -260,7 +260,8 @@ fn data_only_keeps_the_boards_files() {
     hall.write(DROP_IN, "# edited");
     stop_and_erase_data(&hall);
 
-    let mut declined = hall.cli().spawn_on_terminal(["restore", &backup]);
+    let on_terminal = hall.cli().wrapper("setsid --ctty --wait");
+    let mut declined = on_terminal.spawn_on_terminal(["restore", &backup]);
     declined.wait_for_stdout(|screen| screen.contains("Install them?"));
     declined.write("n\n");
     assert_contains(&declined.wait().stdout, "nothing was changed");
