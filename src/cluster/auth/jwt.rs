@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
+use serde_json::Number;
 use solder_base::secret::Secret;
 
 use super::jwt_error::JwtError;
@@ -48,8 +49,9 @@ struct Claims {
     username: String,
     /// The revision of the users and roles at the time when the password was checked.
     revision: u64,
-    /// Unix seconds.
-    exp: u64,
+    /// Unix seconds. Other issuers may add a fraction (RFC 7519, section 2). Solder does not, because
+    /// its older versions accept only integers.
+    exp: Number,
     /// "Not before", in Unix seconds. Only other issuers set it.
     #[serde(default, skip_serializing)]
     nbf: f64,
@@ -68,7 +70,8 @@ impl Claims {
             return uptime;
         }
 
-        let expires_at = Duration::from_secs(self.exp);
+        let seconds = self.exp.as_f64().unwrap_or_default().max(0.0);
+        let expires_at = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         clock::uptime().saturating_add(expires_at).saturating_sub(now)
     }
 }
@@ -111,7 +114,7 @@ impl Jwt {
         let claims = Claims {
             username: user.to_owned(),
             revision,
-            exp: now.saturating_add(self.keys.ttl).as_secs(),
+            exp: now.saturating_add(self.keys.ttl).as_secs().into(),
             nbf: 0.0,
             solder_ends: Some(BootInstant::after(self.keys.ttl)),
         };

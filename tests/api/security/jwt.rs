@@ -67,7 +67,7 @@ fn reads_sec1_and_ed25519_keys_and_certificates() {
 }
 
 #[test]
-fn checks_the_algorithm_and_the_start_time() {
+fn checks_the_algorithm_and_the_times() {
     const YEAR_1970: u64 = 1;
     const YEAR_2100: u64 = 4_102_444_800;
 
@@ -89,6 +89,16 @@ fn checks_the_algorithm_and_the_start_time() {
     assert!(!accepts_variant(r#"{"alg":"HS256"}"#, YEAR_2100));
     for wrong_algorithm in [r#"{"alg":"HS512"}"#, r#"{"alg":"none"}"#, "{}"] {
         assert!(!accepts_variant(wrong_algorithm, YEAR_1970), "{wrong_algorithm}");
+    }
+
+    // Another issuer's token has no uptime, and its times may have a fraction.
+    claims.as_object_mut().unwrap().remove("solder_ends");
+    claims["nbf"] = 1.5.into();
+    for (expiry, is_valid) in [(4_102_444_800.5, true), (1e300, true), (2.5, false), (-1.0, false)]
+    {
+        claims["exp"] = expiry.into();
+        let token = sign_token(r#"{"alg":"HS256"}"#, &claims);
+        assert_eq!(accepts(&cluster, &token), is_valid, "{expiry}");
     }
 }
 
