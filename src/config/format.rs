@@ -68,7 +68,7 @@ fn is_misread(entry: &FileEntry) -> bool {
 
     match Key::find(&entry.key).map(|key| &key.handling) {
         None => true,
-        Some(Handling::Ignored(_)) => false,
+        Some(Handling::Ignored { .. }) => false,
         Some(_) => has_yaml_syntax(&entry.text) || ends_inside_brackets(&entry.text),
     }
 }

@@ -22,7 +22,7 @@ pub enum Handling {
     Supported(KeySpec),
     /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this
     /// reason.
-    Ignored(&'static str),
+    Ignored { unless: &'static [&'static str], because: &'static str },
     /// Rejected with the reason `because`, unless the value is one of the harmless values in
     /// `unless`.
     Rejected { unless: &'static [&'static str], because: &'static str },
@@ -66,7 +66,16 @@ impl Key {
     }
 
     pub(crate) const fn ignored(name: &'static str, because: &'static str) -> Key {
-        Key::new(name, Handling::Ignored(because))
+        Key::ignored_unless(name, &[], because)
+    }
+
+    /// Like `ignored`, but the values in `unless` describe Solder, so they need no warning.
+    pub(crate) const fn ignored_unless(
+        name: &'static str,
+        unless: &'static [&'static str],
+        because: &'static str,
+    ) -> Key {
+        Key::new(name, Handling::Ignored { unless, because })
     }
 
     pub(crate) const fn rejected(

@@ -370,8 +370,6 @@ pub const KEYS: &[Key] = &[
     Key::rejected("ca-file", &[""], "use --trusted-ca-file and --client-cert-auth instead"),
     Key::rejected("peer-ca-file", &[""], "use --peer-trusted-ca-file instead"),
     Key::rejected("proxy", &["", "off"], NO_PROXY),
-    Key::rejected("enable-v2", &["false"], NO_V2).switch(),
-    Key::rejected("experimental-enable-v2v3", &[""], NO_V2),
     Key::rejected("experimental-memory-mlock", &["false"], NO_MLOCK).switch(),
     Key::rejected("memory-mlock", &["false"], NO_MLOCK).switch(),
     // Settings of etcd that Solder does not need.
@@ -415,6 +413,8 @@ pub const KEYS: &[Key] = &[
     Key::ignored("discovery-keepalive-time", NO_DISCOVERY_TUNING),
     Key::ignored("discovery-keepalive-timeout", NO_DISCOVERY_TUNING),
     Key::ignored("discovery-insecure-transport", NO_DISCOVERY_TUNING).switch(),
+    Key::ignored_unless("enable-v2", &["false"], NO_V2).switch(),
+    Key::ignored_unless("experimental-enable-v2v3", &[""], NO_V2),
     Key::ignored("v2-deprecation", NO_V2),
     Key::ignored("enable-pprof", "Solder is not a Go program, so it has no pprof").switch(),
     Key::ignored("metrics", "metrics have only one level of detail"),

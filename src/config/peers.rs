@@ -98,6 +98,14 @@ fn members(
     let mut own_urls = url_strings(&advertised);
 
     let cluster = initial_cluster(reader)?;
+    // Containers of a single member often advertise 0.0.0.0, which nobody has to connect to.
+    if cluster.len() > 1
+        && let Some(url) = advertised.iter().find(|url| url.is_unspecified())
+    {
+        let error = ValueError::UnspecifiedPeerUrl { url: url.clone() };
+        return Err(reader.error(ADVERTISE_KEY, error));
+    }
+
     if cluster.is_empty() {
         let entries: Vec<String> = own_urls.iter().map(|url| format!("{name}={url}")).collect();
         let origin = "name, initial-advertise-peer-urls";
@@ -128,11 +136,6 @@ fn advertised_urls(reader: &mut SettingsReader<'_>) -> Result<Vec<Url>, ConfigEr
     let urls = reader.urls(ADVERTISE_KEY)?;
     if urls.is_empty() {
         return Err(reader.error(ADVERTISE_KEY, ValueError::NoPeerUrl));
-    }
-
-    if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
-        let error = ValueError::UnspecifiedPeerUrl { url: url.clone() };
-        return Err(reader.error(ADVERTISE_KEY, error));
     }
     Ok(urls)
 }
@@ -187,6 +190,7 @@ fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUr
     let fixed_urls = advertised
         .iter()
         .filter(|url| **url != DEFAULT_ADVERTISED_PEER)
+        .filter(|url| !Url::parse(url).is_ok_and(|url| url.is_unspecified()))
         .map(|url| url.replacen("http://", "https://", 1))
         .collect();
 

@@ -120,25 +120,27 @@ fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, ConfigEr
 fn reject_unsupported(reader: &mut SettingsReader<'_>) -> Result<(), ConfigError> {
     let mut errors = Vec::new();
     for (key, value) in reader.raw.explicit_values() {
-        match &key.handling {
-            Handling::Supported(_) => {}
-            Handling::Ignored(reason) => {
-                let location = reader.location(key.name);
-                reader.warnings.push(format!("{location} is ignored: {reason}"));
-            }
-            Handling::Rejected { unless, because } => {
-                // A boolean has several spellings, but `unless` lists only `false`.
-                let text = if key.switch {
-                    reader.parse(key.name, parse_bool)?.to_string()
-                } else {
-                    value.text.clone()
-                };
+        let (Handling::Ignored { unless, because } | Handling::Rejected { unless, because }) =
+            key.handling
+        else {
+            continue;
+        };
 
-                let is_harmless = unless.iter().any(|word| word.eq_ignore_ascii_case(&text));
-                if !is_harmless {
-                    errors.push(reader.error(key.name, ValueError::Unsupported { because }));
-                }
-            }
+        // A boolean has several spellings, but `unless` lists only `false`.
+        let text = if key.switch && !unless.is_empty() {
+            reader.parse(key.name, parse_bool)?.to_string()
+        } else {
+            value.text.clone()
+        };
+        if unless.iter().any(|word| word.eq_ignore_ascii_case(&text)) {
+            continue;
+        }
+
+        if matches!(key.handling, Handling::Rejected { .. }) {
+            errors.push(reader.error(key.name, ValueError::Unsupported { because }));
+        } else {
+            let location = reader.location(key.name);
+            reader.warnings.push(format!("{location} is ignored: {because}"));
         }
     }
 

@@ -22,7 +22,10 @@ const INVALID_FLAGS: &[(&str, &str)] = &[
     // Peers and members.
     ("--initial-advertise-peer-urls=", "empty"),
     ("--initial-cluster=default=http://localhost:2380,b=http://localhost:2380", "duplicate URL"),
-    ("--initial-advertise-peer-urls=http://0.0.0.0:1", "peers cannot connect to 0.0.0.0"),
+    (
+        "--name=a --initial-advertise-peer-urls=http://0.0.0.0:1 --initial-cluster=a=http://0.0.0.0:1,b=http://b:1",
+        "peers cannot connect to 0.0.0.0",
+    ),
     ("--listen-peer-urls=https://10.0.0.7:2380", "HTTPS without a certificate"),
     ("--initial-cluster=b=http://b:1", "omits this member, whose name is `default`"),
     (
@@ -74,7 +77,7 @@ const INVALID_FLAGS: &[(&str, &str)] = &[
     ("--unsafe-no-fsync", "unsupported etcd setting"),
     ("--wal-dir=/x", "unsupported etcd setting"),
     ("--auth-token=jwt", "no sign-method"),
-    ("--enable-v2=x", "not a boolean"),
+    ("--unsafe-no-fsync=x", "not a boolean"),
 ];
 
 #[test]

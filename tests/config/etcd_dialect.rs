@@ -101,8 +101,8 @@ fn only_membership_storage_and_security_variables_count_as_dropped() {
 
 #[test]
 fn reports_all_rejected_settings_together() {
-    // Solder supports neither a separate WAL directory nor etcd's v2 API.
-    let host = fake_host_with_env("ETCD_WAL_DIR=w ETCD_ENABLE_V2=true");
+    // Solder supports neither a separate WAL directory nor etcd's v2 proxy.
+    let host = fake_host_with_env("ETCD_WAL_DIR=w ETCD_PROXY=on");
 
     let error =
         solder_config::resolve(&parse_flags("").with_dialect(Dialect::Etcd), &host).unwrap_err();
@@ -117,5 +117,17 @@ fn advertises_a_unix_socket_only_if_there_is_no_other_url() {
     {
         let settings = settings_as_etcd(&format!("--listen-client-urls={listen}"), "");
         assert_eq!(settings.clients.advertise_client_urls, [advertised]);
+    }
+}
+
+#[test]
+fn accepts_the_usual_settings_of_a_single_container() {
+    let variables = "ETCD_ENABLE_V2=true ETCD_INITIAL_ADVERTISE_PEER_URLS=http://0.0.0.0:2380";
+
+    for args in ["", "--initial-cluster=default=http://0.0.0.0:2380"] {
+        let peers = settings_as_etcd(args, variables).peers;
+
+        assert_eq!(peers.advertise_peer_urls, ["http://0.0.0.0:2380"]);
+        assert!(!peers.network.unwrap().has_fixed_urls(), "an invitation needs a real address");
     }
 }

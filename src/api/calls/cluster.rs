@@ -4,11 +4,14 @@
 //! other calls are Solder's own. `needs` gives the permission that a call requires, and a handler
 //! without it is for operators only.
 
+use solder_base::input::Url;
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
+use solder_cluster::board::is_local_url;
 use solder_cluster::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo};
 
 use super::{Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, UnaryHandler, invite};
+use crate::codec::Code;
 
 impl UnaryHandler for rpc::MemberListRequest {
     fn needs(&self) -> Needs {
@@ -38,6 +41,8 @@ impl UnaryHandler for rpc::MemberAddRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
         let peer_urls = parse_peer_urls(&self.peer_urls)?;
 
+        check_members_are_reachable(api, &peer_urls).await?;
+
         let added = api.member.membership().add(peer_urls, self.is_learner).await;
         let (new_member, all_members) = added.map_err(ApiError::from_write)?;
 
@@ -47,6 +52,27 @@ impl UnaryHandler for rpc::MemberAddRequest {
             members: to_rpc_members(all_members),
         })
     }
+}
+
+/// A single member may advertise 0.0.0.0. A new member on another machine could not connect to it,
+/// and the cluster would lose its quorum.
+async fn check_members_are_reachable(api: &Api, new_urls: &[String]) -> ApiResult {
+    let is_unspecified = |url: &String| Url::parse(url).is_ok_and(|url| url.is_unspecified());
+    let members = api.member.membership().list(false).await?;
+
+    if let [only] = &members[..]
+        && only.peer_urls.iter().all(is_unspecified)
+        && !new_urls.iter().any(|url| is_local_url(url))
+    {
+        let message = format!(
+            "the new member could not connect to {}. First run `member update {} --peer-urls URL` \
+             with this member's address",
+            only.peer_urls.join(","),
+            only.id
+        );
+        return Err(ApiError::new(Code::FailedPrecondition, message));
+    }
+    Ok(())
 }
 
 /// The reason that is logged when `--stolen` revokes all invitations.

@@ -89,7 +89,7 @@ fn help_and_default(spec: &KeySpec) -> (&str, String) {
 fn ignored_table() -> String {
     let mut flags_by_reason = Vec::new();
     for key in KEYS {
-        if let Handling::Ignored(reason) = key.handling {
+        if let Handling::Ignored { because: reason, .. } = key.handling {
             flags_by_reason.push((reason, format!("--{}", key.name)));
         }
     }
