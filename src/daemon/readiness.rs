@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::signal::within;
 use solder_base::types::Revision;
-use solder_cluster::member::{Cluster, Member};
+use solder_cluster::member::Member;
 use solder_config::{Dialect, Settings};
 
 use super::service_status::ServiceStatus;
@@ -64,17 +64,11 @@ pub(super) async fn report_ready(
     }
 }
 
-/// Scripts wait for this line, which etcd logs once a quorum has recorded the member's name.
+/// Scripts wait for this line, which etcd logs once a quorum has recorded the member's name and
+/// client URLs.
 async fn log_etcd_ready_line(member: &Member) {
     member.ready().await;
-
-    let cluster = Cluster::new(member);
-    let mut names = cluster.named_members();
-    while names.get(&cluster.id()).is_none_or(String::is_empty) {
-        cluster.members_changed(&names).await;
-        names = cluster.named_members();
-    }
-
+    member.membership().wait_until_listed().await;
     log::info!("ready to serve client requests");
 }
 

@@ -77,7 +77,7 @@ pub struct Network {
 
 impl Network {
     /// Whether this host is in the network.
-    fn contains(&self, host: SocketAddr) -> bool {
+    pub fn contains(&self, host: SocketAddr) -> bool {
         match (self.address, host) {
             (IpAddr::V4(own), SocketAddr::V4(host)) => {
                 let common_bits = (own.to_bits() ^ host.ip().to_bits()).leading_zeros();

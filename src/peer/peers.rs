@@ -10,6 +10,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::{Duration, SystemTime};
@@ -333,6 +334,11 @@ impl Peers {
     /// Returns the reachability of each peer, ordered by ID.
     pub fn reachability(&self) -> Vec<PeerReachability> {
         self.shared.peers.borrow().values().map(|peer| peer.reachability()).collect()
+    }
+
+    /// The IP address at the other end of the latest connection with a peer.
+    pub fn last_address(&self, id: NodeId) -> Option<IpAddr> {
+        self.shared.peers.borrow().get(&id)?.last_address.get()
     }
 
     pub fn accept_metrics(&self) -> AcceptMetrics {

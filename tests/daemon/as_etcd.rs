@@ -26,14 +26,41 @@ fn starts_without_arguments_from_etcds_variables() {
         .env("ETCD_NAME", "hall")
         .env("ETCD_LISTEN_CLIENT_URLS", format!("http://{address}"))
         .env("ETCD_LISTEN_PEER_URLS", "http://127.0.0.1:0")
+        .env("ETCD_INITIAL_ADVERTISE_PEER_URLS", "http://0.0.0.0:2380")
+        .env("ETCD_ENABLE_V2", "true")
         .spawn("");
-    server.wait_for_stderr(|log| log.contains(ETCD_READY_MESSAGE));
+    let log = server.wait_for_stderr(|log| log.contains(ETCD_READY_MESSAGE));
+    assert_contains(&log, "ETCD_ENABLE_V2 is ignored");
 
     let mut client = Client::new(address);
     let list = client.retry(TIMEOUT, |client| client.call("/v3/cluster/member/list", &json!({})));
     assert_eq!(list["members"][0]["name"], "hall");
     // As in etcd, the default data directory is `NAME.etcd`.
     assert!(dir.path().join("hall.etcd/db").is_dir());
+}
+
+#[test]
+fn ready_members_are_listed_with_their_client_urls() {
+    let dir = TempDir::new().unwrap();
+    let etcd = solder_as_etcd(&dir);
+    let members = ["a", "b"].map(|name| (name, free_address(), free_address()));
+    let cluster = members.map(|(name, _, peer)| format!("{name}=http://{peer}")).join(",");
+
+    let servers = members.map(|(name, client, peer)| {
+        etcd.spawn(format!(
+            "--name={name} --initial-cluster={cluster} \
+             --listen-client-urls=http://{client} --listen-peer-urls=http://{peer}"
+        ))
+    });
+    for server in &servers {
+        server.wait_for_stderr(|log| log.contains(ETCD_READY_MESSAGE));
+    }
+
+    let request = json!({"linearizable": true});
+    let list = Client::new(members[0].1).call("/v3/cluster/member/list", &request).unwrap();
+    for (_, client, _) in members {
+        assert_contains(&list.to_string(), &client.to_string());
+    }
 }
 
 #[test]

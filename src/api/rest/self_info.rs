@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_cluster::auth::Need;
-use solder_cluster::board::addresses;
+use solder_cluster::board::{addresses, distinct};
 use solder_cluster::member::{WatchId, changes_after, into_events};
 use solder_http::{Closed, Exchange, decode_path};
 use solder_services::views::listing;
@@ -157,10 +157,11 @@ async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
     let query = Query { board: Some(board.to_owned()), ..Query::default() };
     let services = listing::own_instances(&api.catalog.list(&query).await?.entries);
 
+    let preferred = api.member.membership().service_address();
     Ok(json!({
         "board": board,
         "member": api.member.id().to_string(),
-        "addresses": addresses(),
+        "addresses": distinct(preferred.into_iter().chain(addresses())),
         "hasLeader": api.member.health().has_leader(),
         "services": services,
         "settings": settings,

@@ -4,6 +4,7 @@
 pub(crate) mod addresses;
 pub(crate) mod checked_file;
 pub(crate) mod checksum_line;
+pub(crate) mod cluster_address;
 pub(crate) mod data_dir;
 mod device_keys;
 pub mod file;
@@ -23,6 +24,7 @@ pub use self::addresses::{
     addresses, distinct, is_advertisable, is_local_url, mdns_source_addresses, networks,
     primary_address, source_address_for, urls_for_name,
 };
+pub use self::cluster_address::service_address;
 pub use self::data_dir::{
     DataDir, auto_tls_dir, cluster, has_data, has_large_requests, incarnation, is_in_use,
     lock_data_dir, member_id, member_name, tls_dir,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use solder_base::types::{
@@ -109,6 +110,10 @@ impl Cluster {
 
     pub fn name(&self) -> String {
         self.member.name()
+    }
+
+    pub fn service_address(&self) -> Option<IpAddr> {
+        self.member.membership().service_address()
     }
 
     /// The current host name, if it has changed and the board has kept its old name. See

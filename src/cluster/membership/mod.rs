@@ -11,12 +11,13 @@ mod settings;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use solder_base::types::{Command, Error, NodeId};
+use solder_base::types::{Command, Error, MemberRow, NodeId};
 use solder_peer::PeerUrl;
 
 pub use self::roles::MemberRole;
 pub use self::settings::ClusterSettingsChange;
-use crate::board::addresses::{primary_address, source_address_for};
+use crate::board::addresses::primary_address;
+use crate::board::cluster_address::{address_towards, service_address, url_addresses};
 use crate::engine::Engine;
 use crate::engine::member_table::MemberInfo;
 
@@ -72,22 +73,38 @@ impl<'a> MembershipHandle<'a> {
         self.local_members().into_iter().filter(move |member| member.id != own_id)
     }
 
+    /// Waits until the member table has this member's current name and client URLs.
+    pub async fn wait_until_listed(self) {
+        let is_listed = |row: MemberRow| {
+            let options = self.engine.current_options();
+            row.has_served() && row.name == options.name && row.client_urls == options.client_urls
+        };
+
+        let id = self.engine.id();
+        self.engine.wait_on_ticks(|| self.engine.member_row(id).is_some_and(is_listed)).await;
+    }
+
     /// This board's address as another member sees it.
     pub(crate) fn own_address(self) -> Option<IpAddr> {
-        for url in self.others().flat_map(|member| member.peer_urls) {
-            let Ok(url) = PeerUrl::parse(&url) else { continue };
-            let Ok(peer_address) = url.host.parse::<IpAddr>() else { continue };
+        address_towards(self.other_addresses()).or_else(primary_address)
+    }
 
-            // The route to a member's old address may leave the local network. The source address
-            // is the same for all such routes, so it is still useful.
-            if let Some(address) = source_address_for(peer_address)
-                && !address.is_loopback()
-            {
-                return Some(address);
+    /// The address of this board's services.
+    pub fn service_address(self) -> Option<IpAddr> {
+        let own_urls = self.engine.member_row(self.engine.id()).unwrap_or_default().peer_urls;
+        service_address(&own_urls, self.other_addresses())
+    }
+
+    /// The IP addresses of the other members. A host name counts once its member has connected.
+    fn other_addresses(self) -> impl Iterator<Item = IpAddr> {
+        self.others().flat_map(move |member| {
+            let mut addresses: Vec<IpAddr> = url_addresses(&member.peer_urls).collect();
+            if addresses.is_empty() {
+                let connected = self.engine.with_peers(|peers| peers.last_address(member.id));
+                addresses.extend(connected.ok().flatten());
             }
-        }
-
-        primary_address()
+            addresses
+        })
     }
 
     /// Returns whether this id belongs to a removed member.

@@ -7,6 +7,7 @@
 //! connections that no longer match the table.
 
 use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,8 @@ use crate::tls::PresentedKeys;
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) urls: RefCell<Vec<Url>>,
+    /// The peer's end of the latest connection.
+    pub(crate) last_address: Cell<Option<IpAddr>>,
     /// Since when the urgent connection is kept open even when it is idle. `None` if it is not kept
     /// open.
     pub(crate) keep_alive_since: Cell<Option<Instant>>,

@@ -4,7 +4,7 @@
 //! below it configure a socket, and close a stream without losing the last bytes that were sent.
 
 use std::io;
-use std::net::{Shutdown, TcpStream};
+use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -75,6 +75,14 @@ impl PeerStream {
 
     pub(crate) fn is_tls(&self) -> bool {
         self.tls().is_some()
+    }
+
+    pub(crate) fn remote_ip(&self) -> Option<IpAddr> {
+        let socket = match self {
+            PeerStream::Plain(socket) => socket,
+            PeerStream::Tls(tls) => tls.session.get_ref().0,
+        };
+        Some(socket.get_ref().peer_addr().ok()?.ip().to_canonical())
     }
 
     /// Tells whether both sides support proving an invitation's secret by a signature.

@@ -4,8 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use solder_base::logging;
-use solder_cluster::board::{networks, primary_address};
+use solder_cluster::board::networks;
 use solder_cluster::clock;
+use solder_cluster::member::Cluster;
 use solder_mdns::Network;
 
 /// How often to reread the addresses and the clock, which DHCP and NTP may change.
@@ -15,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const FALLBACK_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 pub(super) struct BoardFacts {
-    /// The address at which most machines reach this board.
+    /// The address at which the other members reach this board.
     pub(super) primary: IpAddr,
     pub(super) networks: Vec<Network>,
     pub(super) next_read: Instant,
@@ -38,7 +39,7 @@ impl BoardFacts {
     }
 
     /// Reads the facts again if that is due. Returns whether they have changed.
-    pub(super) fn refresh(&mut self) -> bool {
+    pub(super) fn refresh(&mut self, cluster: &Cluster) -> bool {
         let now = Instant::now();
         if now < self.next_read {
             return false;
@@ -50,7 +51,7 @@ impl BoardFacts {
             self.booted_at_s = clock::booted_at_s();
         }
 
-        let primary = primary_address().unwrap_or(FALLBACK_ADDRESS);
+        let primary = cluster.service_address().unwrap_or(FALLBACK_ADDRESS);
         let networks = networks();
         let has_new_addresses = primary != self.primary || networks != self.networks;
         self.primary = primary;

@@ -73,7 +73,7 @@ impl Publication {
     /// Takes the monitor's changes, and starts any write or announcement that is due.
     pub(super) fn update(&mut self, monitor: &mut Monitor) {
         self.has_instances = !monitor.instances().is_empty();
-        if self.has_instances && self.board.refresh() {
+        if self.has_instances && self.board.refresh(&self.cluster) {
             self.is_outdated = true;
         }
 

@@ -24,7 +24,6 @@ use futures_lite::future::{or, zip};
 use solder_base::key_limits::KeyProblem;
 use solder_base::signal::{Signal, sleep_until};
 use solder_base::types::Error;
-use solder_cluster::board::primary_address;
 use solder_cluster::member::Cluster;
 
 use self::cache::{Cache, SharedState};
@@ -128,7 +127,7 @@ impl Catalog {
         if let Some(own) = boards.iter_mut().find(|board| board.id == self.cluster.id())
             && own.addresses.is_empty()
         {
-            own.addresses.extend(primary_address());
+            own.addresses.extend(self.cluster.service_address());
         }
 
         Ok((boards, state.borrow().index(None)))

@@ -9,7 +9,6 @@ use std::net::Ipv4Addr;
 
 use solder_base::input::Url;
 use solder_base::types::{Error, NodeId};
-use solder_cluster::board::primary_address;
 
 use super::Consul;
 use crate::{Board, Entry, Instance};
@@ -97,7 +96,11 @@ impl Consul<'_> {
         Ok(listed.unwrap_or_else(|| Node {
             member,
             name: self.cluster.name(),
-            address: primary_address().unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
+            address: self
+                .cluster
+                .service_address()
+                .unwrap_or(Ipv4Addr::LOCALHOST.into())
+                .to_string(),
             ..Node::default()
         }))
     }

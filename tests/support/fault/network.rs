@@ -188,6 +188,12 @@ impl Network {
         self.ip_or_panic(member, &format!("address add {address}/24 dev {interface}"));
     }
 
+    /// Gives the member an isolated interface with the default route, like a modem or a VPN.
+    pub fn add_uplink(&self, member: usize, interface: &str, address: Ipv4Addr) {
+        self.add_isolated_interface(member, interface, address);
+        self.ip_or_panic(member, &format!("route replace default dev {interface}"));
+    }
+
     /// Adds an unconnected interface with this MAC address, which other members may have too.
     pub fn add_interface_with_mac(&self, member: usize, mac: &str) {
         self.ip_or_panic(

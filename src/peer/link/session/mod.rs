@@ -37,6 +37,8 @@ pub(crate) async fn run(
     let peer_keys = stream.peer_keys().cloned();
     let connection = Rc::new(Connection::new(id, is_outbound, &greetings, peer_keys));
 
+    peer.last_address.set(stream.remote_ip());
+
     let theirs = greetings.theirs;
     let lane = peer.lane(theirs.purpose);
     let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };

@@ -7,6 +7,8 @@
 
 use std::net::Ipv4Addr;
 
+use test_support::assert_contains;
+
 use crate::cluster::joining::fixture::{CLIENT_PORT, InviteUrl, LanFixture, Voters};
 
 fn invite_hosts(lan: &LanFixture) -> String {
@@ -83,4 +85,68 @@ fn boards_with_many_interfaces_have_a_certificate_for_the_cluster_address() {
         // The fixture's curl skips certificate checks by default. `--no-insecure` turns them on.
         lan.curl(0).retry(format!("--no-insecure --cacert {ca:?} https://{address}/version"));
     }
+}
+
+/// Adds a service on board 0, and checks that it gets the address on the shared LAN.
+#[track_caller]
+fn assert_services_use_the_lan(lan: &LanFixture) {
+    lan.cli(0).ok("service add web --port 80 --check off");
+    assert_eq!(lan.cli(0).ok("service resolve web --wait 30s").trim(), "10.77.0.1:80");
+
+    let get = |path| lan.curl(0).ok(format!("-s http://127.0.0.1:{CLIENT_PORT}{path}"));
+    assert_contains(&get("/self"), r#""addresses":["10.77.0.1""#);
+    assert_contains(&get("/v1/catalog/service/web"), r#""Address":"10.77.0.1""#);
+}
+
+#[test]
+#[ignore = "needs root and curl"]
+fn services_do_not_follow_the_default_route_to_a_modem() {
+    let mut lan = LanFixture::with_boards(2);
+    let url = lan.start_first_board_and_invite(&[]);
+    lan.join(1, &url);
+
+    lan.net().add_uplink(0, "usb0", Ipv4Addr::new(10, 6, 0, 5));
+
+    assert_services_use_the_lan(&lan);
+}
+
+#[test]
+#[ignore = "needs root and curl"]
+fn services_of_a_single_board_stay_out_of_a_vpn() {
+    let mut lan = LanFixture::with_boards(1);
+    lan.net().add_uplink(0, "wg0", Ipv4Addr::new(10, 8, 0, 6));
+
+    lan.start_first_board(&[]);
+
+    assert_services_use_the_lan(&lan);
+}
+
+#[test]
+#[ignore = "needs root and curl"]
+fn services_use_the_network_of_members_that_have_host_names() {
+    let mut lan = LanFixture::with_boards(2);
+    lan.net().add_uplink(0, "wlan0", Ipv4Addr::new(10, 6, 0, 5));
+
+    for (board, name) in ["--name=a", "--name=b"].into_iter().enumerate() {
+        lan.net().set_hosts_file(board, "10.77.0.1 a\n10.77.0.2 b\n");
+        let members = "--initial-cluster=a=http://a:2380,b=http://b:2380";
+        lan.spawn_with(board, &[name, members, "--listen-peer-urls=http://0.0.0.0:2380"]);
+    }
+    lan.wait_until_serving(0);
+
+    assert_services_use_the_lan(&lan);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_board_that_advertises_all_addresses_can_invite_but_not_add_a_member() {
+    let mut lan = LanFixture::with_boards(2);
+    lan.start_first_board(&["--initial-advertise-peer-urls=http://0.0.0.0:2380"]);
+
+    let error = lan.cli(0).fails("member add n2 --peer-urls http://10.77.0.2:2380");
+    assert_contains(&error, "member update");
+
+    let url = lan.invite(0, &[]);
+    lan.join(1, &url);
+    lan.assert_one_healthy_cluster(Voters(1));
 }
