@@ -1,4 +1,5 @@
-//! Counters for `/metrics`: RPCs by method and result, their latency, and learner promotions.
+//! Counters for `/metrics`: RPCs by method and result, their latency, their clients, and what
+//! they have done.
 //!
 //! A method takes no memory until it is called.
 
@@ -8,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use solder_base::types::Error;
 use solder_client::rpc::{Kind, Target};
+use solder_http::Requester;
 
-use super::{CALLS, Code, Endpoint};
+use super::{CALLS, Code, Endpoint, HandlerFn};
 
 /// The buckets of etcd's `grpc_server_handling_seconds`, which are Prometheus's defaults.
 const LATENCY_BOUNDS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
@@ -20,6 +22,10 @@ const DATA_SERVICES: [&str; 3] = ["etcdserverpb.KV", "etcdserverpb.Lease", "etcd
 #[derive(Default)]
 pub(crate) struct CallCounters {
     methods: RefCell<BTreeMap<MethodLabels, MethodStats>>,
+    pub(crate) clients: RefCell<BTreeMap<ClientLabels, u64>>,
+    /// Ranges that were read, including those in transactions.
+    pub(crate) ranges: Cell<u64>,
+    pub(crate) watch_events: Cell<u64>,
     /// Learners that were promoted by a call to this member.
     pub(crate) promoted: Cell<u64>,
     /// Failed promotions, by etcd's error text.
@@ -49,6 +55,23 @@ impl MethodLabels {
     pub(crate) fn is_data_method(self) -> bool {
         DATA_SERVICES.contains(&self.service)
     }
+}
+
+/// The labels by which etcd counts the calls of each client version.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("client_api_version=\"{version}\",type=\"{kind}\"")]
+pub(crate) struct ClientLabels {
+    version: ClientVersion,
+    kind: &'static str,
+}
+
+/// Only 3.0 to 3.9 are known, so that clients cannot create any number of series.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+enum ClientVersion {
+    #[display("3.{minor}")]
+    Known { minor: u8 },
+    #[display("unknown")]
+    Unknown,
 }
 
 /// The calls of one method.
@@ -100,6 +123,22 @@ impl CallCounters {
         // that time for a fault of the server.
         let started_at = if endpoint.is_queued { None } else { Some(Instant::now()) };
         CallGuard { counters: self, labels, code: Code::Canceled, started_at }
+    }
+
+    /// Counts a call under the API version that its client states.
+    pub(super) fn count_client(&self, endpoint: &Endpoint, requester: &Requester<'_>) {
+        let version = match requester.header("grpc-metadata-client-api-version") {
+            Some(&[b'3', b'.', digit @ b'0'..=b'9']) => {
+                ClientVersion::Known { minor: digit - b'0' }
+            }
+            _ => ClientVersion::Unknown,
+        };
+        let kind = match endpoint.handler {
+            HandlerFn::Unary(_) => "unary",
+            HandlerFn::Stream(_) => "stream",
+        };
+
+        *self.clients.borrow_mut().entry(ClientLabels { version, kind }).or_default() += 1;
     }
 
     /// Returns the calls of every method, including the methods that were never called.

@@ -134,10 +134,17 @@ impl RawUnaryHandler for rpc::TxnRequest {
         caller: &Caller,
         responder: &mut Responder<'_, '_>,
     ) -> HandlerResult {
+        let serializable = is_serializable(&self);
         let txn = convert::txn(self, api.options.txn_ops_max)?;
         let has_write = txn.has_write();
 
-        let applied = api.write(caller, Command::Txn(txn)).await?;
+        let applied = if serializable {
+            store::check_txn(&txn)?;
+            // Boxed, so that this case does not enlarge the future of every transaction.
+            Box::pin(api.member.serializable_txn(&txn)).await?
+        } else {
+            api.write(caller, Command::Txn(txn)).await?
+        };
         let Outcome::Txn(txn) = &applied.outcome else {
             panic!("unexpected result of a txn: {:?}", applied.outcome)
         };
@@ -146,6 +153,16 @@ impl RawUnaryHandler for rpc::TxnRequest {
         let written = respond(api, api.header_at(txn.revision), body, responder).await;
         if has_write { written.map_err(HandlerError::after_write) } else { written }
     }
+}
+
+/// Returns whether both branches have only serializable ranges.
+///
+/// Unlike in etcd, there must be at least one. A client that only compares, for example to check
+/// that it still holds a lock, has not agreed to stale data.
+fn is_serializable(txn: &rpc::TxnRequest) -> bool {
+    let has_ops = !txn.success.is_empty() || !txn.failure.is_empty();
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    has_ops && ops.all(|op| matches!(op, RequestOp::Range(range) if range.serializable))
 }
 
 fn op_needs(op: &RequestOp) -> Needs {

@@ -1,9 +1,11 @@
-//! etcd's version and health endpoints: `/version`, `/health`, `/livez` and `/readyz`.
+//! etcd's version and health endpoints: `/version`, `/debug/vars`, `/health`, `/livez` and
+//! `/readyz`.
 //!
 //! A supervisor restarts a process whose `/livez` fails, and a load balancer avoids a server whose
 //! `/readyz` fails. Both run a list of named checks. `/readyz/NAME` runs only one check, and
 //! `?exclude=NAME` skips one.
 
+use rustix::process::{Resource, getrlimit};
 use solder_base::types::{AlarmKind, Error, KeyRange, RangeRequest};
 use solder_client::rpc;
 use solder_http::{Closed, Exchange, ResponseHead};
@@ -27,6 +29,7 @@ pub(crate) async fn handle(
     let query = query::parse_lenient(exchange.query());
     match probe {
         Probe::Version => version(api, exchange).await,
+        Probe::DebugVars => debug_vars(exchange).await,
         Probe::Health => health(api, &query, exchange).await,
         Probe::Livez(only) => run_checks(api, only, ProbeCheck::LIVEZ, &query, exchange).await,
         Probe::Readyz(only) => run_checks(api, only, ProbeCheck::READYZ, &query, exchange).await,
@@ -45,11 +48,20 @@ async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     exchange.reply(text::json_head(headers), body.as_bytes()).await
 }
 
+/// Unlike etcd, omits the command line, which can contain an invitation or a password.
+async fn debug_vars(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let body = format!(r#"{{"file_descriptor_limit":{limit}}}"#);
+    exchange.reply(text::json_head(&[]), body.as_bytes()).await
+}
+
 /// Runs etcd's health checks in etcd's order: alarms, then the leader, then a read.
 async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let serializable = query.first("serializable") == Some("true");
     let excluded: Vec<&str> = query.all("exclude").collect();
-    if let Some(reason) = failure_reason(api, &excluded, serializable).await {
+    let failure = failure_reason(api, &excluded, serializable).await;
+    api.probe_counters.count_health(failure.is_none());
+    if let Some(reason) = failure {
         return unhealthy(exchange, &reason).await;
     }
 
@@ -112,12 +124,16 @@ async fn run_checks(
         None => !excluded.contains(&check.name()),
     });
     let is_livez = all == ProbeCheck::LIVEZ;
+    let probe = if is_livez { "livez" } else { "readyz" };
 
     let mut report = String::new();
     let mut is_healthy = true;
     for check in selected {
         let name = check.name();
-        match run_check(api, check, is_livez).await {
+        let result = run_check(api, check, is_livez).await;
+        api.probe_counters.count_check(probe, name, result.is_ok());
+
+        match result {
             Ok(()) => report += &format!("[+]{name} ok\n"),
             Err(error) => {
                 is_healthy = false;

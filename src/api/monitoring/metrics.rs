@@ -54,6 +54,8 @@ pub(crate) async fn handle(
     page.positions(api);
     page.conditions(api);
     page.promotions(&api.counters);
+    page.activity(api);
+    api.probe_counters.write(&mut page);
     page.cluster(api.member.membership().cluster_level());
 
     page.store(&api.member.maintenance().status());
@@ -246,6 +248,10 @@ impl MetricsWriter {
             gauge "etcd_server_proposals_pending" = figures.proposals_pending, "The current number of pending proposals to commit.";
             counter "etcd_server_proposals_failed_total" = figures.proposals_failed, "The total number of failed proposals seen.";
             counter "etcd_server_slow_apply_total" = figures.slow_applies, "The total number of slow apply requests.";
+            counter "etcd_server_read_indexes_failed_total" = figures.failed_reads, "The total number of linearizable reads that no quorum has confirmed.";
+            gauge "etcd_server_snapshot_apply_in_progress_total" = u8::from(figures.is_catching_up), "Whether this member is copying the leader's store.";
+            counter "etcd_debugging_lease_renewed_total" = figures.lease_renewals, "The number of renewed leases seen by the leader.";
+            counter "etcd_debugging_server_lease_expired_total" = figures.lease_expiries, "The number of expired leases seen by the leader.";
             histogram "etcd_disk_wal_fsync_duration_seconds" = &figures.wal_syncs, "The latency distributions of fsync called by WAL.";
             histogram "etcd_disk_backend_commit_duration_seconds" = &figures.flushes, "The latency distributions of commit called by backend.";
             gauge "etcd_debugging_mvcc_current_revision" = figures.revision, "The current revision of store.";
@@ -263,10 +269,31 @@ impl MetricsWriter {
         }
     }
 
+    /// Writes how often keys, leases and users were read or changed.
+    fn activity(&mut self, api: &Api) {
+        let operations = api.member.health().metrics().operations;
+        let counters = &api.counters;
+        let clients = counters.clients.borrow();
+        let requests = clients.iter().map(|(labels, count)| (labels.to_string(), *count));
+
+        metrics! { self,
+            counters "etcd_server_client_requests_total" = requests, "The total number of client requests per client version.";
+            counter "etcd_mvcc_range_total" = counters.ranges.get(), "Total number of ranges that Range and Txn calls have read from this member.";
+            counter "etcd_debugging_mvcc_range_total" = counters.ranges.get(), "The older name of 'etcd_mvcc_range_total'.";
+            counter "etcd_mvcc_put_total" = operations.puts, "Total number of puts seen by this member.";
+            counter "etcd_mvcc_delete_total" = operations.deletes, "Total number of deletes seen by this member.";
+            counter "etcd_mvcc_txn_total" = operations.txns, "Total number of transactions with several operations seen by this member.";
+            counter "etcd_debugging_mvcc_events_total" = counters.watch_events.get(), "Total number of events that this member has sent on Watch streams.";
+            counter "etcd_debugging_lease_granted_total" = operations.lease_grants, "The total number of granted leases.";
+            counter "etcd_debugging_lease_revoked_total" = operations.lease_revocations, "The total number of revoked leases.";
+            gauge "etcd_debugging_auth_revision" = api.member.auth().users().revision, "The current revision of auth store.";
+        }
+    }
+
     fn store(&mut self, status: &Status) {
         metrics! { self,
-            gauge "etcd_mvcc_db_total_size_in_bytes" = status.db_size_bytes, "Total size of the underlying database physically allocated in bytes.";
-            gauge "etcd_mvcc_db_total_size_in_use_in_bytes" = status.db_in_use_bytes, "Total size of the underlying database logically in use in bytes.";
+            gauge "etcd_mvcc_db_total_size_in_bytes" = status.db_size_bytes, "Size of the database file, or the size in use if that is larger.";
+            gauge "etcd_mvcc_db_total_size_in_use_in_bytes" = status.db_in_use_bytes, "Bytes of the database that are in use, including changes that are only in the WAL so far.";
             gauge "etcd_server_quota_backend_bytes" = status.quota_bytes, "Current backend storage quota size in bytes.";
             gauge "etcd_server_is_learner" = u8::from(status.is_learner), "Whether or not this member is a learner.";
         }
@@ -338,6 +365,9 @@ impl MetricsWriter {
             optional_gauge "process_virtual_memory_bytes" = stats.virtual_bytes, "Virtual memory size in bytes.";
             optional_gauge "process_open_fds" = stats.open_fds, "Number of open file descriptors.";
             optional_gauge "process_max_fds" = stats.max_fds, "Maximum number of open file descriptors.";
+            gauge "process_virtual_memory_max_bytes" = stats.virtual_bytes_max, "Maximum amount of virtual memory available in bytes.";
+            optional_gauge "os_fd_used" = stats.open_fds, "The number of used file descriptors.";
+            optional_gauge "os_fd_limit" = stats.max_fds, "The file descriptor limit.";
         }
     }
 

@@ -19,6 +19,7 @@ pub(super) struct ProcessStats {
     /// Counted from the Unix epoch.
     pub(super) start_time_s: Option<f64>,
     pub(super) virtual_bytes: Option<u64>,
+    pub(super) virtual_bytes_max: u64,
     pub(super) resident_bytes: Option<u64>,
     pub(super) open_fds: Option<usize>,
     pub(super) max_fds: Option<u64>,
@@ -59,6 +60,7 @@ impl ProcessStats {
             stats.open_fds = Some(descriptors.count().saturating_sub(1));
         }
         stats.max_fds = getrlimit(Resource::Nofile).current;
+        stats.virtual_bytes_max = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
         stats
     }
 }

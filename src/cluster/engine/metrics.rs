@@ -3,6 +3,8 @@
 
 use solder_base::types::{Histogram, Revision};
 
+use crate::threads::operation_counts::OperationCounts;
+
 #[derive(Clone, Debug, Default)]
 pub struct MemberMetrics {
     pub has_leader: bool,
@@ -17,6 +19,14 @@ pub struct MemberMetrics {
     pub proposals_failed: u64,
     pub slow_applies: u64,
     pub slow_requests: u64,
+    pub operations: OperationCounts,
+    /// This count and the next increase only on the leader.
+    pub lease_renewals: u64,
+    pub lease_expiries: u64,
+    /// Linearizable reads that Raft has not confirmed.
+    pub failed_reads: u64,
+    /// This member is receiving a copy of the store.
+    pub is_catching_up: bool,
     /// Reads that were served from the cache of hot keys.
     pub cached_reads: u64,
     /// The time to write and sync each WAL batch.

@@ -95,6 +95,12 @@ impl Member {
         RangeReader::begin(&self.engine, request, serializable, RangeCursor::for_client).await
     }
 
+    /// Runs a transaction on the local store, whose data may be stale. Every operation must be a
+    /// range.
+    pub async fn serializable_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
+        self.engine.serializable_txn(txn).await
+    }
+
     /// Reads a range that a command's outcome refers to. Call it while the command's `Applied`
     /// exists, which keeps that history from being removed.
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {

@@ -107,9 +107,12 @@ impl MaintenanceHandle<'_> {
         let node = engine.raft();
         let metrics = engine.metrics();
 
+        // Changes reach the database file minutes later, but count against the quota immediately.
+        let db_in_use_bytes = metrics.db_used_bytes + metrics.pending_bytes;
+
         Status {
-            db_size_bytes: metrics.db_file_bytes,
-            db_in_use_bytes: metrics.db_used_bytes,
+            db_size_bytes: metrics.db_file_bytes.max(db_in_use_bytes),
+            db_in_use_bytes,
             quota_bytes: metrics.quota_bytes,
             leader: node.leader(),
             raft_index: node.commit().0,

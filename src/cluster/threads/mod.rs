@@ -18,6 +18,7 @@ pub(crate) mod liveness;
 pub(crate) mod long_commands;
 pub(crate) mod mailbox;
 pub(crate) mod oneshot;
+pub(crate) mod operation_counts;
 pub(crate) mod pins;
 pub(crate) mod reports;
 pub(crate) mod saved_access;

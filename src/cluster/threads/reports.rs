@@ -19,6 +19,7 @@ use solder_raft_store::store::{Lease, Store, StoreError, Usage};
 use solder_raft_store::wal::WalError;
 
 use super::oneshot::Deliver;
+use super::operation_counts::OperationCounts;
 use super::pins::HistoryPin;
 use super::token_feed::TokenRow;
 use super::watch_feed::{EventBatch, ScanResult};
@@ -125,8 +126,7 @@ pub(crate) struct AppliedReport {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     pub(crate) size: StoreSize,
-    /// One of these entries has put a key or granted a lease, which the quota limits.
-    pub(crate) has_added_data: bool,
+    pub(crate) operations: OperationCounts,
     /// When the first of these entries was handed to the store.
     pub(crate) queued_at: Instant,
     /// How long applying took, and for how many entries.

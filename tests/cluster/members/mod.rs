@@ -2,6 +2,7 @@
 //!
 //! With `SOLDER_UNDER_TEST=/usr/bin/etcd`, the tests of etcd's own features run against etcd.
 
+mod activity_metrics;
 mod auth;
 mod autopilot;
 mod changes;
@@ -21,6 +22,7 @@ mod power;
 mod request_metrics;
 mod require_leader;
 mod rolled_back_storage;
+mod serializable_txns;
 mod service_costs;
 mod timeouts;
 mod upgrade;

@@ -57,6 +57,10 @@ fn start_cluster_with_labelled_metrics() -> Cluster {
     let promote = json!({ "ID": cluster.id("hall").to_string() });
     cluster.server("hall").client().call("/v3/cluster/member/promote", &promote).unwrap_err();
 
+    // A readiness check has samples once it has run.
+    let mut connection = Connection::open(cluster.address("hall")).unwrap();
+    connection.call(&Request::get("/readyz")).unwrap();
+
     // These keys register the service `web` and the singleton `pump.service` for the board `hall`.
     cluster.put("hall", "services/web/hall", &free_address().to_string());
     cluster.put("hall", "singleton/.boards/pump.service/hall", "");

@@ -12,7 +12,7 @@ use crate::project::files::sources_without_tests;
 
 /// The labels of each metric that has any. The server formats them at run time, so
 /// `labels_match_a_running_cluster` verifies this table.
-pub(super) const LABELS: [(&str, &[&str]); 32] = [
+pub(super) const LABELS: [(&str, &[&str]); 35] = [
     ("etcd_cluster_version", &["cluster_version"]),
     ("etcd_network_active_peers", &["Local", "Remote"]),
     ("etcd_network_peer_received_bytes_total", &["From"]),
@@ -20,6 +20,9 @@ pub(super) const LABELS: [(&str, &[&str]); 32] = [
     ("etcd_network_peer_round_trip_time_seconds", &["To"]),
     ("etcd_network_peer_sent_bytes_total", &["To"]),
     ("etcd_network_peer_sent_failures_total", &["To"]),
+    ("etcd_server_client_requests_total", &["client_api_version", "type"]),
+    ("etcd_server_healthcheck", &["name", "type"]),
+    ("etcd_server_healthchecks_total", &["name", "status", "type"]),
     ("etcd_server_id", &["server_id"]),
     ("etcd_server_learner_promote_failures", &["Reason"]),
     ("etcd_server_version", &["server_version"]),

@@ -17,7 +17,7 @@ struct Group {
 }
 
 /// A metric belongs to the first group that matches.
-const METRIC_GROUPS: [Group; 6] = [
+const METRIC_GROUPS: [Group; 7] = [
     Group {
         prefix: "solder_device_",
         title: "Devices",
@@ -46,7 +46,8 @@ const METRIC_GROUPS: [Group; 6] = [
         introduction: "These metrics have etcd's names and meanings, so dashboards for etcd work. \
             A board without peers omits the metrics about peers, and a peer has \
             round-trip times only after the board has contacted it. \
-            `etcd_server_learner_promote_failures` appears after the first failure.",
+            `etcd_server_learner_promote_failures` appears after the first failure. \
+            [Some of etcd's metrics](etcd.md#metrics) differ or are missing.",
     },
     Group {
         prefix: "grpc_server_",
@@ -60,6 +61,11 @@ const METRIC_GROUPS: [Group; 6] = [
         prefix: "process_",
         title: "Process",
         introduction: "These are Prometheus's standard process metrics.",
+    },
+    Group {
+        prefix: "os_fd_",
+        title: "File descriptors",
+        introduction: "These are etcd's names for `process_max_fds` and `process_open_fds`.",
     },
 ];
 

@@ -145,6 +145,7 @@ pub(super) async fn respond(
 async fn encode(api: &Api, body: ResponseBody<'_>, encoder: &mut impl Encoder) -> HandlerResult {
     match body {
         ResponseBody::Range(reader) => {
+            api.counters.ranges.update(|count| count + 1);
             let RangeTotals { count, more } = encoder.rows(RANGE_KVS, reader).await?;
             encoder.scalar(RANGE_MORE, more);
             encoder.scalar(RANGE_COUNT, count);

@@ -351,6 +351,7 @@ impl WatchSession {
             WatchUpdate::Fragment(events) => {
                 let Some(watch) = self.watches.get(&watch_id) else { return Ok(()) };
                 let envelope = Envelope { header, watch_id, flags: watch.flags };
+                api.counters.watch_events.update(|count| count + events.len() as u64);
                 self.sender
                     .send_partial(&envelope, &self.stream, &watch.request, events, call)
                     .await
@@ -358,6 +359,7 @@ impl WatchSession {
             WatchUpdate::Events(events) => {
                 let Some(watch) = self.watches.get(&watch_id) else { return Ok(()) };
                 let envelope = Envelope { header, watch_id, flags: watch.flags };
+                api.counters.watch_events.update(|count| count + events.len() as u64);
                 self.sender.send_final(&envelope, events, call).await
             }
         }

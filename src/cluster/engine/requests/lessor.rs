@@ -105,7 +105,7 @@ impl Engine {
     /// checkpoint is reset. If the lease has expired but is not revoked yet, this waits for the
     /// result and tries again.
     pub(super) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        loop {
+        let ttl_s = loop {
             self.confirm_leadership().await?;
             let renewal = self.with_state(|state| {
                 let now = state.leases.now();
@@ -113,11 +113,11 @@ impl Engine {
             });
 
             match renewal {
-                Renewal::Renewed(ttl_s) => return Ok(Some(ttl_s)),
+                Renewal::Renewed(ttl_s) => break ttl_s,
                 Renewal::NotFound => return Ok(None),
                 Renewal::NeedsCheckpoint(ttl_s, command) => {
                     self.request(|slot| EngineRequest::Lease(command, slot)).await?;
-                    return Ok(Some(ttl_s));
+                    break ttl_s;
                 }
                 Renewal::Expiring => {
                     let decided = self.wait_until(|| !self.is_lease_expiring(id));
@@ -126,7 +126,10 @@ impl Engine {
                 // The next `confirm_leadership` fails, or waits for the promotion.
                 Renewal::NotLeader => {}
             }
-        }
+        };
+
+        self.with_state(|state| state.metrics.lease_renewals += 1);
+        Ok(Some(ttl_s))
     }
 
     /// Confirms that this member is the leader, then waits until its lessor is promoted.

@@ -12,4 +12,5 @@ mod proposals;
 mod queries;
 mod quotas;
 pub(super) mod range;
+mod serializable_txn;
 pub(super) mod watches;

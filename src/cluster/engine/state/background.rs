@@ -60,6 +60,11 @@ impl EngineState {
             self.leases.on_rejected(command, is_rejected_in_log);
         }
 
+        // The lessor revokes a lease only when it has expired.
+        if matches!(result, RequestResult::Applied(Outcome::LeaseRevoked { .. })) {
+            self.metrics.lease_expiries += 1;
+        }
+
         let result = self.to_result(result);
         if let Some(slot) = slot {
             slot.put(result.map(|_applied| ()));

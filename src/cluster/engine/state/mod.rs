@@ -437,6 +437,7 @@ impl EngineState {
             pending_events: hub.held_events() as u64,
             has_leader: node.leader().is_some(),
             is_leader: self.is_leader(),
+            is_catching_up: node.is_catching_up(),
             proposals_committed: node.commit().0,
             proposals_pending: (self.requests.waiting.len() + self.requests.deferred.len()) as u64,
             pending_bytes: self.storage.quota.usage.pending_bytes(),

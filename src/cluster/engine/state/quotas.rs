@@ -100,7 +100,7 @@ impl EngineState {
     /// Checks writes that were proposed concurrently, or by a member with a larger quota.
     pub(super) fn check_applied_writes(&self, report: &AppliedReport) {
         let is_new = report.index >= self.storage.progress.replay_until;
-        if !report.has_added_data || !is_new || self.has_alarm(AlarmKind::NoSpace) {
+        if !report.operations.has_added_data() || !is_new || self.has_alarm(AlarmKind::NoSpace) {
             return;
         }
 

@@ -206,7 +206,11 @@ impl EngineState {
         let is_confirmed = matches!(result, RequestResult::ReadAt(_));
         self.record_read_wait(submitted_at, is_confirmed);
 
-        if is_confirmed { Ok(()) } else { Err(to_error(result)) }
+        if !is_confirmed {
+            self.metrics.failed_reads += 1;
+            return Err(to_error(result));
+        }
+        Ok(())
     }
 
     /// Converts the result of a proposal, and attaches the pin if the outcome refers to history.

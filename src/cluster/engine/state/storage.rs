@@ -277,6 +277,7 @@ impl EngineState {
         self.metrics.revision = report.revision;
         self.metrics.compacted = report.compacted;
         self.metrics.proposals_applied += report.entries;
+        self.metrics.operations.merge(report.operations);
         if report.took >= self.options.timing.slow_request {
             self.metrics.slow_applies += 1;
         }

@@ -16,6 +16,7 @@ use crate::engine::Proposer;
 use crate::engine::opened::OpenedMember;
 use crate::startup::open::open;
 use crate::threads::oneshot::Slot;
+use crate::threads::operation_counts::OperationCounts;
 use crate::threads::reports::{AppliedReport, StoreSize};
 use crate::threads::watch_feed::EventBatch;
 
@@ -338,7 +339,7 @@ fn applied_report() -> ThreadReport {
         revision: Revision(1),
         compacted: Revision(0),
         size: StoreSize { pending_bytes: 100, ..StoreSize::default() },
-        has_added_data: false,
+        operations: OperationCounts::default(),
         queued_at: Instant::now(),
         took: Duration::ZERO,
         entries: 1,

@@ -15,6 +15,7 @@ use solder_raft_store::lease::LeaseChange;
 use solder_raft_store::store::{ApplyStatus, StoreError};
 
 use super::{OrderedJob, StoreThread};
+use crate::threads::operation_counts::OperationCounts;
 use crate::threads::reports::{AppliedReport, Compaction, StoreSize, ThreadReport};
 use crate::threads::token_feed::TokenRow;
 
@@ -27,7 +28,7 @@ struct AppliedBatch {
     pin: Option<Revision>,
     leases: Vec<LeaseChange>,
     compactions: Vec<Compaction>,
-    has_added_data: bool,
+    operations: OperationCounts,
     /// This flag and the next two say that the alarms, the member table or the access tokens may
     /// have changed.
     alarms_changed: bool,
@@ -157,9 +158,8 @@ impl StoreThread {
             _ => {}
         }
 
+        batch.operations.record(outcome);
         match outcome {
-            Outcome::Put(_) | Outcome::LeaseGranted { .. } => batch.has_added_data = true,
-            Outcome::Txn(txn) => batch.has_added_data |= txn.parts.iter().any(has_put),
             Outcome::Compacted { .. } => batch.compactions.push(Compaction {
                 entry: self.store.applied(),
                 hash: self.store.state_hash(),
@@ -214,7 +214,7 @@ impl StoreThread {
             revision: self.store.revision(),
             compacted: self.store.compacted(),
             size: StoreSize::of(&self.store),
-            has_added_data: batch.has_added_data,
+            operations: batch.operations,
             queued_at,
             took,
             entries: batch.entries,
@@ -248,14 +248,6 @@ impl StoreThread {
             self.work.waits_for_flush = waits;
             self.inbox.send(ThreadReport::StoreSpace(!waits));
         }
-    }
-}
-
-fn has_put(part: &OpOutcome) -> bool {
-    match part {
-        OpOutcome::Put(_) => true,
-        OpOutcome::Txn { parts, .. } => parts.iter().any(has_put),
-        OpOutcome::Range { .. } | OpOutcome::Delete(_) => false,
     }
 }
 

@@ -191,6 +191,7 @@ const ROUTES: &[(&str, &str, Allowed)] = &[
     ("GET", "/page/history?key=68616c6c2f6c616d70&before=9", ALL_TOKENS),
     ("GET", "/page/history?key=61747469632f6c616d70&before=9", GLOBAL_READERS),
     ("GET", "/version", ALL_TOKENS),
+    ("GET", "/debug/vars", ALL_TOKENS),
     ("GET", "/health", ALL_TOKENS),
     ("GET", "/livez", ALL_TOKENS),
     ("GET", "/readyz", ALL_TOKENS),

@@ -120,6 +120,7 @@ const ROUTES: &[(&str, &str, Allowed)] = &[
     ("GET", "/prometheus/services", ROOT_ONLY),
     ("GET", "/self", ROOT_ONLY),
     ("GET", "/version", ANYONE),
+    ("GET", "/debug/vars", ANYONE),
     ("GET", "/health", ANYONE),
     ("GET", "/readyz", ANYONE),
     ("GET", "/metrics", ANYONE),

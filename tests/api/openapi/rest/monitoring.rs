@@ -1,5 +1,5 @@
 //! Builds the part of `docs/openapi.json` that describes the monitoring routes that Solder shares
-//! with etcd: `/version`, `/metrics`, `/health`, and the probes `/livez` and `/readyz`.
+//! with etcd: `/version`, `/debug/vars`, `/metrics`, `/health`, `/livez` and `/readyz`.
 
 use serde_json::{Value, json};
 
@@ -35,6 +35,7 @@ const ERROR_STATUSES: [u16; 5] = [400, 401, 403, 429, 503];
 
 pub(super) fn add_paths(paths: &mut Value) {
     paths["/version"] = json!({"get": get_version()});
+    paths["/debug/vars"] = json!({"get": get_debug_vars()});
     paths["/metrics"] = json!({"get": get_metrics()});
     paths["/health"] = json!({"get": get_health()});
     for probe in PROBES {
@@ -58,6 +59,15 @@ fn get_version() -> Value {
         json!({"description": "Solder's own version.", "required": true, "schema": string()});
 
     monitoring_operation("Version", "Returns the versions").response(200, success).build()
+}
+
+fn get_debug_vars() -> Value {
+    let properties = json!({"file_descriptor_limit": {"type": "integer"}});
+    let variables = object(properties).required(&["file_descriptor_limit"]);
+
+    monitoring_operation("DebugVars", "Returns the limit on open files")
+        .response(200, response("Success.", JSON, variables))
+        .build()
 }
 
 fn get_metrics() -> Value {
