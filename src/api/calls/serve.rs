@@ -67,6 +67,7 @@ impl Api {
             Err(error) => return send_error(exchange, &error).await,
         };
 
+        self.counters.count_client(endpoint, &exchange.requester());
         let guard = self.counters.start(endpoint);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
 
@@ -91,6 +92,7 @@ impl Api {
             Err(error) => return grpc.finish(Err(&error)),
         };
 
+        self.counters.count_client(endpoint, &grpc.stream.requester());
         let guard = self.counters.start(endpoint);
         let request = PendingCall { api: self, endpoint, caller, deadline, guard };
         if let Err(error) = request.check_leader() {
@@ -98,13 +100,19 @@ impl Api {
         }
 
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
-        match endpoint.handler {
+        let result = match endpoint.handler {
             HandlerFn::Unary(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
             HandlerFn::Stream(serve) => {
                 grpc.stream.drop_headers();
                 Box::pin(request.run_stream(serve, StreamingCall::grpc(grpc))).await
             }
+        };
+
+        if result.is_err() && deadline.has_passed() {
+            Box::pin(grpc.cancel_expired()).await;
+            return Ok(());
         }
+        result
     }
 
     /// Reads the request body. The outer error means that the connection is closed. The inner error

@@ -36,6 +36,11 @@ impl Deadline {
         self.expires_at.is_some()
     }
 
+    /// Returns whether the client's timeout has expired.
+    pub(crate) fn has_passed(self) -> bool {
+        self.expires_at.is_some_and(|expires_at| Instant::now() >= expires_at)
+    }
+
     /// Returns after the client's timeout.
     pub(crate) async fn timeout(self, api: &Api) -> ApiError {
         match self.expires_at {

@@ -16,10 +16,12 @@ use std::fmt::Write;
 use std::io::Read as _;
 use std::mem;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use flate2::bufread::MultiGzDecoder;
 use solder_base::budget::BudgetPermit;
+use solder_base::signal::within;
 use solder_client::rpc::Message;
 use solder_client::rpc::proto::Writer;
 use solder_http::{Closed, MessageProgress, Stream};
@@ -37,6 +39,10 @@ const ENCODING_BYTES_MAX: usize = 40;
 
 /// The initial size of a response buffer. Most responses fit.
 const RESPONSE_CAPACITY_BYTES: usize = 256;
+
+/// How long a client gets to notice that its deadline has passed. Its timer may fire late, and its
+/// clock may be slower than this board's.
+const DEADLINE_GRACE: Duration = Duration::from_millis(250);
 
 const CONTENT_TYPE: (&str, &str) = ("content-type", "application/grpc");
 
@@ -238,6 +244,18 @@ impl<'s> GrpcCall<'s> {
             self.stream.start(status::OK, &[CONTENT_TYPE])?;
         }
         self.stream.send(bytes.into()).await
+    }
+
+    /// Ends a call whose deadline has passed in the middle of a message.
+    ///
+    /// Go's client reports a status after a partial message as `Internal`. All clients report
+    /// CANCEL as `DeadlineExceeded`, but only if the deadline has passed on their own clock too.
+    pub(crate) async fn cancel_expired(&mut self) {
+        self.message = Vec::new();
+        self.hold_share(None);
+
+        within(DEADLINE_GRACE, self.stream.cancelled()).await;
+        self.stream.cancel();
     }
 
     /// Ends the call by sending its status.

@@ -328,6 +328,11 @@ impl Stream {
         output.send_trailers(header_map(trailers)).map_err(|_| Closed)
     }
 
+    /// Ends a stream whose response the client no longer needs.
+    pub fn cancel(&mut self) {
+        self.response.send_reset(Reason::CANCEL);
+    }
+
     /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat
     /// it (RFC 9113, section 8.7).
     pub(super) fn abort(&mut self) {

@@ -159,6 +159,17 @@ impl GrpcClient {
         self.start_call(path, &[], encode(request), RequestStream::Close).await
     }
 
+    /// Like `open_stream`, with a timeout that only the server enforces.
+    pub(super) async fn open_with_timeout(
+        &mut self,
+        path: &str,
+        request: &impl Message,
+        timeout: &str,
+    ) -> Call {
+        let headers = [("grpc-timeout", timeout)];
+        self.start_call(path, &headers, encode(request), RequestStream::KeepOpen).await
+    }
+
     /// Sends `body`, and waits for the response headers.
     async fn start_call(
         &mut self,
@@ -237,6 +248,11 @@ impl Call {
     pub(super) fn close_requests(&mut self) {
         let end_of_stream = true;
         self.requests.send_data(Bytes::new(), end_of_stream).unwrap();
+    }
+
+    /// Waits until the server resets the stream, without reading any response.
+    pub(super) async fn reset_reason(&mut self) -> h2::Reason {
+        poll_fn(|cx| self.requests.poll_reset(cx)).await.unwrap()
     }
 
     /// Returns the status if the server rejected the call in the response headers.

@@ -1,6 +1,7 @@
 //! The gRPC API, which etcd's own clients use.
 
 mod client;
+mod deadlines;
 mod errors;
 mod etcd_clients;
 mod limits;
