@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use solder_base::types::{ClusterId, DecodeError, MemberRow, NodeId};
 use solder_peer::{ListedMember, MemberList, PeerUrl};
 
-use super::founding::initial_identity;
+use super::founding::{derive_cluster_id, initial_identity};
 use crate::board::options::{Bootstrap, InitialCluster, Options};
 
 /// Why a board without data must not start with its settings.
@@ -116,6 +116,19 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), Bootst
     Ok(())
 }
 
+/// Returns whether the list is from a cluster that was founded with this board's
+/// `--initial-cluster` but another token. That happens while an operator replaces a cluster in
+/// place, one member at a time.
+pub fn differs_only_in_token(options: &Options, list: &MemberList) -> bool {
+    let Bootstrap::Static(members) = &options.start else { return false };
+
+    let has_same_urls =
+        decode_rows(list).is_ok_and(|rows| check_initial_cluster(members, &rows).is_ok());
+    let has_its_founders =
+        list.cluster == derive_cluster_id(list.members.iter().map(|entry| entry.id));
+    has_same_urls && has_its_founders && list.cluster != initial_identity(options).cluster
+}
+
 /// Finds this board's entry in an existing cluster's member list. `members` comes from
 /// `--initial-cluster`. Returns `None` if the responding member has no list yet.
 pub fn find_own_member(
@@ -127,11 +140,7 @@ pub fn find_own_member(
         return Ok(None);
     }
 
-    let mut rows = Vec::new();
-    for entry in &list.members {
-        rows.push((entry.id, decode_row(entry)?));
-    }
-
+    let rows = decode_rows(list)?;
     let invalid = |mismatch| BootstrapError::PeerUrls { cluster: list.cluster, mismatch };
     let own_urls = normalize_urls(&options.peer_urls);
     let own_entry = rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls);
@@ -165,6 +174,10 @@ fn check_initial_cluster(
         }
     }
     Ok(())
+}
+
+fn decode_rows(list: &MemberList) -> Result<Vec<(NodeId, MemberRow)>, BootstrapError> {
+    list.members.iter().map(|entry| Ok((entry.id, decode_row(entry)?))).collect()
 }
 
 fn decode_row(entry: &ListedMember) -> Result<MemberRow, BootstrapError> {

@@ -156,12 +156,16 @@ fn autopilot_row(options: &Options) -> ClusterRow {
 fn static_identity(members: &InitialCluster, token: &str, name: String) -> Identity {
     let own_urls = members.get(&name).map(Vec::as_slice).unwrap_or_default();
     let member = derive_member_id(own_urls, token);
-
-    let founder_ids: Vec<[u8; 8]> =
-        founders(members, token).iter().map(|(id, _)| id.0.to_be_bytes()).collect();
-    let cluster = ClusterId(derive_id(founder_ids.iter().map(|id| &id[..])));
+    let cluster = derive_cluster_id(founders(members, token).into_iter().map(|(id, _)| id));
 
     new_identity(cluster, member, name)
+}
+
+/// The id of a static cluster with these founders, in any order.
+pub(super) fn derive_cluster_id(founders: impl Iterator<Item = NodeId>) -> ClusterId {
+    let mut ids: Vec<[u8; 8]> = founders.map(|id| id.0.to_be_bytes()).collect();
+    ids.sort_unstable();
+    ClusterId(derive_id(ids.iter().map(|id| &id[..])))
 }
 
 /// The founding members, in the order of their ids.

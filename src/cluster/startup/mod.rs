@@ -20,7 +20,9 @@ mod storage;
 mod token_rights;
 mod unused_store;
 
-pub use self::bootstrap::{BootstrapError, PeerUrlMismatch, check_founding, find_own_member};
+pub use self::bootstrap::{
+    BootstrapError, PeerUrlMismatch, check_founding, differs_only_in_token, find_own_member,
+};
 pub use self::cluster_identity::ClusterSummary;
 pub use self::defragment::defragment;
 pub use self::force_new_cluster::{Recovery, recover};

@@ -48,6 +48,27 @@ fn rejects_an_initial_cluster_that_differs_from_the_running_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn member_with_a_new_token_waits_until_the_old_cluster_has_stopped() {
+    let members = ["a", "b"];
+    let mut cluster = Cluster::named(&members).bootstrap();
+    cluster.put("a", "key", "old");
+    let replace = |cluster: &mut Cluster, member: &str| {
+        cluster.kill(member);
+        cluster.wipe(member);
+        cluster.spawn_with_members(member, &members, &["--initial-cluster-token=new"]);
+    };
+
+    replace(&mut cluster, "a");
+    cluster.wait_for_log("a", "waiting to create the cluster");
+    assert!(!cluster.data_dir("a").join("db").exists());
+
+    replace(&mut cluster, "b");
+    wait_for_members(&cluster, &members, Via("a"));
+    assert_eq!(cluster.value("a", "key"), None);
+}
+
+#[test]
 fn restart_accepts_a_new_name_and_ignores_new_peer_urls() {
     let mut cluster = Cluster::named(&["a"]).bootstrap();
     cluster.put("a", "key", "value");
