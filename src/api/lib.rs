@@ -193,6 +193,7 @@ pub struct Api {
 pub struct ApiState {
     options: Options,
     counters: CallCounters,
+    probe_counters: monitoring::ProbeCounters,
     /// For the timeouts that clients send with their requests.
     timer: SharedTimer,
     /// For the requests that summarize the whole cluster.
@@ -258,6 +259,7 @@ impl Api {
             watch_limit: WatchLimit::new(options.watches_max),
             options,
             counters: CallCounters::default(),
+            probe_counters: monitoring::ProbeCounters::default(),
             timer: SharedTimer::default(),
             pacer: Pacer::new(),
             status_pacer: Pacer::new(),

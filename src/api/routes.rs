@@ -62,6 +62,7 @@ impl Route {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Probe {
     Version,
+    DebugVars,
     Health,
     /// With the name of a single check, if the path has one.
     Livez(Option<ProbeCheck>),
@@ -163,6 +164,7 @@ fn find_by_whole_path(path: &str) -> Route {
     match path {
         "/v3" => Route::Redirect("/v3/".to_owned()),
         "/version" => Route::Probe(Probe::Version),
+        "/debug/vars" => Route::Probe(Probe::DebugVars),
         "/health" => Route::Probe(Probe::Health),
         "/livez" => Route::Probe(Probe::Livez(None)),
         "/readyz" => Route::Probe(Probe::Readyz(None)),

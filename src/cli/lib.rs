@@ -284,6 +284,7 @@ fn parse_and_run() -> CliResult {
             as_etcd::print_version(COMMIT.get().copied().flatten());
             return Ok(());
         }
+        as_etcd::reject_proxy_commands(&args)?;
         as_etcd::imply_serve(&mut args);
     }
 

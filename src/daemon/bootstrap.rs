@@ -3,7 +3,7 @@
 //! --initial-cluster-state:
 //!
 //! - `new`: ask once. A response may forbid founding the cluster. If no board responds, this is a
-//!   first start.
+//!   first start. If the boards still run a cluster with another token, wait for them to stop.
 //! - `existing`: retry until a response identifies this board's member, the members reject this
 //!   board, or time runs out.
 
@@ -14,7 +14,7 @@ use solder_base::input::UrlError;
 use solder_base::logging::RateLimit;
 use solder_base::signal::join_all;
 use solder_cluster::board::{self, Bootstrap, Options};
-use solder_cluster::startup::{check_founding, find_own_member};
+use solder_cluster::startup::{check_founding, differs_only_in_token, find_own_member};
 use solder_config::Settings;
 use solder_peer::{ExchangeError, MemberList, MemberListClient, PeerUrl};
 
@@ -35,6 +35,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long to retry after a rejection. The member may not have learned yet that this board was
 /// added.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long to wait for the cluster that this board's cluster replaces. The wait is limited,
+/// because the different token may also be a mistake.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How often to log that this board is still waiting.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -65,7 +69,10 @@ pub(super) fn start_mode(
         return waiting.serve_during(joining);
     }
 
-    let responses = async_io::block_on(others.fetch_member_lists());
+    let mut responses = async_io::block_on(others.fetch_member_lists());
+    if is_old_cluster_running(options, &responses) {
+        responses = waiting.serve_during(Box::pin(wait_for_old_cluster(&others, options, waiting)));
+    }
     check_may_found(options, responses)?;
     Ok(options.start.clone())
 }
@@ -108,6 +115,35 @@ fn check_may_found(
         }
     }
     Ok(())
+}
+
+fn is_old_cluster_running(
+    options: &Options,
+    responses: &[Result<MemberList, ExchangeError>],
+) -> bool {
+    responses.iter().flatten().any(|list| differs_only_in_token(options, list))
+}
+
+/// Polls the other boards until their cluster has stopped or time runs out. Returns the last
+/// responses.
+async fn wait_for_old_cluster(
+    others: &OtherBoards,
+    options: &Options,
+    waiting: &WaitingServer<'_>,
+) -> Vec<Result<MemberList, ExchangeError>> {
+    let reason = "cluster ID mismatch: other members run with another --initial-cluster-token. \
+                  To replace their cluster, stop them. Otherwise, correct this board's token";
+    log::warn!("waiting to create the cluster: {reason}");
+    waiting.set_reason(reason);
+
+    let deadline = Instant::now() + REPLACEMENT_TIMEOUT;
+    loop {
+        Timer::after(RETRY_DELAY).await;
+        let responses = others.fetch_member_lists().await;
+        if !is_old_cluster_running(options, &responses) || Instant::now() >= deadline {
+            return responses;
+        }
+    }
 }
 
 /// Polls the other boards until one of them lists this board as a member.

@@ -72,6 +72,18 @@ fn prints_etcds_version_first() {
     assert!(stdout.starts_with("etcd Version: 3.5."), "{stdout}");
 }
 
+#[test]
+fn explains_that_etcds_proxies_are_missing() {
+    for command in ["gateway", "grpc-proxy"] {
+        let dir = TempDir::new().unwrap();
+
+        let stderr = solder_as_etcd(&dir)
+            .fails_with(128, format!("{command} start --endpoints=127.0.0.1:1"));
+
+        assert_contains(&stderr, &format!("has no `etcd {command}`"));
+    }
+}
+
 /// `solder serve` ignores etcd's variables, so it would create a different cluster than intended.
 #[test]
 #[ignore = "slow"]

@@ -6,11 +6,24 @@ use std::ffi::{OsStr, OsString};
 use solder_api::SERVER_VERSION;
 use solder_config::Dialect;
 
+use crate::{CliError, CliResult};
+
 /// etcd has no command `serve`, so `etcd serve` was written for an older Solder. It means the same
 /// as `solder serve`, so that an upgrade neither moves the data directory nor admits more clients.
 pub(crate) fn dialect(name: &OsStr, args: &[OsString]) -> Dialect {
     let has_serve = args.get(1).is_some_and(|word| word == "serve");
     if name == "etcd" && !has_serve { Dialect::Etcd } else { Dialect::Solder }
+}
+
+/// Fails for the commands of etcd that Solder does not have.
+pub(crate) fn reject_proxy_commands(args: &[OsString]) -> CliResult {
+    match args.get(1).and_then(|word| word.to_str()) {
+        Some(command @ ("gateway" | "grpc-proxy")) => Err(CliError::usage(format!(
+            "this program is Solder, which has no `etcd {command}`. Run that command with etcd's \
+             own binary, or connect the clients directly to the members"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Inserts `serve` unless there is a command. `args` begins with the program's name.
