@@ -179,8 +179,8 @@ fn traced_pids(log: &str, text: &str) -> Vec<String> {
     lines.map(|line| line.split(' ').next().unwrap().to_owned()).collect()
 }
 
-/// A worker's child asks the kernel to kill it when the worker dies. This test kills the worker
-/// just before that request, while strace delays the `dup2` call that redirects the child's input.
+/// Kills the worker just before its command starts, while strace delays the `dup2` call that
+/// redirects the command's input.
 #[test]
 #[ignore = "needs root and strace"]
 fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
@@ -242,11 +242,14 @@ fn every_job_is_completed_while_workers_are_killed_at_random() {
         client.put(format!("queues/q/jobs/{job}").as_bytes(), b"").unwrap();
     }
 
+    // The worker is the parent of the script's supervisor, unless it has just been killed.
     let script = "
         exec >>jobs.log
-        echo $SOLDER_JOB_ID $PPID begun
+        read _ _ _ worker _ </proc/$PPID/stat
+        [ -e /proc/$worker/cwd/jobs.log ] || exit 1
+        echo $SOLDER_JOB_ID $worker begun
         sleep 0.3
-        echo $SOLDER_JOB_ID $PPID done";
+        echo $SOLDER_JOB_ID $worker done";
     let read_log = || fs::read_to_string(server.path("jobs.log")).unwrap_or_default();
     // Each kill can use up an attempt, so allow enough attempts that no job is marked as failed.
     let new_worker = || spawn_worker(&cli, "--tries=99", script);

@@ -128,9 +128,11 @@ fn wait_limits_the_time_to_get_the_lock() {
     let [holder_key] = first_lines(&holder);
 
     assert_message("timeout", &cli.fails("lock --wait 300ms door -- true"));
+    assert_message("try once", &cli.fails("lock --wait 0 door -- echo held"));
     assert_eq!(contender_keys(&cli), [holder_key]);
 
     cli.ok("lock --wait 10s other -- true");
+    assert_eq!(cli.ok("lock --wait 0 other -- echo held"), "held\n");
 }
 
 #[test]
@@ -161,15 +163,13 @@ fn etcdctl_mode_prints_an_empty_line_instead_of_the_fencing_revision() {
 
 /// etcdctl would let the command keep running at the same time as the next holder's command.
 #[test]
-#[ignore = "slow"]
 fn terminates_the_command_when_the_lock_is_lost() {
     let server = Server::new().started();
     let script = "
         trap 'echo terminated; exit 0' TERM
         echo $SOLDER_LOCK_KEY
-        while :; do sleep 0.1; done";
-    // The holder renews its lease after a third of the TTL, and notices the revocation then.
-    let holder = server.cli().spawn(["lock", "--ttl", "6s", "door", "--", "sh", "-c", script]);
+        sleep 60 & wait";
+    let holder = server.cli().spawn(["lock", "--ttl", "1h", "door", "--", "sh", "-c", script]);
     let [key] = first_lines(&holder);
 
     revoke_lease_of(&server.cli(), &key);
@@ -200,22 +200,15 @@ fn without_a_command_fails_when_the_lock_is_lost() {
 fn put_if_locked_fails_after_the_lock_is_lost() {
     let server = Server::new().started();
 
-    // With this long TTL, `lock` does not notice the revocation in time. `$0` is `solder`.
-    let script = r#"
-        echo $SOLDER_LOCK_KEY
-        "$0" put --if-locked k 1
-        "$0" lease revoke ${SOLDER_LOCK_KEY#door/}
-        "$0" put --if-locked k 2"#;
-    let output =
-        server.cli().run(["lock", "--ttl=1h", "door", "--", "sh", "-c", script, &solder_path()]);
+    let holder = server.cli().spawn("lock door");
+    let [key, revision] = first_lines(&holder);
+    let cli = server.cli().env("SOLDER_LOCK_KEY", &key).env("SOLDER_LOCK_REVISION", revision);
+    cli.ok("put --if-locked k 1");
 
-    assert_eq!(output.code, Some(1), "{output:?}");
-    let (key, results) = output.stdout.split_once('\n').unwrap();
-    assert!(results.starts_with("OK\nlease "), "{output:?}");
-    assert_eq!(server.cli().ok("get k"), "k\n1\n");
+    revoke_lease_of(&cli, &key);
 
-    let put_error = output.stderr.lines().next().unwrap();
-    assert_message("error", &put_error.replace(key, "<key>"));
+    assert_message("error", &cli.fails("put --if-locked k 2").replace(&key, "<key>"));
+    assert_eq!(cli.ok("get k"), "k\n1\n");
 }
 
 #[test]

@@ -4,8 +4,11 @@
 //! with its own lease, and the contender with the oldest key holds the lock or leads. That key's
 //! creation revision is the fencing revision, which grows with each new holder.
 
+mod cron;
 mod elect;
 mod lock;
+mod supervision;
+mod terminal;
 
 use serde_json::{Value, json};
 use test_support::cli::Output;

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::future::pending;
+use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt as _;
 use std::pin::Pin;
 use std::process::{Command, ExitStatus};
@@ -17,10 +17,12 @@ use async_signal::Signals;
 use clap::Args;
 use futures_lite::future::or;
 use solder_base::input;
+use solder_base::signal::within;
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
 
+use crate::child::Child;
 use crate::{
     CliError, CliResult, ErrorCode, Output, Response, Session, child, go, os_bytes, values,
 };
@@ -33,8 +35,8 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
     /// Maximum time to wait for the lock. If the cluster has no leader, Solder first waits up to
-    /// this long for a leader [default: no limit].
-    #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
+    /// this long for a leader. With 0, Solder tries once [default: no limit].
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
     wait: Option<Duration>,
     /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and
     /// SOLDER_LOCK_REVISION, the fencing revision, which increases each time the lock is acquired.
@@ -55,7 +57,7 @@ pub(crate) type LockLost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 pub(crate) struct LockTimes {
     /// The TTL of the lease that holds the lock.
     pub(crate) ttl: Duration,
-    /// How long to wait for the lock. `None` means no limit.
+    /// How long to wait for the lock. `None` means no limit, and zero means one attempt.
     pub(crate) max_wait: Option<Duration>,
 }
 
@@ -66,15 +68,16 @@ pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
     })?;
 
     let times = LockTimes { ttl, max_wait };
-    let status = with_lock(session, &name, Bytes::new(), times, async |held, lost, signals| {
-        if command.is_empty() {
-            print_lock(&held, session)?;
-            hold(lost, signals).await?;
-            return Ok(None);
-        }
-        execute(&command, &held, lost, signals).await.map(Some)
-    })
-    .await?;
+    let status =
+        with_lock(session, &name, Bytes::new(), times, async |held, turn, lost, signals| {
+            if command.is_empty() {
+                print_lock(&held, session)?;
+                hold(lost, signals).await?;
+                return Ok(None);
+            }
+            execute(&command, &held, turn, lost, signals).await.map(Some)
+        })
+        .await?;
 
     match status {
         Some(status) => exit_like_child(status),
@@ -90,7 +93,7 @@ pub(crate) async fn with_lock<T>(
     name: &OsString,
     value: Bytes,
     LockTimes { ttl, max_wait }: LockTimes,
-    body: impl AsyncFnOnce(RangeResponse, LockLost<'_>, &mut Signals) -> CliResult<T>,
+    body: impl AsyncFnOnce(RangeResponse, &Turn<'_>, LockLost<'_>, &mut Signals) -> CliResult<T>,
 ) -> CliResult<T> {
     let mut signals = child::stop_signals()?;
     let ttl_s = input::ceil_seconds(ttl).max(1);
@@ -103,9 +106,9 @@ pub(crate) async fn with_lock<T>(
         error
     });
 
-    let aborted = or(canceled(&mut signals), timed_out(name, max_wait));
-    let done = match or(acquire(&turn, lost.as_mut()), aborted).await {
-        Ok(held) => body(held, lost.as_mut(), &mut signals).await,
+    let aborted = or(async { Err(lost.as_mut().await.into()) }, canceled(&mut signals));
+    let done = match or(acquire(&turn, name, max_wait), aborted).await {
+        Ok(held) => body(held, &turn, lost.as_mut(), &mut signals).await,
         Err(failure) => Err(failure),
     };
     drop(lost);
@@ -151,18 +154,21 @@ async fn enqueue<'a>(
     }
 }
 
-async fn acquire(turn: &Turn<'_>, lost: LockLost<'_>) -> CliResult<RangeResponse> {
-    let held = async { turn.wait().await.map_err(CliError::from) };
-    or(held, async { Err(lost.await.into()) }).await
-}
-
-async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> CliResult<T> {
-    max_wait.map_or_else(Timer::never, Timer::after).await;
-
+async fn acquire(
+    turn: &Turn<'_>,
+    name: &OsString,
+    max_wait: Option<Duration>,
+) -> CliResult<RangeResponse> {
+    let Some(max_wait) = max_wait else { return Ok(turn.wait().await?) };
     let name = go::quote(&os_bytes(name));
-    let time = go::duration(max_wait.unwrap_or_default());
-    Err(CliError::other(format!("did not get the lock {name} within {time}"))
-        .with_code(ErrorCode::Timeout))
+
+    let held = if max_wait.is_zero() {
+        turn.try_acquire().await?.ok_or_else(|| format!("another client holds the lock {name}"))
+    } else {
+        let held = within(max_wait, turn.wait()).await.transpose()?;
+        held.ok_or_else(|| format!("did not get the lock {name} within {}", go::duration(max_wait)))
+    };
+    held.map_err(|message| CliError::other(message).with_code(ErrorCode::Timeout))
 }
 
 /// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted
@@ -199,33 +205,36 @@ fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     }
 }
 
-/// Runs the command until it exits. Sends it SIGTERM if the lock is lost, because another client
-/// may now hold the lock.
+/// Runs the command until it exits. Aborts it if the lock is lost.
 async fn execute(
     argv: &[OsString],
     held: &RangeResponse,
+    turn: &Turn<'_>,
     lost: LockLost<'_>,
-    signals: &mut Signals,
+    signals: &Signals,
 ) -> CliResult<ExitStatus> {
-    let (id, exit) = child::spawn(&mut command(argv, held), signals)?;
+    let mut command = command(argv, held);
+    let child = Child::spawn(&mut command, Some(turn))
+        .map_err(|error| child::spawn_error(&command, &error))?;
 
-    let loss = Cell::new(None);
-    let terminate = async {
-        let error = lost.await;
-        let message =
-            format!("{error}. Stopping the command, because another client may get the lock soon");
-        loss.set(Some(CliError::other(message).with_code(ErrorCode::LockLost).print()));
-        child::terminate(id);
-        pending().await
+    let key = held.kvs.first().map(|kv| kv.key.clone()).unwrap_or_default();
+    let mut loss = None;
+    let abort = async {
+        let error = or(lost, turn.deleted(&key)).await;
+        loss = Some(loss_error(error).print());
     };
 
-    match or(exit, terminate).await {
-        Err(error) => {
-            Err(CliError::other(format!("{}: {}", argv[0].display(), go::reason(&error)))
-                .with_code(ErrorCode::CommandFailed))
-        }
-        Ok(status) => loss.take().map_or(Ok(status), Err),
+    let exit = child.wait(Some(signals), abort).await;
+    if exit.was_aborted {
+        return Err(loss.unwrap_or_else(|| loss_error("the lease was renewed too late")));
     }
+    Ok(exit.status)
+}
+
+fn loss_error(cause: impl Display) -> CliError {
+    let message =
+        format!("{cause}. Stopping the command, because another client may get the lock soon");
+    CliError::other(message).with_code(ErrorCode::LockLost)
 }
 
 fn command(argv: &[OsString], held: &RangeResponse) -> Command {

@@ -7,6 +7,7 @@
 //! Standard output belongs to the command, in every output format.
 
 use std::ffi::OsString;
+use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command as Process;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use futures_lite::future::or;
 
 use super::description::{Description, ServiceArgs};
 use super::local_board::LocalBoard;
-use crate::{CliError, CliResult, Session, child, go};
+use crate::child::Child;
+use crate::{CliError, CliResult, Session, child};
 
 /// The heartbeat interval of `service run`. The service counts as healthy until three heartbeats
 /// are missed.
@@ -28,21 +30,23 @@ pub(super) async fn run(args: ServiceArgs, command: &[OsString], session: &Sessi
 
     // On a stop signal, wait for the command to exit, so that the service can be removed
     // immediately afterwards.
-    let mut signals = child::stop_signals()?;
-    let (_, exit) = child::spawn(Process::new(&command[0]).args(&command[1..]), &mut signals)?;
+    let signals = child::stop_signals()?;
+    let mut process = Process::new(&command[0]);
+    process.args(&command[1..]);
+    let child =
+        Child::spawn(&mut process, None).map_err(|error| child::spawn_error(&process, &error))?;
 
-    let status = or(exit, keep_registered(&board, &description)).await;
+    let exit = child.wait(Some(&signals), pending());
+    let status = or(exit, keep_registered(&board, &description)).await.status;
 
     // Ignore errors: if the server has stopped, it has already dropped the temporary service.
     let _ = board.remove_temporary(&description.id).await;
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        // Exit as a shell would: with the command's status, or 128 plus the signal number.
-        Ok(status) => std::process::exit(
-            status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()),
-        ),
-        Err(error) => Err(CliError::other(go::reason(&error))),
+    if status.success() {
+        return Ok(());
     }
+
+    // Exit as a shell would: with the command's status, or 128 plus the signal number.
+    std::process::exit(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()))
 }
 
 /// Builds and validates the settings of a temporary service with a heartbeat check.

@@ -11,6 +11,7 @@ use solder_base::signal::sleep_until;
 use solder_base::types::Bytes;
 use solder_client::rpc::{Event, WatchResponse};
 
+use super::shutdown;
 use crate::support::backoff::{Backoff, RERUN, jitter};
 use crate::{CliError, CliResult, ErrorCode, error_format, go, os_bytes};
 
@@ -129,10 +130,7 @@ impl Hook {
     /// Runs the command and applies `on_failure`. A command that cannot be started always ends the
     /// watch.
     async fn execute(&mut self, run: Invocation) -> CliResult {
-        let command = self.command.clone();
-        // Runs on a thread, so that other watches continue.
-        let (exit, run) = smol::unblock(move || (run_command(&command, &run.variables), run)).await;
-        let (problem, on_failure) = match exit {
+        let (problem, on_failure) = match run_command(&self.command, &run.variables).await {
             Ok(status) if status.success() => return Ok(()),
             Ok(status) => (go::exit_status(status), self.on_failure),
             Err(error) => (go::reason(&error), OnFailure::Exit),
@@ -168,7 +166,7 @@ impl Hook {
 
 /// Runs the command with all variables that fit into an environment: a value must have no zero
 /// byte, and there is a size limit.
-fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
+async fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
 
@@ -183,9 +181,10 @@ fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus
         }
     }
 
-    let mut status = command.status();
+    let mut status = shutdown::run(&mut command).await;
     if status.as_ref().is_err_and(|error| error.kind() == ErrorKind::ArgumentListTooLong) {
-        status = command.env_remove(VALUE_VAR).env_remove("ETCD_WATCH_VALUE").status();
+        command.env_remove(VALUE_VAR).env_remove("ETCD_WATCH_VALUE");
+        status = shutdown::run(&mut command).await;
         omitted = Some(VALUE_VAR);
     }
 

@@ -3,6 +3,7 @@
 mod hook;
 mod initial_sync;
 mod interactive;
+mod shutdown;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -76,6 +77,9 @@ pub(crate) struct WatchArgs {
 pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
     let prefix = if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" };
     let defaults = DefaultRange::from_environment(prefix)?;
+    if args.interactive || !args.basic.command.is_empty() {
+        shutdown::catch_stop_signals()?;
+    }
     if args.interactive {
         return interactive::run(session, &defaults).await;
     }

@@ -18,16 +18,17 @@ use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
 use futures_lite::StreamExt as _;
-use futures_lite::future::{or, poll_once};
+use futures_lite::future::or;
 use rustix::fs::{MemfdFlags, memfd_create};
 use solder_base::input;
-use solder_base::signal::{Signal, sleep_until};
+use solder_base::signal::{Signal, returning, sleep_until};
 use solder_base::types::Bytes;
 use solder_client::client::{ClientError, Turn};
 
 use super::job::JobReport;
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
+use crate::child::Child;
 use crate::support::backoff::RECONNECT;
 use crate::{CliError, CliResult, ErrorCode, Session, child, go, store, values};
 
@@ -188,13 +189,13 @@ impl Worker<'_> {
         let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
 
-        let lease = LeaseState { is_lost: Cell::new(false), changed: Signal::new() };
+        let lease = LeaseState { turn: &turn, is_lost: Cell::new(false), changed: Signal::new() };
         let work = async {
             let lost = async { Err(lease.lost().await.into()) };
             let (job, lease_id) = or(self.claim(&turn), lost).await?;
             self.work(&job, lease_id, &lease).await
         };
-        let result = or(lease.keep_alive(&turn), work).await;
+        let result = or(lease.keep_alive(), work).await;
 
         if !lease.is_lost.get()
             && let Err(error) = turn.end().await
@@ -291,7 +292,12 @@ impl Worker<'_> {
     ///   jobs after the last.
     /// - After a stop signal or a fatal error, the job is released and the attempt does not count.
     /// - After the loss of the lease, nothing is stored.
-    async fn work(&self, job: &Job, lease_id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
+    async fn work(
+        &self,
+        job: &Job,
+        lease_id: i64,
+        lease: &LeaseState<'_>,
+    ) -> Result<(), WorkerError> {
         let id = job.id.escape_ascii();
         match self.execute(job, lease).await {
             Ok(()) => {
@@ -328,7 +334,7 @@ impl Worker<'_> {
         &self,
         job: &Job,
         lease_id: i64,
-        lease: &LeaseState,
+        lease: &LeaseState<'_>,
         reason: &str,
     ) -> CliError {
         let delay = self.retry_delay(job);
@@ -367,7 +373,7 @@ impl Worker<'_> {
     }
 
     /// Runs the command for the job, or prints the job if there is no command.
-    async fn execute(&self, job: &Job, lease: &LeaseState) -> Result<(), WorkerError> {
+    async fn execute(&self, job: &Job, lease: &LeaseState<'_>) -> Result<(), WorkerError> {
         if self.args.command.is_empty() {
             let report = JobReport::new(&self.queue.name, job, self.session.style);
             return self.session.printer().print(&report).map_err(WorkerError::Fatal);
@@ -376,44 +382,38 @@ impl Worker<'_> {
         let cannot_run = |error: io::Error| {
             WorkerError::Fatal(CliError::other(format!("cannot run the command: {error}")))
         };
-        let mut signals =
-            child::stop_signals().map_err(|error| WorkerError::Fatal(error.into()))?;
         let mut command = job_command(&self.args.command, job).map_err(cannot_run)?;
-        let (process, exit) =
-            child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
+        let child = Child::spawn(&mut command, Some(lease.turn))
+            .map_err(|error| WorkerError::Fatal(child::spawn_error(&command, &error)))?;
 
-        let terminate_on_lease_loss = async {
-            lease.lost().await;
-            child::terminate(process);
-            pending().await
-        };
-        let status = or(exit, terminate_on_lease_loss).await.map_err(cannot_run)?;
-        if lease.is_lost.get() {
-            return Err(WorkerError::Cluster(lease.lost().await));
-        }
+        let taken = self.queue.key(KeyKind::Taken, &job.id);
+        let lost = or(lease.lost(), lease.turn.deleted(&taken));
+        let exit = child.wait(Some(&self.signals), returning(lost, ())).await;
 
-        // A command that was sent a stop signal may exit with status 0 without finishing its work.
-        let was_stopped = poll_once(self.stopped::<()>()).await.is_some();
-        if was_stopped {
+        if exit.was_signaled {
             return Err(WorkerError::Stopped);
         }
-        if !status.success() {
-            return Err(WorkerError::Job(CliError::other(go::exit_status(status))));
+        if exit.was_aborted {
+            return Err(WorkerError::Cluster(lease_lost_error()));
+        }
+        if !exit.status.success() {
+            return Err(WorkerError::Job(CliError::other(go::exit_status(exit.status))));
         }
         Ok(())
     }
 }
 
 /// Lets the concurrent steps of a worker check whether its lease is lost, or wait for that.
-struct LeaseState {
+struct LeaseState<'a> {
+    turn: &'a Turn<'a>,
     is_lost: Cell<bool>,
     changed: Signal,
 }
 
-impl LeaseState {
+impl LeaseState<'_> {
     /// Renews the lease, and signals when it is lost. Never returns.
-    async fn keep_alive<T>(&self, turn: &Turn<'_>) -> T {
-        turn.lost().await;
+    async fn keep_alive<T>(&self) -> T {
+        self.turn.lost().await;
         self.is_lost.set(true);
         self.changed.notify();
         pending().await
@@ -432,10 +432,13 @@ impl LeaseState {
         if !self.is_lost.get() {
             self.changed.notified().await;
         }
-
-        let message = "this worker's lease was lost or could not be renewed".to_owned();
-        ClientError::Refused { code: ClientError::NOT_FOUND, message }
+        lease_lost_error()
     }
+}
+
+fn lease_lost_error() -> ClientError {
+    let message = "this worker's lease was lost or could not be renewed".to_owned();
+    ClientError::Refused { code: ClientError::NOT_FOUND, message }
 }
 
 /// Builds the user's command, with the job on its standard input and in its environment.
@@ -461,6 +464,5 @@ fn job_command(argv: &[OsString], job: &Job) -> io::Result<Command> {
         }
     }
 
-    child::kill_with_parent(&mut command);
     Ok(command)
 }

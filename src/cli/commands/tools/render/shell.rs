@@ -5,14 +5,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use async_io::Timer;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
-use rustix::process::{Pid, Signal, kill_process_group};
 use solder_base::input::write_duration;
-use solder_base::signal::within;
+use solder_base::signal::returning;
 
+use crate::child::Child;
 use crate::go;
 
 /// How many bytes from the end of the output an error message includes.
@@ -45,34 +46,32 @@ async fn try_run(line: &str, time_limit: Duration) -> Result<(), Failure> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let output = File::from(memfd_create("output", flags).map_err(io::Error::from)?);
 
-    let mut child = spawn(line, &output)?;
-    let group = Pid::from_child(&child);
-    let exit = smol::unblock(move || child.wait());
-    let status = within(time_limit, exit).await.transpose()?;
-    if status.is_none() {
-        kill_process_group(group, Signal::KILL).map_err(io::Error::from)?;
-    }
+    let child = spawn(line, &output)?;
+    let exit = child.wait(None, returning(Timer::after(time_limit), ())).await;
 
     // Keep such a daemon from filling memory through the inherited file.
     fcntl_add_seals(&output, SealFlags::GROW).map_err(io::Error::from)?;
 
-    match status {
-        Some(status) if status.success() => Ok(()),
-        Some(status) => Err(Failure::Exited { status, output: read_end(&output)? }),
-        None => Err(Failure::TimedOut { limit: time_limit, output: read_end(&output)? }),
+    if exit.was_aborted {
+        return Err(Failure::TimedOut { limit: time_limit, output: read_end(&output)? });
     }
+    if !exit.status.success() {
+        return Err(Failure::Exited { status: exit.status, output: read_end(&output)? });
+    }
+    Ok(())
 }
 
-/// Starts the shell in its own process group, so that a timeout also kills its children.
-fn spawn(line: &str, output: &File) -> io::Result<Child> {
-    Command::new("/bin/sh")
+/// Starts the shell in its own process group, so that Ctrl-C does not interrupt an install.
+fn spawn(line: &str, output: &File) -> io::Result<Child<'static>> {
+    let mut shell = Command::new("/bin/sh");
+    shell
         .args(["-c", line])
         .env_remove("NOTIFY_SOCKET")
         .process_group(0)
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
-        .stderr(output.try_clone()?)
-        .spawn()
+        .stderr(output.try_clone()?);
+    Child::spawn(&mut shell, None)
 }
 
 fn read_end(output: &File) -> io::Result<String> {
