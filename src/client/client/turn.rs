@@ -21,6 +21,7 @@
 //! `Client::moves` counts failovers. Passing its earlier value to `fail_over` keeps concurrent
 //! calls from failing over twice.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -49,6 +50,9 @@ pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Com
 /// The delay before trying another endpoint.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// The delay before a holder watches its key again, for example after an error.
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// A holder that cannot renew its lease gives up a tenth of the TTL early, so that it can stop
 /// before the next holder starts.
 const SAFETY_MARGIN_DIVISOR: u32 = 10;
@@ -60,6 +64,10 @@ pub struct Turn<'a> {
     ttl: Duration,
     /// When the lease was requested.
     requested: Instant,
+    /// The earliest time at which the lease can expire.
+    expires_at: Mutex<Instant>,
+    /// Raised when `expires_at` changes.
+    renewed: Signal,
     /// The keys of all clients that hold or wait for this name.
     queue: KeyRange,
     /// This client's key in the queue.
@@ -69,8 +77,8 @@ pub struct Turn<'a> {
     failed_over: Signal,
 }
 
-/// The key just ahead of a client's key in the queue.
-struct Predecessor {
+/// A key that existed when it was read.
+struct FoundKey {
     key: Bytes,
     /// The revision of the read that found the key.
     read_revision: i64,
@@ -99,6 +107,8 @@ impl Client {
             lease,
             ttl,
             requested,
+            expires_at: Mutex::new(requested.checked_add(ttl).unwrap_or(requested)),
+            renewed: Signal::new(),
             queue,
             key,
             value,
@@ -115,11 +125,9 @@ impl Turn<'_> {
         let mut last_failovers = self.client.moves();
 
         loop {
-            let expires_at = keep_alive.ends().unwrap_or(self.requested);
-            let deadline = expires_at - self.ttl / SAFETY_MARGIN_DIVISOR;
-            let timeout = returning(Timer::at(deadline), Ok(None));
+            let timeout = returning(Timer::at(self.gives_up_at()), Ok(None));
             match or(keep_alive.next(), timeout).await {
-                Ok(Some(_renewal)) => {}
+                Ok(Some(_)) => self.record_renewal(keep_alive.ends().unwrap_or(self.requested)),
                 Ok(None) => return expired(),
                 Err(error) => return error,
             }
@@ -130,6 +138,68 @@ impl Turn<'_> {
                 self.failed_over.notify();
             }
         }
+    }
+
+    fn record_renewal(&self, expires_at: Instant) {
+        *self.expires_at.lock().unwrap_or_else(PoisonError::into_inner) = expires_at;
+        self.renewed.notify();
+    }
+
+    /// The earliest time at which the lease can expire, unless it is renewed.
+    #[doc(hidden)]
+    pub fn expires_at(&self) -> Instant {
+        *self.expires_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time at which `lost` returns, unless the lease is renewed.
+    #[doc(hidden)]
+    pub fn gives_up_at(&self) -> Instant {
+        self.expires_at() - self.ttl / SAFETY_MARGIN_DIVISOR
+    }
+
+    /// Returns when the lease has been renewed.
+    #[doc(hidden)]
+    pub async fn renewed(&self) {
+        self.renewed.notified().await;
+    }
+
+    /// Returns as soon as `key`, which is attached to the lease, is deleted. `lost` notices a
+    /// revoked lease only at the next renewal, and never notices a deleted key.
+    #[doc(hidden)]
+    pub async fn deleted(&self, key: &Bytes) -> ClientError {
+        loop {
+            match self.watch_own_key(key).await {
+                Ok(None) => return expired(),
+                Ok(Some(_)) => {}
+                Err(error) => log::debug!("watching {}: {error}", key.escape_ascii()),
+            }
+            Timer::after(WATCH_RETRY_DELAY).await;
+        }
+    }
+
+    /// Waits until `key` may have been deleted, and reads it again.
+    async fn watch_own_key(&self, key: &Bytes) -> Result<Option<FoundKey>, ClientError> {
+        let Some(found) = self.find_own_key(key).await? else { return Ok(None) };
+        or(self.wait_for_delete(found), self.elsewhere()).await?;
+        self.find_own_key(key).await
+    }
+
+    async fn find_own_key(&self, key: &Bytes) -> Result<Option<FoundKey>, ClientError> {
+        let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        let response = self.client.range(&request).await?;
+
+        let read_revision = response.header.map_or(0, |header| header.revision);
+        let own = response.kvs.into_iter().find(|kv| kv.lease == self.lease);
+        Ok(own.map(|kv| FoundKey { key: kv.key, read_revision }))
+    }
+
+    /// Like `wait`, but returns `None` if another key is ahead, and does not retry after an error.
+    pub async fn try_acquire(&self) -> Result<Option<RangeResponse>, ClientError> {
+        let create_revision = self.enqueue().await?;
+        if self.predecessor(create_revision).await?.is_some() {
+            return Ok(None);
+        }
+        self.confirm(create_revision).await
     }
 
     /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its
@@ -160,7 +230,11 @@ impl Turn<'_> {
             let failed_over = self.elsewhere();
             or(self.wait_for_delete(predecessor), failed_over).await?;
         }
+        self.confirm(create_revision).await
+    }
 
+    /// Reads the key. Returns `None` if it was deleted after `create_revision`.
+    async fn confirm(&self, create_revision: i64) -> Result<Option<RangeResponse>, ClientError> {
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
         let response = self.client.range(&request).await?;
         match response.kvs.first() {
@@ -196,7 +270,7 @@ impl Turn<'_> {
     }
 
     /// Finds the newest key in the queue that was created before `create_revision`.
-    async fn predecessor(&self, create_revision: i64) -> Result<Option<Predecessor>, ClientError> {
+    async fn predecessor(&self, create_revision: i64) -> Result<Option<FoundKey>, ClientError> {
         let KeyRange { key, range_end } = self.queue.clone();
         let request = RangeRequest {
             key,
@@ -212,15 +286,15 @@ impl Turn<'_> {
 
         let Some(kv) = response.kvs.into_iter().next() else { return Ok(None) };
         let read_revision = response.header.map_or(0, |header| header.revision);
-        Ok(Some(Predecessor { key: kv.key, read_revision }))
+        Ok(Some(FoundKey { key: kv.key, read_revision }))
     }
 
-    /// Returns when the predecessor is deleted, or when the watch can no longer tell. In both cases
-    /// the caller reads the queue again.
-    async fn wait_for_delete(&self, predecessor: Predecessor) -> Result<(), ClientError> {
+    /// Returns when the key is deleted, or when the watch can no longer tell. In both cases
+    /// the caller reads again.
+    async fn wait_for_delete(&self, found: FoundKey) -> Result<(), ClientError> {
         let mut watch = self.client.watch(WatchCreateRequest {
-            key: predecessor.key,
-            start_revision: predecessor.read_revision + 1,
+            key: found.key,
+            start_revision: found.read_revision + 1,
             filters: vec![FilterType::NoPut],
             ..WatchCreateRequest::default()
         });

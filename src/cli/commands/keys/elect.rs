@@ -38,7 +38,7 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
         (None, true) => observe(&os_bytes(&name), session).await,
         (Some(value), false) => {
             let times = LockTimes { ttl, max_wait: None };
-            with_lock(session, &name, os_bytes(&value), times, async |held, lost, signals| {
+            with_lock(session, &name, os_bytes(&value), times, async |held, _, lost, signals| {
                 print_leadership(&held, session)?;
                 hold(lost, signals).await
             })
