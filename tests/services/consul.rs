@@ -13,7 +13,7 @@ use test_support::http::{Connection, Response};
 use test_support::wait::{TIMEOUT, until};
 use test_support::{Cluster, Server, golden, require};
 
-const REGISTER: &str = "/v1/agent/service/register";
+pub(super) const REGISTER: &str = "/v1/agent/service/register";
 
 /// The status of a failed member in Serf, the gossip protocol of Consul.
 const SERF_FAILED: u64 = 4;
@@ -27,13 +27,13 @@ fn send(server: &Server, method: &str, path: &str, body: &str) -> Response {
 }
 
 #[track_caller]
-fn put(server: &Server, path: &str, body: &str) {
+pub(super) fn put(server: &Server, path: &str, body: &str) {
     let response = send(server, "PUT", path, body);
     assert_eq!(response.status, 200, "{path}: {}", response.text());
 }
 
 #[track_caller]
-fn get(server: &Server, path: &str) -> Value {
+pub(super) fn get(server: &Server, path: &str) -> Value {
     send(server, "GET", path, "").ok_json()
 }
 

@@ -13,9 +13,9 @@ use solder_cluster::auth::Need;
 
 use super::output::Response;
 use super::{Consul, ConsulError, service_keys};
+use crate::instance::DEFAULT_WEIGHT;
 use crate::{
-    CheckDefinition, CheckState, Definition, DrainError, Entry, InstanceId, Query, ServiceRequest,
-    Status, key,
+    CheckDefinition, CheckState, DrainError, Entry, InstanceId, Query, ServiceRequest, Status, key,
 };
 
 /// The longest wait for a publication. The change has succeeded either way.
@@ -25,7 +25,7 @@ const DRAIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// `id` is the ID of an instance. A drain without a reason ends the drain.
 pub(super) enum Change {
-    Register { instance: InstanceId, definition: Box<Definition> },
+    Register { instance: InstanceId, request: ServiceRequest },
     Deregister { id: String },
     AddCheck { id: String, check: Box<CheckDefinition> },
     RemoveCheck { check: String },
@@ -71,8 +71,8 @@ impl Consul<'_> {
         target: Option<InstanceId>,
     ) -> Result<Response, ConsulError> {
         match (target, change) {
-            (_, Change::Register { instance, definition }) => {
-                self.send(&instance, ServiceRequest::Add(definition)).await?;
+            (_, Change::Register { instance, request }) => {
+                self.send(&instance, request).await?;
             }
             (Some(target), Change::Deregister { .. }) => {
                 self.send(&target, ServiceRequest::Remove).await?;
@@ -173,19 +173,25 @@ fn reflects(entry: &Entry, request: &ServiceRequest) -> bool {
         |id: &str| -> Option<&CheckState> { instance.checks.iter().find(|check| check.id == id) };
 
     match request {
-        ServiceRequest::Add(definition) => {
+        ServiceRequest::Add(definition) | ServiceRequest::AddKeepingChecks(definition) => {
             let has_address = |address: &String| match address.parse() {
                 Ok(address) => instance.addresses.contains(&address),
                 Err(_) => instance.host.eq_ignore_ascii_case(address),
             };
             let has_check =
                 |check: &CheckDefinition| check.id.is_empty() || find_check(&check.id).is_some();
+            let is_listed =
+                |state: &CheckState| definition.checks.iter().any(|check| check.id == state.id);
+            let keeps_checks = matches!(request, ServiceRequest::AddKeepingChecks(_));
 
             instance.port == definition.port
                 && instance.tags == definition.tags
                 && instance.meta == definition.meta
+                && instance.weight == definition.weight.unwrap_or(DEFAULT_WEIGHT)
+                && instance.consul == definition.consul
                 && definition.address.as_ref().is_none_or(has_address)
                 && definition.checks.iter().all(has_check)
+                && (keeps_checks || instance.checks.iter().all(is_listed))
         }
         ServiceRequest::AddCheck(check) => find_check(&check.id).is_some(),
         ServiceRequest::RemoveCheck(check) => find_check(check).is_none(),

@@ -81,7 +81,7 @@ impl<'a> CheckRow<'a> {
             "program" => "script",
             kind => kind,
         };
-        CheckRow { status: state.status, output: &state.output, kind, ..self }
+        CheckRow { status: state.status, notes: &state.notes, output: &state.output, kind, ..self }
     }
 
     pub(super) fn is_maintenance(&self) -> bool {

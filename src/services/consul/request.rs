@@ -9,7 +9,7 @@ use super::parameters::Parameters;
 use super::status::StatusQuery;
 use super::view::CatalogQuery;
 use super::{ConsulError, registration};
-use crate::{InstanceId, ServiceError, Status};
+use crate::{InstanceId, ServiceError, ServiceRequest, Status};
 
 /// A valid request.
 pub struct Request {
@@ -137,7 +137,12 @@ fn parse_change(
         ["service", "register"] => {
             let definition = Box::new(registration::parse_service(body)?);
             let instance = definition.instance_id().map_err(ServiceError::from)?;
-            Change::Register { instance, definition }
+            let request = if parameters.replaces_checks {
+                ServiceRequest::Add(definition)
+            } else {
+                ServiceRequest::AddKeepingChecks(definition)
+            };
+            Change::Register { instance, request }
         }
         ["service", "deregister", rest @ ..] => Change::Deregister { id: id(rest)? },
         ["service", "maintenance", rest @ ..] => {

@@ -10,8 +10,9 @@ use super::nodes::Node;
 use super::output::Response;
 use super::{Boxed, Consul, ConsulError, DATACENTER};
 
-/// The Consul version whose API Solder implements. Clients choose features by it.
-const CONSUL_VERSION: &str = "1.7.3";
+/// The Consul version whose API Solder implements. Clients choose features by it, so it is the
+/// oldest version on which Nomad places a job with a service.
+const CONSUL_VERSION: &str = "1.8.0";
 
 /// Consul's codes for the status of a member.
 const ALIVE: u8 = 1;
@@ -123,7 +124,13 @@ impl Peer {
                 "Server": self.is_voter,
                 "Version": CONSUL_VERSION,
             },
-            "DebugConfig": {},
+            // Nomad reads these. -1 means disabled, which keeps jobs that need a service mesh away.
+            "DebugConfig": {
+                "ConnectEnabled": false,
+                "GRPCPort": -1,
+                "DNSPort": -1,
+                "DNSAddrs": [],
+            },
             "Member": self.to_member(),
             "Stats": { "build": { "revision": revision, "version": CONSUL_VERSION } },
             "Meta": {},

@@ -102,9 +102,11 @@ pub enum ServiceValueError {
     NotScalar { json: SecretUrl },
     #[error("the URL or the headers are too long. The maximum is {max} bytes")]
     TooLong { max: usize },
+    #[error("the body is too long. The maximum is {max} bytes")]
+    BodyTooLong { max: usize },
     #[error("a duration is too long. The maximum is 292 years")]
     DurationTooLong,
-    #[error("a check cannot use the method {method:?}. Use GET, HEAD, OPTIONS or POST")]
+    #[error("{method:?} is not a valid HTTP method. Example: POST")]
     InvalidMethod { method: String },
     #[error("the header {name:?} has an invalid name, or a control character in its value")]
     InvalidHeader { name: String },

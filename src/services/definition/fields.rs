@@ -19,7 +19,7 @@ pub(super) const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
-pub(super) const FAILURES_MAX: u32 = 1000;
+const FAILURES_MAX: u32 = 1000;
 
 /// All keys that a service can have.
 pub const KEYS: [&str; 13] = [

@@ -8,6 +8,7 @@
 //! A [`Definition`] holds what the user gave. A [`Service`] is a definition that has been
 //! validated, with its defaults applied and its checks parsed.
 
+mod consul;
 mod error;
 mod fields;
 mod lists;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use solder_base::secret::{Secret, SecretUrl};
 
+pub use self::consul::{ConsulSettings, TaggedAddress};
 pub use self::error::{DefinitionError, ServiceValueError};
 pub use self::fields::KEYS;
 pub(super) use self::fields::parse_port;
@@ -52,9 +54,11 @@ pub struct Definition {
     /// The instance is not saved, so it does not survive a restart.
     #[serde(skip_serializing_if = "is_default")]
     pub temporary: bool,
-    /// `address` may be a loopback address, as in Consul.
+    /// `address` may be a loopback address. Only Consul's API sets this.
     #[serde(skip_serializing_if = "is_default")]
     pub allows_loopback: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub consul: Option<Box<ConsulSettings>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -65,6 +69,9 @@ pub struct CheckDefinition {
     pub id: String,
     #[serde(skip_serializing_if = "is_default")]
     pub name: String,
+    /// A description for people.
+    #[serde(skip_serializing_if = "is_default")]
+    pub notes: String,
     /// What to check, such as `/health`. The default is the service's TCP port, if it has one.
     #[serde(serialize_with = "SecretUrl::serialize_exposed")]
     pub check: SecretUrl,
@@ -73,19 +80,39 @@ pub struct CheckDefinition {
     #[serde(with = "duration_text", skip_serializing_if = "is_default")]
     pub timeout: Option<Duration>,
     pub failures: Option<u32>,
-    /// The status before the first result. Setting it selects Consul's rules: every result counts
-    /// immediately, only 2xx passes, 429 is a warning, and TLS certificates are verified.
+    /// The number of consecutive failures after which the check has the status `warning`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failures_before_warning: Option<u16>,
+    /// The number of consecutive successes after which the check passes. The default is 1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub successes: Option<u16>,
+    /// The status before the first result. Setting it selects Consul's rules: no flap damping, no
+    /// early retries, and HTTP requests with the options below.
     pub initial: Option<Status>,
     /// The HTTP method. The default is GET.
     #[serde(skip_serializing_if = "is_default")]
     pub method: String,
     #[serde(skip_serializing_if = "is_default", serialize_with = "Secret::serialize_exposed")]
     pub headers: Secret<Vec<(String, String)>>,
+    #[serde(skip_serializing_if = "is_default", serialize_with = "Secret::serialize_exposed")]
+    pub body: Secret,
     #[serde(skip_serializing_if = "is_default")]
     pub skips_tls_verify: bool,
+    /// The name for SNI and for verifying the certificate. The default is the URL's host.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls_server_name: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub disables_redirects: bool,
     /// The instance is removed once this check has been critical for so long.
     #[serde(with = "duration_text", skip_serializing_if = "is_default")]
     pub deregister_after: Option<Duration>,
+}
+
+impl CheckDefinition {
+    /// The only item in the list of an instance without checks.
+    pub(crate) fn off() -> CheckDefinition {
+        CheckDefinition { check: "off".into(), ..CheckDefinition::default() }
+    }
 }
 
 impl Definition {
@@ -104,6 +131,21 @@ impl Definition {
         };
 
         Ok(InstanceId { service, id })
+    }
+
+    /// Returns whether the definition has a setting that version 0.3 rejects in `services.toml`.
+    pub fn needs_version_0_4(&self) -> bool {
+        let is_newer = |check: &CheckDefinition| {
+            let method = check.method.to_ascii_uppercase();
+            !matches!(&*method, "" | "GET" | "HEAD" | "OPTIONS" | "POST")
+                || !check.notes.is_empty()
+                || check.failures_before_warning.is_some()
+                || check.successes.is_some()
+                || !check.body.expose().is_empty()
+                || check.tls_server_name.is_some()
+                || check.disables_redirects
+        };
+        self.consul.is_some() || self.checks.iter().any(is_newer)
     }
 
     /// Names the settings that this definition has and `replacement` omits.

@@ -8,7 +8,7 @@ use solder_base::input;
 use solder_base::secret::Secret;
 use solder_programs::Program;
 
-use super::fields::{FAILURES_MAX, INTERVAL_MIN, ParsedFields, TIMEOUT_MIN};
+use super::fields::{INTERVAL_MIN, ParsedFields, TIMEOUT_MIN};
 use super::{CheckDefinition, Definition, DefinitionError, ServiceValueError};
 use crate::instance::{DEFAULT_WEIGHT, VALUE_BYTES_MAX};
 use crate::probe::is_host_name;
@@ -59,10 +59,14 @@ pub struct Service {
 pub(crate) struct Check {
     pub(crate) id: String,
     pub(crate) name: String,
+    pub(crate) notes: Box<str>,
     pub(crate) probe: Probe,
     pub(crate) interval: Duration,
     /// The number of consecutive failures after which the check is critical.
     pub(crate) failures: u32,
+    pub(crate) failures_before_warning: Option<u16>,
+    /// The number of consecutive successes after which the check passes.
+    pub(crate) successes: u16,
     pub(crate) initial: Option<Status>,
     pub(crate) deregister_after: Option<Duration>,
 }
@@ -142,6 +146,8 @@ impl Service {
             tags: definition.tags,
             weight: definition.weight.unwrap_or(DEFAULT_WEIGHT),
             meta: definition.meta,
+            consul: definition.consul,
+            omits_address: definition.allows_loopback && definition.address.is_none(),
             web: !definition.udp && self.checks.iter().any(|check| check.probe.is_http()),
             ..Instance::default()
         };
@@ -182,9 +188,27 @@ impl Service {
 
         // An empty list would select the default check.
         if checks.is_empty() {
-            checks.push(CheckDefinition { check: "off".into(), ..CheckDefinition::default() });
+            checks.push(CheckDefinition::off());
         }
         Definition { checks, ..definition }
+    }
+
+    /// Adds this instance's checks from Consul's API to `update`, unless it has their IDs.
+    pub(crate) fn keep_checks_in(&self, update: &mut Definition) {
+        let mut checks = self.definition().checks;
+        checks.retain(|check| check.initial.is_some());
+        if checks.is_empty() {
+            return;
+        }
+
+        // The order stays the same, so that repeating a registration changes nothing.
+        for check in update.checks.drain(..).filter(|check| *check != CheckDefinition::off()) {
+            match checks.iter_mut().find(|existing| existing.id == check.id) {
+                Some(existing) => *existing = check,
+                None => checks.push(check),
+            }
+        }
+        update.checks = checks;
     }
 }
 
@@ -205,24 +229,38 @@ impl Check {
             return Err(ServiceValueError::DurationTooLong.at("check"));
         }
 
-        // Consul's clients may ask for less than the minimum. Consul raises such values too.
-        let interval = check.interval.unwrap_or(DEFAULT_INTERVAL).max(INTERVAL_MIN);
         let timeout = check.timeout.unwrap_or(DEFAULT_TIMEOUT).max(TIMEOUT_MIN);
-        let default_failures = if check.initial.is_some() { 1 } else { DEFAULT_FAILURES };
-        let failures = check.failures.unwrap_or(default_failures).clamp(1, FAILURES_MAX);
-
         let mut probe = Probe::parse(check.check.expose(), command, service.port, timeout)?;
-        probe.set_http_options(&check).map_err(|error| error.at("check"))?;
+        if check.initial.is_some() {
+            probe.use_consul_rules(&check).map_err(|error| error.at("check"))?;
+        }
 
-        let deregister_after = check.deregister_after.map(|delay| delay.max(DEREGISTER_AFTER_MIN));
-        let CheckDefinition { id, name, initial, .. } = check;
-        Ok(Check { id, name, probe, interval, failures, initial, deregister_after })
+        // Consul's clients may ask for less than the minimum. Consul raises that too, except a TTL.
+        let interval_min = if probe.is_heartbeat() { TIMEOUT_MIN } else { INTERVAL_MIN };
+        let default_failures = if check.initial.is_some() { 1 } else { DEFAULT_FAILURES };
+        Ok(Check {
+            id: check.id,
+            name: check.name,
+            notes: check.notes.into(),
+            probe,
+            interval: check.interval.unwrap_or(DEFAULT_INTERVAL).max(interval_min),
+            failures: check.failures.unwrap_or(default_failures).clamp(1, u16::MAX.into()),
+            failures_before_warning: check.failures_before_warning,
+            successes: check.successes.unwrap_or(1),
+            initial: check.initial,
+            deregister_after: check.deregister_after.map(|delay| delay.max(DEREGISTER_AFTER_MIN)),
+        })
+    }
+
+    pub(crate) fn warns_after(&self, failures: u32) -> bool {
+        self.failures_before_warning.is_some_and(|threshold| failures >= u32::from(threshold))
     }
 
     pub(crate) fn state(&self, status: Status, output: &str) -> CheckState {
         CheckState {
             id: self.id.clone(),
             name: self.name.clone(),
+            notes: self.notes.to_string(),
             kind: self.probe.kind_name().to_owned(),
             status,
             output: output.to_owned(),

@@ -32,6 +32,10 @@ pub enum CheckError {
     Http { url: String, reason: String },
     #[error("{url} returned status {status}")]
     HttpStatus { url: String, status: u16 },
+    #[error("{url} redirects to an invalid URL")]
+    InvalidRedirect { url: String },
+    #[error("{url}: stopped after {max} redirects")]
+    TooManyRedirects { url: String, max: usize },
     /// Under Consul's rules, this status is only a warning.
     #[error("{url} returned status 429")]
     Busy { url: String },

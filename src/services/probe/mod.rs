@@ -1,6 +1,7 @@
 //! A *probe* runs a health check once: a TCP connection, an HTTP request, a DNS query, a query
 //! about a systemd unit, or a program. The caller decides when, and interprets the results.
 
+mod consul;
 mod dns;
 mod error;
 mod http;
@@ -10,24 +11,28 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 mod unit;
+mod url;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use solder_programs::{Program, ProgramRunner};
 
+use self::consul::ConsulHttpOptions;
 pub use self::error::CheckError;
 pub(super) use self::network::resolve;
 use self::network::{NetworkCheck, Protocol};
 pub(super) use self::reach::{ForbiddenHost, Reach};
 pub use self::reach::{IpNetwork, ParseNetworkError};
 pub(super) use self::syntax::is_host_name;
+pub(super) use self::url::escape_url;
 use super::{CheckDefinition, DefinitionError, ServiceValueError};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     kind: ProbeKind,
     timeout: Duration,
+    has_consul_rules: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +75,7 @@ impl Probe {
             (check, None) => syntax::parse(check, port).map_err(|error| error.at("check"))?,
             (_, Some(_)) => return Err(DefinitionError::TwoChecks),
         };
-        Ok(Probe { kind, timeout })
+        Ok(Probe { kind, timeout, has_consul_rules: false })
     }
 
     /// Checks the service at `address`. The probe may connect anywhere, and runs a program as a
@@ -88,6 +93,9 @@ impl Probe {
     pub(super) async fn run_in(&self, context: &ProbeContext) -> Result<(), CheckError> {
         match &self.kind {
             ProbeKind::Off | ProbeKind::Heartbeat => Ok(()),
+            ProbeKind::Network(check) if self.has_consul_rules => {
+                check.run_within(context, self.timeout).await
+            }
             ProbeKind::Network(check) => check.run(context, self.timeout).await,
             ProbeKind::Unit(unit) => unit::check(unit, self.timeout).await,
             ProbeKind::Program(program) => {
@@ -96,17 +104,18 @@ impl Probe {
         }
     }
 
-    /// Applies the method, headers and rules of `check`, if this is an HTTP probe.
-    pub(super) fn set_http_options(
+    /// Makes the probe behave as in Consul, with the HTTP options of `check`.
+    pub(super) fn use_consul_rules(
         &mut self,
         check: &CheckDefinition,
     ) -> Result<(), ServiceValueError> {
-        match &mut self.kind {
-            ProbeKind::Network(NetworkCheck { protocol: Protocol::Http(http), .. }) => {
-                http.set_options(check)
-            }
-            _ => Ok(()),
+        self.has_consul_rules = true;
+        if let ProbeKind::Network(NetworkCheck { protocol: Protocol::Http(http), .. }) =
+            &mut self.kind
+        {
+            http.consul = Some(Box::new(ConsulHttpOptions::new(check)?));
         }
+        Ok(())
     }
 
     /// Returns the host that the probe connects to, given the address in the service's definition.

@@ -13,9 +13,9 @@ use solder_base::blocking::unblock;
 use solder_base::signal::within;
 
 use super::error::ConnectError;
-use super::http::HttpCheck;
+use super::http::{self, HttpCheck};
 use super::reach::is_this_board;
-use super::{CheckError, ForbiddenHost, ProbeContext, dns};
+use super::{CheckError, ForbiddenHost, ProbeContext, Reach, dns};
 
 const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
@@ -44,27 +44,26 @@ impl NetworkCheck {
         timeout: Duration,
     ) -> Result<(), CheckError> {
         let host = self.host.as_ref().unwrap_or(&context.host);
-        let target = authority(host, self.port);
+        let addresses = reachable_addresses(host, self.port, &context.reach).await?;
+        let address = addresses[0];
 
-        let resolved = resolve(host, self.port)
-            .await
-            .map_err(|source| CheckError::Resolve { target: target.clone(), source })?;
-        let mut addresses = resolved.clone();
-        addresses.retain(|address| context.reach.allows(address));
-        let Some(&address) = addresses.first() else {
-            return Err(ForbiddenHost::new(host, &resolved).into());
-        };
-
-        let result = if let Protocol::Http(http) = &self.protocol {
-            // Many servers accept the name localhost, but not an address that DHCP may change.
-            let is_own = self.host.is_none()
-                && host.parse::<IpAddr>().is_ok()
-                && is_this_board(address.ip());
-            let name = authority(if is_own { "localhost" } else { host }, self.port);
-            http.run(&name, &target, &addresses, timeout).await
-        } else {
-            let result = self.contact(&addresses, timeout).await;
-            result.map_err(|source| CheckError::Connect { target, source })
+        let result = match &self.protocol {
+            Protocol::Http(check @ HttpCheck { consul: Some(options), .. }) => {
+                let url = check.url(host, self.port);
+                Box::pin(options.run(url, addresses, &context.reach, timeout)).await
+            }
+            Protocol::Http(check) => {
+                // Many servers accept the name localhost, but not an address that DHCP may change.
+                let is_own = self.host.is_none()
+                    && host.parse::<IpAddr>().is_ok()
+                    && is_this_board(address.ip());
+                let server_name = if is_own { "localhost" } else { host };
+                http::run(check.url(host, self.port), server_name, addresses, timeout).await
+            }
+            Protocol::Tcp | Protocol::Dns { .. } => {
+                let result = self.contact(&addresses, timeout).await;
+                result.map_err(|source| self.connect_error(context, source))
+            }
         };
 
         if let Err(CheckError::Connect { .. } | CheckError::Http { .. }) = result
@@ -73,6 +72,21 @@ impl NetworkCheck {
             return Err(CheckError::LoopbackOnly { loopback, address });
         }
         result
+    }
+
+    /// Like `run`, but the timeout also covers name resolution and all redirects.
+    pub(super) async fn run_within(
+        &self,
+        context: &ProbeContext,
+        timeout: Duration,
+    ) -> Result<(), CheckError> {
+        let result = within(timeout, Box::pin(self.run(context, timeout))).await;
+        result.ok_or_else(|| self.connect_error(context, ConnectError::TimedOut(timeout)))?
+    }
+
+    fn connect_error(&self, context: &ProbeContext, source: ConnectError) -> CheckError {
+        let host = self.host.as_ref().unwrap_or(&context.host);
+        CheckError::Connect { target: authority(host, self.port), source }
     }
 
     /// Tries the addresses in order until one accepts a connection or responds to the DNS query.
@@ -101,7 +115,8 @@ impl NetworkCheck {
 
     /// Returns the loopback address on which the service listens instead of `address`.
     async fn find_loopback_listener(&self, address: SocketAddr) -> Option<IpAddr> {
-        if address.ip().is_loopback() || !is_this_board(address.ip()) {
+        let ip = address.ip();
+        if ip.is_loopback() || ip.is_unspecified() || !is_this_board(ip) {
             return None;
         }
         // The service may listen there, and have failed for another reason.
@@ -126,6 +141,24 @@ async fn connect(address: SocketAddr) -> Result<(), ConnectError> {
     }
 }
 
+/// Returns the addresses of a host that a check may connect to. There is at least one.
+pub(super) async fn reachable_addresses(
+    host: &str,
+    port: u16,
+    reach: &Reach,
+) -> Result<Vec<SocketAddr>, CheckError> {
+    let resolved = resolve(host, port)
+        .await
+        .map_err(|source| CheckError::Resolve { target: authority(host, port), source })?;
+
+    let mut addresses = resolved.clone();
+    addresses.retain(|address| reach.allows(address));
+    if addresses.is_empty() {
+        return Err(ForbiddenHost::new(host, &resolved).into());
+    }
+    Ok(addresses)
+}
+
 /// Resolves a host. IP addresses and `localhost` need no helper thread.
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse() {
@@ -140,6 +173,6 @@ pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
 }
 
 /// Returns `HOST:PORT`, with an IPv6 address in brackets.
-fn authority(host: &str, port: u16) -> String {
+pub(super) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -14,12 +14,11 @@ use solder_client::client::Endpoint;
 use super::ProbeKind;
 use super::http::HttpCheck;
 use super::network::{NetworkCheck, Protocol};
+use super::url::HttpUrl;
 use crate::ServiceValueError;
 use crate::definition::parse_port;
 
 const DNS_PORT: u16 = 53;
-const HTTP_PORT: u16 = 80;
-const HTTPS_PORT: u16 = 443;
 
 /// A DNS server resolves this name itself, so an internet outage does not fail the check.
 const DEFAULT_DNS_NAME: &str = "localhost";
@@ -118,23 +117,10 @@ fn parse_target(text: &str, lower: &str) -> Result<NetworkCheck, ServiceValueErr
     parse_url(text)
 }
 
-/// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
 fn parse_url(url: &str) -> Result<NetworkCheck, ServiceValueError> {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let endpoint: Endpoint = format!("{scheme}://{authority}")
-        .parse()
-        .map_err(|reason| ServiceValueError::InvalidEndpoint { reason })?;
-
-    // A colon before `]` belongs to an IPv6 address, as in `[::1]`.
-    let port = match authority.rsplit_once(':') {
-        Some((_, port)) if !port.contains(']') => parse_port(port)?,
-        _ if endpoint.is_tls() => HTTPS_PORT,
-        _ => HTTP_PORT,
-    };
-
-    let protocol = Protocol::Http(HttpCheck::get(path, endpoint.is_tls())?);
-    Ok(NetworkCheck { host: Some(endpoint.name().to_owned()), port, protocol })
+    let HttpUrl { is_tls, host, port, path } = HttpUrl::parse(url)?;
+    let protocol = Protocol::Http(HttpCheck::get(path.expose(), is_tls)?);
+    Ok(NetworkCheck { host: Some(host), port, protocol })
 }
 
 /// Parses the target of a TCP check, such as `localhost:5432`. A bare port means localhost.

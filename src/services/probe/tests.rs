@@ -59,7 +59,7 @@ fn consuls_checks_send_their_method_and_headers() {
         headers: Secret::new(vec![("host".to_owned(), "web.test".to_owned())]),
         ..CheckDefinition::default()
     };
-    probe.set_http_options(&options).unwrap();
+    probe.use_consul_rules(&options).unwrap();
 
     assert!(matches!(run(&probe), Err(CheckError::Busy { .. })));
     let request = serving.join().expect("one request");
@@ -67,7 +67,7 @@ fn consuls_checks_send_their_method_and_headers() {
     assert!(request.contains("\r\nVia: ") && !request.contains("host"), "{request}");
 
     options.headers = Secret::new(vec![("host".to_owned(), "two\r\nlines".to_owned())]);
-    assert!(probe.set_http_options(&options).is_err());
+    assert!(probe.use_consul_rules(&options).is_err());
 }
 
 #[test]
