@@ -25,6 +25,21 @@ prepare() {
     trap 'rm -rf "$work"' EXIT
 }
 
+# conda_install DIRECTORY PACKAGE...: installs programs that Debian lacks from conda-forge, unless they are there.
+conda_install() {
+    local directory=$1
+    shift
+    [ ! -f "$directory/.ready" ] || return 0
+    rm -rf "$directory"
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$directory" --channel conda-forge "$@" >/dev/null
+    else
+        python_venv rattler py-rattler==0.28.0 # sets `venv`
+        "$venv/bin/python" "$clients/kubernetes/conda_install.py" "$directory" "$@"
+    fi
+    touch "$directory/.ready"
+}
+
 # The Python suites skip their tests when no server responds, so check for a server first.
 require_server() {
     local version

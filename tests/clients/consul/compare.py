@@ -1,6 +1,6 @@
 """Starts Solder and Consul, makes each call in calls.txt on both, and compares the results.
 
-Usage: compare.py SOLDER CONSUL, in an empty network namespace.
+Usage: compare.py SOLDER CONSUL, in new network and mount namespaces.
 
 Solder serves a part of Consul's HTTP API. SOLDER and CONSUL are the paths of the two binaries. Each runs as a single
 node named `hall`. A line of calls.txt is `GET PATH`, `PUT PATH [BODY]`, or a command of Consul's CLI.
@@ -20,6 +20,8 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
+
+import health_checks
 
 SOLDER_PORT = 2379
 CONSUL_PORT = 8500
@@ -127,6 +129,7 @@ def main() -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
     with tempfile.TemporaryDirectory() as work:
+        tls = health_checks.trust_new_certificate(Path(work))
         solder_command = [solder, "serve", "--name", "hall", "--no-mdns", "--data-dir", f"{work}/data"]
         consul_command = [consul, "agent", "-dev", "-node", "hall", "-hcl", "disable_update_check = true"]
         with (
@@ -135,6 +138,7 @@ def main() -> None:
         ):
             for line in calls:
                 compare(consul, line)
+            health_checks.compare_all(CONSUL_PORT, SOLDER_PORT, tls)
 
     print(f"{len(calls)} calls have the same result on Solder and Consul")
 

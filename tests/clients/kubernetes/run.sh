@@ -16,20 +16,7 @@ version=1.34.3
 kubernetes_dir=$cache_home/solder-clients/kubernetes-$version
 
 # Debian has no Kubernetes server, so the programs come from conda-forge (600 MB).
-install_client() {
-    local packages=("kubernetes-server=$version" "kubernetes-client=$version")
-    [ ! -f "$kubernetes_dir/.ready" ] || return 0
-    rm -rf "$kubernetes_dir"
-    if command -v micromamba >/dev/null; then
-        micromamba create --yes --quiet --prefix "$kubernetes_dir" --channel conda-forge "${packages[@]}" >/dev/null
-    else
-        python_venv rattler py-rattler==0.28.0 # sets `venv`
-        "$venv/bin/python" "$clients/kubernetes/conda_install.py" "$kubernetes_dir" "${packages[@]}"
-    fi
-    touch "$kubernetes_dir/.ready"
-}
-
-install_client
+conda_install "$kubernetes_dir" "kubernetes-server=$version" "kubernetes-client=$version"
 if [ "$*" != --install ]; then
     exec python3 "$clients/kubernetes/cluster.py" "$kubernetes_dir/bin" "$@"
 fi
