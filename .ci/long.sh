@@ -4,7 +4,7 @@
 
 long_parts=(
     tutorial backups recover upgrades ansible automations services singleton first-boot
-    replace-etcd kubernetes-import resolvers discovery busy-clients go-examples
+    replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
     drivers boards thermostat zero
 )
 
@@ -20,7 +20,7 @@ long_dependencies_of() {
         ansible | singleton) echo amd64-package debian-image previous-package ;;
         replace-etcd) echo release debian-image ;;
         kubernetes-import | go-examples) echo release client-install ;;
-        resolvers | discovery | busy-clients) echo release ;;
+        resolvers | discovery | busy-clients | nomad) echo release ;;
         arm-packages) echo release arm-toolchain ;;
         boards | thermostat | zero) echo arm-packages ;;
         *) echo setup ;;
@@ -74,6 +74,8 @@ part_discovery() {
 part_busy_clients() { step benches/fairness.py "$release_binary"; }
 
 part_go_examples() { step tests/clients/examples/run.sh "$release_binary" go; }
+
+part_nomad() { step tests/clients/nomad/run.sh "$release_binary"; }
 
 # Emulated boards
 

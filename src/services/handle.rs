@@ -29,6 +29,8 @@ const REQUESTS_MAX: usize = 64;
 pub enum ServiceRequest {
     /// Adds an instance, or replaces the instance with the same ID.
     Add(Box<Definition>),
+    /// Like `Add`, but the instance keeps its other checks from Consul's API.
+    AddKeepingChecks(Box<Definition>),
     Remove,
     /// Removes a temporary service, because its command has exited. A permanent service is not
     /// removed.
@@ -198,7 +200,7 @@ impl ServicesHandle {
 /// because older versions accept it for any address. It is still limited when it runs.
 fn checked_hosts(request: &ServiceRequest) -> Vec<String> {
     let (checks, address, port) = match request {
-        ServiceRequest::Add(service) => {
+        ServiceRequest::Add(service) | ServiceRequest::AddKeepingChecks(service) => {
             (&service.checks[..], service.address.as_deref(), service.port)
         }
         ServiceRequest::AddCheck(check) => (slice::from_ref(&**check), None, 0),

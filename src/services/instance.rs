@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use solder_base::input;
 use solder_base::logging::hide_secrets;
 
+use crate::definition::ConsulSettings;
+
 /// A service on one board. Other programs may write such values too, and only need to give an
 /// address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
@@ -52,6 +54,11 @@ pub struct Instance {
     /// The instance is the holder of a singleton.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "or_default")]
     pub singleton: bool,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "or_default")]
+    pub consul: Option<Box<ConsulSettings>>,
+    /// A Consul client has registered the instance without an address. Only its board knows this.
+    #[serde(skip)]
+    pub omits_address: bool,
 }
 
 /// The result of one of an instance's health checks.
@@ -62,6 +69,8 @@ pub struct CheckState {
     pub id: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub notes: String,
     /// The type of the check, such as `http`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
@@ -127,6 +136,8 @@ impl Default for Instance {
             drained: None,
             checks: Vec::new(),
             singleton: false,
+            consul: None,
+            omits_address: false,
         }
     }
 }
@@ -189,6 +200,7 @@ impl Instance {
             meta: self.meta.clone(),
             name: self.name.clone(),
             host: self.host.clone(),
+            consul: self.consul.clone(),
             ..address_only.clone()
         };
 
@@ -212,6 +224,16 @@ impl Instance {
 
         self.healthy = false;
         self.drained = Some(reason.to_owned());
+    }
+
+    pub(crate) fn warning_weight(&self) -> u16 {
+        self.consul.as_ref().and_then(|consul| consul.warning_weight).unwrap_or(DEFAULT_WEIGHT)
+    }
+
+    /// Returns the weight for DNS, which depends on whether a check has a warning.
+    pub(crate) fn current_weight(&self) -> u16 {
+        let has_warning = self.checks.iter().any(|check| check.status == Status::Warning);
+        if has_warning { self.warning_weight() } else { self.weight }
     }
 
     /// Ignores ASCII case, because DNS does, and versions before 0.3 publish tags in lower case.

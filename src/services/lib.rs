@@ -38,7 +38,8 @@ pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
 pub use self::catalog::{Board, Catalog, Drain, Entry, Listing, Query};
 pub use self::definition::{
-    CheckDefinition, Definition, DefinitionError, KEYS, Service, ServiceValueError,
+    CheckDefinition, ConsulSettings, Definition, DefinitionError, KEYS, Service, ServiceValueError,
+    TaggedAddress,
 };
 pub use self::drain::{DrainError, OwnDrains};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};

@@ -172,12 +172,14 @@ impl FileStamp {
     }
 }
 
-/// Returns the IDs of the saved instances that versions before 0.3 ignore, and may delete.
-pub fn newer_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
+/// Returns the IDs of the saved instances whose definitions are too new for some older version.
+pub fn newer_instance_ids(
+    data_dir: &Path,
+    is_newer: fn(&Definition) -> bool,
+) -> Result<Vec<String>, ServicesFileError> {
     let mut entries = read(data_dir)?;
-    entries.retain(|id, entry| {
-        entry.parse(id).is_ok_and(|service| service.definition().released_pairs().is_none())
-    });
+    entries
+        .retain(|id, entry| entry.parse(id).is_ok_and(|service| is_newer(&service.definition())));
     Ok(entries.into_keys().collect())
 }
 

@@ -4,6 +4,7 @@
 mod catalog;
 mod checks;
 mod consul;
+mod consul_checks;
 mod exposure;
 mod lease;
 mod load;

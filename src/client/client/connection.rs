@@ -15,6 +15,7 @@ use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
 use rustix::net::sockopt;
 use solder_base::input::chunked::BadChunk;
+use solder_base::secret::SecretUrl;
 use solder_base::signal::within;
 
 use super::body::{Framing, Progress};
@@ -38,7 +39,7 @@ pub struct Keepalive {
 /// The content type of the v3 API.
 pub(super) const JSON: &str = "application/json";
 
-/// An HTTP request. An empty `content_type` means that it has no body.
+/// An HTTP request. If `content_type` is empty, `headers` must describe any body.
 pub(super) struct Request<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
@@ -80,6 +81,8 @@ pub(super) struct Connection {
     pub(super) retry_after_s: Option<u32>,
     /// The server's timeline of the last request, if the response had a `Solder-Trace` header.
     pub(super) trace: Option<String>,
+    /// The `Location` header of the last response, if it had one.
+    pub(super) location: Option<SecretUrl>,
     pub(super) transport: Transport,
     /// Overrides the endpoint's `Authorization` header.
     pub(super) authorization: Option<String>,
@@ -108,6 +111,7 @@ impl Connection {
             endpoint: endpoint.clone(),
             retry_after_s: None,
             trace: None,
+            location: None,
             transport,
             authorization: None,
             input: Vec::new(),
@@ -142,6 +146,7 @@ impl Connection {
         self.is_reusable = head.is_reusable;
         self.retry_after_s = head.retry_after_s;
         self.trace = head.trace;
+        self.location = head.location;
         Ok(head.status)
     }
 

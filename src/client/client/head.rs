@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 
 use httparse::{EMPTY_HEADER, Header, Response, Status};
 use solder_base::input::chunked::ChunkedDecoder;
+use solder_base::secret::SecretUrl;
 
 use super::TRACE_HEADER;
 use super::body::Framing;
@@ -24,6 +25,7 @@ pub(super) struct ResponseHead {
     pub(super) retry_after_s: Option<u32>,
     /// The server's timeline of the request, from the `Solder-Trace` header.
     pub(super) trace: Option<String>,
+    pub(super) location: Option<SecretUrl>,
     pub(super) framing: Framing,
     /// The server keeps the connection open after this response.
     pub(super) is_reusable: bool,
@@ -75,8 +77,17 @@ impl ResponseHead {
         let retry_after_s =
             header_value(headers, "retry-after").and_then(|seconds| seconds.parse().ok());
         let trace = header_value(headers, TRACE_HEADER).map(str::to_owned);
+        let location = header_value(headers, "location").map(SecretUrl::from);
 
-        Ok(Some(ResponseHead { length_bytes, status, retry_after_s, trace, framing, is_reusable }))
+        Ok(Some(ResponseHead {
+            length_bytes,
+            status,
+            retry_after_s,
+            trace,
+            location,
+            framing,
+            is_reusable,
+        }))
     }
 
     /// Returns true for a response that precedes the final response, such as `100 Continue`.

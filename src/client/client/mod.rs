@@ -58,7 +58,7 @@ pub use self::{
     error_kind::ErrorKind,
     failover::{reason, within},
     history::Seen,
-    plain::{PlainError, send_for_status, send_plain, send_plain_as},
+    plain::{PlainError, PlainHead, send_for_head, send_plain, send_plain_as},
     trace::TRACE_HEADER,
     turn::equal,
 };

@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use solder_base::secret::SecretUrl;
 use solder_base::signal::within;
 
 use super::connection::{Connection, Request};
@@ -12,6 +13,9 @@ use super::{Endpoint, ErrorKind, Keepalive};
 
 /// Limits the memory that a server can make the client use for a response.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+/// The kernel rejects keepalive times above nine hours.
+const KEEPALIVE_MAX: Duration = Duration::from_secs(3600);
 
 /// An HTTP request for `ask_plain`.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +31,13 @@ pub struct PlainRequest<'a> {
 pub struct PlainAnswer {
     pub status: u16,
     pub body: Vec<u8>,
+}
+
+/// The result of `send_for_head`.
+#[derive(Debug)]
+pub struct PlainHead {
+    pub status: u16,
+    pub location: Option<SecretUrl>,
 }
 
 /// Why a `PlainRequest` got no complete response.
@@ -94,21 +105,24 @@ pub async fn send_plain_as(
 
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
-    send_for_status(endpoint, "GET", path, &[("Connection", "close")], timeout).await
+    let head = send_for_head(endpoint, "GET", path, &[("Connection", "close")], b"", timeout);
+    Ok(head.await?.status)
 }
 
-/// Like `ask_status`, with any method and headers. The caller must have validated them.
-pub async fn send_for_status(
+/// Like `ask_status`, with any method, headers and body. The caller must have validated them, and
+/// must set `Content-Length`.
+pub async fn send_for_head(
     endpoint: &Endpoint,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
+    body: &[u8],
     timeout: Duration,
-) -> Result<u16, String> {
-    let request = Request { method, path, headers, content_type: "", body: b"" };
+) -> Result<PlainHead, String> {
+    let request = Request { method, path, headers, content_type: "", body };
 
     match with_timeout(timeout, send(endpoint, None, &request, timeout)).await {
-        Ok((status, _connection)) => Ok(status),
+        Ok((status, connection)) => Ok(PlainHead { status, location: connection.location }),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -139,7 +153,8 @@ async fn send(
     request: &Request<'_>,
     timeout: Duration,
 ) -> Result<(u16, Connection), ExchangeError> {
-    let keepalive = Keepalive { time: timeout, timeout };
+    let time = timeout.min(KEEPALIVE_MAX);
+    let keepalive = Keepalive { time, timeout: time };
     let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
     connection.authorization = authorization.map(str::to_owned);
     let status = connection.send(request).await?;

@@ -42,6 +42,7 @@ pub(super) struct CheckHealth {
     /// When the instance was last registered. A restarted service gets the full time to recover.
     pub(super) registered_at: Duration,
     consecutive_failures: u32,
+    consecutive_successes: u16,
     /// `check-networks` has caused the last confirmed failure.
     is_forbidden: bool,
     /// The start of the current run of passed checks.
@@ -54,12 +55,25 @@ impl CheckHealth {
     pub(super) fn new(check: &Check, now: Duration) -> CheckHealth {
         let mut health = CheckHealth { status: check.initial, since: now, ..Self::default() };
 
+        // In Consul, the first result counts immediately.
+        if check.initial.is_some() {
+            health.consecutive_failures = check.failures;
+            health.consecutive_successes = check.successes;
+        }
+
         // Registering counts as the first heartbeat.
         if check.probe.is_heartbeat() {
             health.status.get_or_insert(Status::Passing);
             health.expires_at = Some(now + heartbeat_ttl(check));
         }
         health
+    }
+
+    /// Returns the health of a new definition of this check. As in Consul, it keeps the status.
+    pub(super) fn redefined(&self, check: &Check, now: Duration) -> CheckHealth {
+        let latest_output = self.latest_output.clone();
+        // The old reason for a failure may name the old target.
+        CheckHealth { status: self.status, latest_output, ..CheckHealth::new(check, now) }
     }
 
     /// Records the result of a probe. Returns whether the published state has changed.
@@ -79,14 +93,22 @@ impl CheckHealth {
         if status == Status::Critical {
             self.consecutive_failures = self.consecutive_failures.saturating_add(1);
             self.passing_since = None;
+            self.consecutive_successes = 0;
             if self.consecutive_failures < check.failures {
-                return false;
+                let warns = check.warns_after(self.consecutive_failures);
+                return warns && self.apply(check, now, Status::Warning, &output);
             }
 
             // The published reason must not ask for a setting that has been changed since.
             if self.is_forbidden != is_forbidden {
                 self.is_forbidden = is_forbidden;
                 self.first_output.clear();
+            }
+        } else {
+            self.consecutive_failures = 0;
+            self.consecutive_successes = self.consecutive_successes.saturating_add(1);
+            if self.consecutive_successes < check.successes {
+                return false;
             }
         }
         self.apply(check, now, status, &output)
@@ -156,7 +178,6 @@ impl CheckHealth {
 
     /// Counts a pass. Returns false while the check is on probation.
     fn try_recover(&mut self, now: Duration) -> bool {
-        self.consecutive_failures = 0;
         let passing_since = *self.passing_since.get_or_insert(now);
 
         if self.is_critical() {
@@ -203,6 +224,9 @@ mod tests {
             probe: Probe::parse(text, None, 80, SECOND).unwrap(),
             interval: 10 * SECOND,
             failures,
+            failures_before_warning: None,
+            successes: 1,
+            notes: Box::default(),
             initial: None,
             deregister_after: None,
         }

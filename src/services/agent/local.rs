@@ -31,7 +31,7 @@ impl LocalInstance {
         previous: Option<&LocalInstance>,
         now: Duration,
     ) -> LocalInstance {
-        let previous = previous.filter(|previous| {
+        let has_same_target = previous.is_some_and(|previous| {
             let old = &previous.service;
             old.address == service.address && old.port == service.port
         });
@@ -39,10 +39,13 @@ impl LocalInstance {
         let mut health = Vec::with_capacity(service.checks.len());
         for check in &service.checks {
             let same =
-                previous.and_then(|previous| previous.checks().find(|(old, _)| *old == check));
+                previous.and_then(|previous| previous.checks().find(|(old, _)| old.id == check.id));
             health.push(match same {
-                Some((_, health)) => health.clone(),
-                None => CheckHealth::new(check, now),
+                Some((old, health)) if old == check && has_same_target => health.clone(),
+                Some((old, health)) if old.initial.is_some() && check.initial.is_some() => {
+                    health.redefined(check, now)
+                }
+                _ => CheckHealth::new(check, now),
             });
         }
         LocalInstance { service, health }

@@ -73,14 +73,20 @@ impl ServiceAgent {
     ) -> bool {
         let Some(owner) = self.owner(id) else { return false };
         match request {
-            ServiceRequest::Add(added) if added.name.eq_ignore_ascii_case(&owner.service) => false,
+            ServiceRequest::Add(added) | ServiceRequest::AddKeepingChecks(added)
+                if added.name.eq_ignore_ascii_case(&owner.service) =>
+            {
+                false
+            }
             _ => previous != Some(owner),
         }
     }
 
     fn affects_file(&self, id: &str, request: &ServiceRequest) -> bool {
         match request {
-            ServiceRequest::Add(definition) => !definition.temporary,
+            ServiceRequest::Add(definition) | ServiceRequest::AddKeepingChecks(definition) => {
+                !definition.temporary
+            }
             ServiceRequest::Remove
             | ServiceRequest::AddCheck(_)
             | ServiceRequest::RemoveCheck(_) => {
@@ -116,8 +122,22 @@ impl ServiceAgent {
         request: ServiceRequest,
         hosts: &[ResolvedHost],
     ) -> Result<(), ServiceError> {
-        match request {
+        let registered_checks = match &request {
+            ServiceRequest::Add(added) | ServiceRequest::AddKeepingChecks(added) => {
+                added.checks.clone()
+            }
+            ServiceRequest::AddCheck(check) => vec![(**check).clone()],
+            _ => Vec::new(),
+        };
+
+        let result = match request {
             ServiceRequest::Add(definition) => self.register(*definition, hosts),
+            ServiceRequest::AddKeepingChecks(mut definition) => {
+                if let Some(existing) = self.monitor.instances().get(id) {
+                    existing.service.keep_checks_in(&mut definition);
+                }
+                self.register(*definition, hosts)
+            }
             ServiceRequest::Remove => self.remove(id),
             ServiceRequest::RemoveTemporary => self.remove_temporary(id),
             ServiceRequest::AddCheck(check) => self.add_check(id, *check, hosts),
@@ -130,7 +150,8 @@ impl ServiceAgent {
             ServiceRequest::Report { check, status, output } => {
                 self.report(id, Some(&check), status, &output)
             }
-        }
+        };
+        result.map(|()| self.restart_ttls(id, &registered_checks))
     }
 
     /// Adds or replaces an instance. `hosts` are the hosts that its checks connect to.
@@ -226,6 +247,21 @@ impl ServiceAgent {
         let check_id = check.id.clone();
         let definition = self.find(id)?.replace_check(&check_id, Some(check));
         self.register(definition, hosts)
+    }
+
+    /// As in Consul, a TTL check that is registered again keeps its status for another TTL.
+    fn restart_ttls(&mut self, id: &str, checks: &[CheckDefinition]) {
+        for check in checks.iter().filter(|check| check.initial.is_some()) {
+            if let Some(local) = self.monitor.instances().get(id)
+                && let Ok(index) = check_index(&local.service, &check.id)
+                && local.service.checks[index].probe.is_heartbeat()
+                && let Some(status @ (Status::Passing | Status::Warning)) =
+                    local.health[index].status
+            {
+                let output = local.health[index].latest_output.clone();
+                self.monitor.report(id, index, status, &output);
+            }
+        }
     }
 
     fn remove_check(&mut self, id: &str, check_id: &str) -> Result<(), ServiceError> {

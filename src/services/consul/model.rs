@@ -10,6 +10,7 @@ use super::DATACENTER;
 use super::checks::{CheckRow, instance_checks, node_checks, service_id, worst_status};
 use super::nodes::{NODE_INDEX, Node, instance_address};
 use super::output::{EmptyObject, encode};
+use crate::definition::TaggedAddress;
 use crate::{Entry, Instance, InstanceId, Status};
 
 /// The kinds of row that a filter can apply to.
@@ -91,6 +92,8 @@ pub(super) struct ServiceRow<'a> {
     service: &'a str,
     tags: &'a [String],
     address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tagged_addresses: Option<&'a BTreeMap<String, TaggedAddress>>,
     meta: &'a BTreeMap<String, String>,
     port: u16,
     weights: Weights,
@@ -113,16 +116,22 @@ struct Weights {
 impl<'a> ServiceRow<'a> {
     pub(super) fn new(entry: &'a Entry) -> Self {
         let instance = &entry.instance;
+        let settings = instance.consul.as_deref();
         ServiceRow {
             kind: "",
             id: service_id(entry),
             service: entry.name(),
             tags: &instance.tags,
-            address: instance_address(instance),
+            address: if instance.omits_address {
+                String::new()
+            } else {
+                instance_address(instance)
+            },
+            tagged_addresses: settings.map(|settings| &settings.tagged_addresses),
             meta: &instance.meta,
             port: instance.port,
-            weights: Weights { passing: instance.weight, warning: 1 },
-            enable_tag_override: false,
+            weights: Weights { passing: instance.weight, warning: instance.warning_weight() },
+            enable_tag_override: settings.is_some_and(|settings| settings.enables_tag_override),
             proxy: EmptyObject {},
             connect: EmptyObject {},
             create_index: entry.created,
@@ -149,6 +158,8 @@ pub(super) struct CatalogRow<'a> {
     service_name: &'a str,
     service_tags: &'a [String],
     service_address: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_tagged_addresses: Option<&'a BTreeMap<String, TaggedAddress>>,
     service_weights: Weights,
     service_meta: &'a BTreeMap<String, String>,
     service_port: u16,
@@ -176,6 +187,7 @@ impl<'a> CatalogRow<'a> {
             service_name: service.service,
             service_tags: service.tags,
             service_address: service.address,
+            service_tagged_addresses: service.tagged_addresses,
             service_weights: service.weights,
             service_meta: service.meta,
             service_port: service.port,

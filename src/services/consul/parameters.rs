@@ -21,6 +21,8 @@ pub(super) struct Parameters {
     pub(super) wait: Duration,
     pub(super) is_consistent: bool,
     pub(super) wants_text: bool,
+    /// A registration removes the checks that it does not list.
+    pub(super) replaces_checks: bool,
     /// Whether maintenance starts or ends.
     pub(super) enable: Option<bool>,
     /// The reason for maintenance, or the output of a check.
@@ -59,6 +61,7 @@ impl Parameters {
         match name {
             "passing" => self.selection.passing_only = value.is_empty() || boolean()?,
             "consistent" => self.is_consistent = value.is_empty() || boolean()?,
+            "replace-existing-checks" => self.replaces_checks = value.is_empty() || boolean()?,
             // Some libraries send the options that are not set, without a value.
             _ if value.is_empty() => {}
 

@@ -62,7 +62,7 @@ async fn board_records(catalog: &Catalog, label: &str) -> Result<Records, Error>
 fn weighted_shuffle(instances: Vec<Rc<Entry>>) -> Vec<Rc<Entry>> {
     // Each key is an exponentially distributed random number whose rate is the weight. Weight 0
     // sorts last.
-    let sort_key = |entry: &Entry| match entry.instance.weight {
+    let sort_key = |entry: &Entry| match entry.instance.current_weight() {
         0 => f64::INFINITY,
         weight => -fastrand::f64().max(f64::MIN_POSITIVE).ln() / f64::from(weight),
     };

@@ -327,7 +327,7 @@ fn srv_record(entry: &Entry) -> Srv<Name<Vec<u8>>> {
         Some(&address) => parse_name(&address_name(address)),
         None => parse_name(&instance.host),
     };
-    Srv::new(SRV_PRIORITY, instance.weight, instance.port, target)
+    Srv::new(SRV_PRIORITY, instance.current_weight(), instance.port, target)
 }
 
 /// Returns the TXT record with an instance's public metadata, or `None` if it has none.

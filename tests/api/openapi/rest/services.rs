@@ -140,9 +140,15 @@ pub(super) fn service_instance_schema() -> Value {
     let check = json!({
         "id": string(),
         "name": string(),
+        "notes": string(),
         "kind": string(),
         "status": string_enum(&["passing", "warning", "critical"]),
         "output": string(),
+    });
+    let consul = json!({
+        "warning_weight": integer(),
+        "enables_tag_override": boolean(),
+        "tagged_addresses": map_of(object(json!({"Address": string(), "Port": integer()}))),
     });
     let properties = json!({
         "addresses": array_of(string())
@@ -165,6 +171,7 @@ pub(super) fn service_instance_schema() -> Value {
         "checks": array_of(object(check))
             .doc("Absent if `healthy` and `error` have the same facts."),
         "singleton": boolean().doc("The instance is a singleton, and its board is the holder."),
+        "consul": object(consul).doc("The settings that only Consul's API can set."),
     });
     object(properties).required(&["addresses", "port", "healthy"])
 }

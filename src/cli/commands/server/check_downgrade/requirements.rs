@@ -10,7 +10,7 @@ use solder_base::system::act_as_owner;
 use solder_cluster::board;
 use solder_cluster::startup::InheritedTokens;
 use solder_config::Sources;
-use solder_services::newer_instance_ids;
+use solder_services::{Definition, newer_instance_ids};
 
 use super::version::Version;
 use crate::commands::singleton;
@@ -71,8 +71,15 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> io::Result<Vec<Require
             version: Version::V0_3,
             problem: "would lose these services",
             // No version runs the services of an unreadable file.
-            items: newer_instance_ids(data_dir).unwrap_or_default(),
+            items: newer_instance_ids(data_dir, |service| service.released_pairs().is_none())
+                .unwrap_or_default(),
             fix: "Remove each with `solder service remove ID`.",
+        },
+        Requirement {
+            version: Version::V0_4,
+            problem: "would not run these services from Consul's API",
+            items: newer_instance_ids(data_dir, Definition::needs_version_0_4).unwrap_or_default(),
+            fix: "Remove each with `solder service remove ID`, and register it again afterwards.",
         },
         Requirement {
             version: Version::V0_4,
