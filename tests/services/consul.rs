@@ -190,6 +190,11 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
     put(&server, REGISTER, r#"{"Name": "db", "ID": "db-1", "Check": {"TTL": "1h"}}"#);
     let header = format!("X-Consul-Token: {}", log_in_for_prefix(&server, b"services/web/"));
 
+    let with_check = |fields: &str| {
+        let target = r#""HTTP": "http://127.0.0.1:1/", "Interval": "1h""#;
+        format!(r#"{{"Name": "web", "Check": {{{target}, {fields}}}}}"#)
+    };
+
     // The user may use the service `web` (in any case). It may not touch `db`, take over its ID, or
     // use the calls that cover all services.
     for (method, path, body, status) in [
@@ -207,6 +212,10 @@ fn a_user_reaches_only_the_services_that_its_role_covers() {
         ("GET", "/v1/health/state/any", "", 403),
         ("GET", "/v1/agent/service/db-1", "", 403),
         ("GET", "/v1/agent/checks", "", 403),
+        // A check must not let the user give orders to other programs on the board.
+        ("PUT", REGISTER, &with_check(r#""Method": "POST""#), 200),
+        ("PUT", REGISTER, &with_check(r#""Method": "POST", "Body": "{}""#), 403),
+        ("PUT", REGISTER, &with_check(r#""Method": "delete""#), 403),
     ] {
         let response = connect(&server).send(method, path, &[&header], body.as_bytes());
         assert_eq!(response.status, status, "{path} {body}: {}", response.text());

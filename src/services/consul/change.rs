@@ -46,7 +46,23 @@ impl Change {
             Change::DrainBoard { .. } => needs.push(Need::Write(service_keys(None))),
             _ => {}
         }
+
+        if self.new_checks().iter().any(CheckDefinition::can_submit_data) {
+            needs.push(Need::Admin);
+        }
         needs
+    }
+
+    fn new_checks(&self) -> &[CheckDefinition] {
+        match self {
+            Change::Register {
+                request:
+                    ServiceRequest::Add(definition) | ServiceRequest::AddKeepingChecks(definition),
+                ..
+            } => &definition.checks,
+            Change::AddCheck { check, .. } => std::slice::from_ref(check),
+            _ => &[],
+        }
     }
 }
 

@@ -113,6 +113,14 @@ impl CheckDefinition {
     pub(crate) fn off() -> CheckDefinition {
         CheckDefinition { check: "off".into(), ..CheckDefinition::default() }
     }
+
+    /// Whether the request could give orders to a program that trusts its local clients, such as
+    /// Nomad or Node-RED.
+    pub(crate) fn can_submit_data(&self) -> bool {
+        const USUAL_METHODS: [&str; 5] = ["", "GET", "HEAD", "OPTIONS", "POST"];
+        !is_default(&self.body)
+            || !USUAL_METHODS.iter().any(|method| method.eq_ignore_ascii_case(&self.method))
+    }
 }
 
 impl Definition {
