@@ -279,6 +279,13 @@ pub const KEYS: &[Key] = &[
         "Networks that the health checks of services added at runtime may connect to, such as \
          172.17.0.0/16 for containers; default: only this board",
     ),
+    Key::supported("Services", "catalog-bytes-max", "BYTES")
+        .default("134217728")
+        .in_profiles()
+        .help(
+            "Memory for services: half for this board's instances, and half for the catalog of \
+             all instances in the cluster",
+        ),
     Key::supported("Services", "on-alert", "PROGRAM").reloadable().help(
         "Run this program when a problem from `solder status` has lasted a minute, and \
          again when it is resolved",

@@ -13,12 +13,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::Value;
 use solder_base::input;
-use solder_services::{IpNetwork, KEYS, Service, ServiceSettings};
+use solder_services::{CatalogBudget, IpNetwork, KEYS, Service, ServiceSettings};
 
 use crate::error::{ConfigError, TableError, ValueError};
 use crate::file::{Collection, FileEntry, Section, TableKind};
@@ -27,12 +28,16 @@ use crate::suggest::Hint;
 
 const DNS_PORT: u16 = 8600;
 
+/// The minimum holds about a hundred instances, and the maximum fits a 32-bit address space.
+const CATALOG_BYTES: RangeInclusive<i64> = (1 << 20)..=(1 << 30);
+
 /// Parses the service settings. `joins_by_url` is true if the board has a discovery URL.
 pub(crate) fn settings(
     reader: &mut SettingsReader<'_>,
     joins_by_url: bool,
 ) -> Result<ServiceSettings, ConfigError> {
     let services = services(reader)?;
+    let budget = budget(reader, &services)?;
 
     let configured_dns = reader.list("dns");
     let dns_by_default = joins_by_url || !services.is_empty() || reader.raw.profile.is_some();
@@ -49,12 +54,32 @@ pub(crate) fn settings(
     let command_socket = if cfg!(feature = "gpio") { command_socket(reader)? } else { None };
     Ok(ServiceSettings {
         services,
+        budget,
         check_networks,
         command_socket,
         dns,
         dns_is_optional,
         mdns_enabled,
     })
+}
+
+/// Too many services are only a warning, because an error would also stop the board's devices.
+fn budget(
+    reader: &mut SettingsReader<'_>,
+    services: &BTreeMap<String, Arc<Service>>,
+) -> Result<CatalogBudget, ConfigError> {
+    let bytes = reader.bytes("catalog-bytes-max", CATALOG_BYTES)? as usize;
+    let budget = CatalogBudget { bytes };
+
+    let needed = CatalogBudget::needed_for(services.values().map(Arc::as_ref));
+    if needed.bytes > budget.bytes {
+        reader.warnings.push(format!(
+            "the services in the config files need more memory than {budget} allows, so Solder \
+             skips some. Remove services or their tags, or set catalog-bytes-max to {}MiB",
+            needed.mebibytes()
+        ));
+    }
+    Ok(budget)
 }
 
 /// Returns the default address, and mentions it in the report of `solder check-config`.

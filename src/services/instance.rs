@@ -109,6 +109,9 @@ fn without_secrets<'de, D: Deserializer<'de>>(field: D) -> Result<String, D::Err
 /// Longer values are ignored, because every board holds all instances in memory.
 pub(super) const VALUE_BYTES_MAX: usize = 4096;
 
+/// A check's output is cut to this length, because the budget reserves memory for it.
+pub(super) const OUTPUT_BYTES_MAX: usize = 512;
+
 /// The metadata key whose value lists the keys to publish in TXT records.
 const TXT_KEYS_KEY: &str = "dns-txt";
 
@@ -245,6 +248,13 @@ impl Instance {
     pub fn socket_addr(&self) -> Option<SocketAddr> {
         self.addresses.first().map(|address| SocketAddr::new(*address, self.port))
     }
+}
+
+/// Returns the start of a check's output, without secrets.
+pub(super) fn shorten_output(output: &str) -> String {
+    let output = hide_secrets(output);
+    let start = (0..=output.len().min(OUTPUT_BYTES_MAX)).rev().find_map(|end| output.get(..end));
+    start.unwrap_or_default().to_owned()
 }
 
 fn drain_error(reason: &str) -> String {

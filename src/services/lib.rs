@@ -18,6 +18,7 @@
 
 mod agent;
 mod announce;
+mod budget;
 mod catalog;
 pub mod consul;
 mod definition;
@@ -36,6 +37,7 @@ pub mod views;
 
 pub use self::agent::run;
 pub use self::announce::{HealthyNames, announce};
+pub use self::budget::CatalogBudget;
 pub use self::catalog::{Board, Catalog, Drain, Entry, Listing, Query};
 pub use self::definition::{
     CheckDefinition, ConsulSettings, Definition, DefinitionError, KEYS, Service, ServiceValueError,

@@ -84,7 +84,7 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> io::Result<Vec<Require
         Requirement {
             version: Version::V0_4,
             problem: "reject these settings",
-            items: sources.uses_of("auto-repair"),
+            items: ["auto-repair", "catalog-bytes-max"].map(|key| sources.uses_of(key)).concat(),
             fix: "Remove them.",
         },
         Requirement {
