@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use serde_json::Value;
 use solder_base::input::{self, TextError};
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
@@ -148,10 +149,18 @@ pub(crate) struct FileEntry {
     pub(crate) line: usize,
 }
 
+/// An array or a table of strings, as JSON. Short items would take ten times the memory if parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Collection {
-    List(Vec<String>),
-    Pairs(BTreeMap<String, String>),
+pub(crate) struct Collection(Box<str>);
+
+impl Collection {
+    fn new(value: &Value) -> Collection {
+        Collection(value.to_string().into())
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        serde_json::from_str(&self.0).expect("`new` wrote JSON")
+    }
 }
 
 impl FileEntry {
@@ -173,8 +182,9 @@ impl FileEntry {
     /// Returns a TOML value that parses to the same entry.
     pub(crate) fn to_toml(&self) -> toml::Value {
         match &self.collection {
-            Some(Collection::List(items)) => items.clone().into(),
-            Some(Collection::Pairs(pairs)) => pairs.clone().into(),
+            Some(Collection(json)) => {
+                serde_json::from_str(json).expect("TOML can hold any strings")
+            }
             None => self.text.as_str().into(),
         }
     }
@@ -236,8 +246,8 @@ fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Parses strict TOML into entries.
-pub(crate) fn parse_toml(file: &str) -> Result<Vec<FileEntry>, FileError> {
+/// Parses strict TOML into entries, all at once.
+pub(crate) fn parse_document(file: &str) -> Result<Vec<FileEntry>, FileError> {
     let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
 
     let mut entries = Vec::new();
@@ -342,14 +352,14 @@ fn parse_collection(value: &DeValue<'_>) -> Result<Option<Collection>, TomlValue
     match value {
         DeValue::Array(items) => {
             let texts = items.iter().map(|item| value_text(item.get_ref()));
-            Ok(Some(Collection::List(texts.collect::<Result<_, _>>()?)))
+            Ok(Some(Collection::new(&texts.collect::<Result<Value, _>>()?)))
         }
         DeValue::Table(table) => {
             let mut pairs = BTreeMap::new();
             for (key, value) in table {
                 pairs.insert(key.get_ref().to_string(), value_text(value.get_ref())?);
             }
-            Ok(Some(Collection::Pairs(pairs)))
+            Ok(Some(Collection::new(&Value::from_iter(pairs))))
         }
         _ => Ok(None),
     }

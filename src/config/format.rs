@@ -8,7 +8,8 @@
 //! Step 2 comes before step 3 because the two disagree about some files that older versions accept.
 //! For example, `data-dir: /data ; on USB` must keep naming `/data`.
 
-use crate::file::{FileEntry, FileError, parse_toml};
+use crate::file::{FileEntry, FileError};
+use crate::pieces::parse_toml;
 use crate::{Handling, Key, repair, yaml};
 
 /// The keys of config files and profiles for which even `null` or `&x` is a usable value.

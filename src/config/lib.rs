@@ -52,6 +52,7 @@ mod member;
 mod newer_settings;
 mod origin;
 mod peers;
+mod pieces;
 mod profile;
 mod quota;
 mod raw;

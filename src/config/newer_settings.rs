@@ -1,6 +1,7 @@
 //! Finds the parts of a configuration that older versions would reject, or read differently. Unless
 //! a function names another version, it compares with version 0.2.0.
 
+use serde_json::Value;
 use solder_base::input;
 use solder_base::types::limits;
 
@@ -177,9 +178,11 @@ fn is_newer_entry(entry: &FileEntry, file: &str) -> bool {
             !file.contains(&entry.text)
         }
         None => is_newer_setting(&key, &value),
-        Some(TableKind::Service) => match &entry.collection {
+        Some(TableKind::Service) => match entry.collection.as_ref().map(Collection::to_json) {
             // Version 0.2.0 splits such a table at every comma.
-            Some(Collection::Pairs(pairs)) => pairs.values().any(|value| value.contains(',')),
+            Some(Value::Object(pairs)) => {
+                pairs.values().filter_map(Value::as_str).any(|value| value.contains(','))
+            }
             _ => key == "id" || key == "name",
         },
         Some(TableKind::Device) => match key.as_str() {

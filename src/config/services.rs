@@ -22,7 +22,7 @@ use solder_base::input;
 use solder_services::{CatalogBudget, IpNetwork, KEYS, Service, ServiceSettings};
 
 use crate::error::{ConfigError, TableError, ValueError};
-use crate::file::{Collection, FileEntry, Section, TableKind};
+use crate::file::{FileEntry, Section, TableKind};
 use crate::reader::SettingsReader;
 use crate::suggest::Hint;
 
@@ -179,8 +179,7 @@ pub(crate) fn parse_service(section: &Section<'_>) -> Result<Service, ConfigErro
 
 fn field_value(entry: &FileEntry) -> Value {
     match &entry.collection {
-        Some(Collection::List(items)) => items.iter().cloned().collect(),
-        Some(Collection::Pairs(pairs)) => pairs.clone().into_iter().collect(),
+        Some(collection) => collection.to_json(),
         None => entry.text.as_str().into(),
     }
 }
