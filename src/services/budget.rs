@@ -57,27 +57,28 @@ impl CatalogBudget {
 
 /// What one of this board's instances counts towards their share, whatever its health.
 pub(crate) fn service_bytes(service: &Service) -> usize {
-    let instance = with_longest_output(service);
+    let mut instance = service.instance();
     let registration_bytes = instance.to_registration().len();
+    let offline_bytes = key_bytes(&service.id, &instance) + registration_bytes;
+
+    add_longest_output(&mut instance, service);
     let value_bytes = instance.to_json().len();
 
     // The monitor, the saved entries and the publisher's two maps have the ID in their keys.
     let fixed_bytes = SERVICE_BYTES + 6 * id_bytes(&service.id);
     let agent_bytes = fixed_bytes + definition_bytes(service) + registration_bytes + value_bytes;
 
-    // One board's instances leave at least a quarter of the catalog to the other boards.
-    let catalog_bytes = 2 * key_bytes(&service.id, &instance) + registration_bytes;
+    // One board's instances leave about a quarter of the catalog to the other boards.
+    let catalog_bytes = key_bytes(&service.id, &instance) + offline_bytes;
     agent_bytes.max(catalog_bytes + catalog_bytes / 3)
 }
 
-fn with_longest_output(service: &Service) -> Instance {
+fn add_longest_output(instance: &mut Instance, service: &Service) {
     let output = "x".repeat(OUTPUT_BYTES_MAX);
-    let mut instance = service.instance();
     for check in &service.checks {
         instance.checks.push(check.state(Status::Critical, &output));
         instance.error.clone_from(&output);
     }
-    instance
 }
 
 /// The memory for a definition as JSON and as saved text, and for its running checks.

@@ -13,8 +13,8 @@ use solder_base::signal::within;
 
 use super::probe::{ForbiddenHost, resolve};
 use super::{
-    CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe, Service,
-    ServiceSettings, ServicesFileError, Status,
+    CatalogBudget, CheckDefinition, Definition, DefinitionError, Instance, InstanceId, Probe,
+    Service, ServiceSettings, ServicesFileError, Status,
 };
 
 /// How long a registration waits for the host names in its checks.
@@ -83,6 +83,16 @@ pub enum ServiceError {
     AlreadyExists { name: String },
     #[error("a board can have at most {max} service instances")]
     TooMany { max: usize },
+    #[error(
+        "with {name}, this board's services would need more memory than {budget} allows. Remove \
+         services or their tags and checks, or raise that limit"
+    )]
+    OverBudget { name: String, budget: CatalogBudget },
+    #[error(
+        "{name} is saved but skipped, because this board's services need more memory than \
+         {budget} allows. Remove other services, or raise that limit"
+    )]
+    Skipped { name: String, budget: CatalogBudget },
     /// The change has taken effect, but will not survive a restart.
     #[error(transparent)]
     Save(Arc<ServicesFileError>),
@@ -103,7 +113,7 @@ pub(super) enum Operation {
         reply: Sender<Result<(), ServiceError>>,
     },
     RereadFile,
-    Reconfigure(Box<ServiceSettings>, Sender<()>),
+    Reconfigure(Box<ServiceSettings>, Sender<usize>),
     List(Sender<Vec<(InstanceId, Instance)>>),
     Find(String, Sender<Option<InstanceId>>),
     FindService(String, Sender<Option<Arc<Service>>>),
@@ -174,8 +184,9 @@ impl ServicesHandle {
         self.call(|reply| Operation::FindCheck(check_id.to_owned(), reply)).await.ok()?
     }
 
-    /// Applies reloaded settings. Unchanged services keep their health and their keys.
-    pub async fn reconfigure(&self, settings: ServiceSettings) -> Result<(), ServiceError> {
+    /// Applies reloaded settings. Unchanged services keep their health and their keys. Returns the
+    /// number of instances that are skipped, because they exceed the budget.
+    pub async fn reconfigure(&self, settings: ServiceSettings) -> Result<usize, ServiceError> {
         self.call(|reply| Operation::Reconfigure(Box::new(settings), reply)).await
     }
 

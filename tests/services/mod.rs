@@ -1,6 +1,7 @@
 //! Service discovery on running servers: the catalog, health checks, and its views in DNS, HTTP and
 //! Consul's API.
 
+mod budget;
 mod catalog;
 mod checks;
 mod consul;

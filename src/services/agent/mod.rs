@@ -10,9 +10,11 @@
 //! precedence: requests cannot replace or remove its instances. A requested instance is saved,
 //! unless it is temporary. No request needs a quorum.
 
+mod admission;
 mod board;
 mod drains;
 mod health;
+mod ledger;
 mod local;
 mod monitor;
 mod persistence;
@@ -28,6 +30,7 @@ use futures_lite::future::{or, pending, yield_now};
 use solder_base::signal::returning;
 use solder_cluster::member::Cluster;
 
+use self::ledger::Ledger;
 use self::monitor::Monitor;
 use self::persistence::{OnDamage, Persistence};
 use self::publication::Publication;
@@ -36,7 +39,7 @@ use super::handle::Operation;
 use super::probe::Reach;
 use super::{HealthyNames, ServiceRequests, ServiceSettings};
 
-/// More instances would use up a small board's memory.
+/// Checking and publishing more instances would overload a small board's processor.
 const INSTANCES_MAX: usize = 1000;
 
 enum AgentEvent {
@@ -48,6 +51,7 @@ enum AgentEvent {
 
 struct ServiceAgent {
     cluster: Cluster,
+    ledger: Ledger,
     monitor: Monitor,
     persistence: Persistence,
     publication: Publication,
@@ -66,6 +70,7 @@ pub async fn run(
     let names = settings.mdns_enabled.then_some(names);
     let mut agent = ServiceAgent {
         publication: Publication::new(cluster.clone(), names, &data_dir).await,
+        ledger: Ledger::new(settings.budget),
         monitor: Monitor::new(&settings),
         persistence: Persistence::open(cluster.clone(), data_dir),
         cluster,
@@ -84,8 +89,9 @@ impl ServiceAgent {
                 if self.reread_file(OnDamage::Report).await.is_ok() {
                     self.persistence.remove(&id);
                 }
-                self.monitor.remove(&id);
+                self.stop(&id);
             }
+            self.start_skipped().await;
             self.publication.update(&mut self.monitor);
             self.monitor.start_probes(self.publication.board.primary);
 
@@ -125,29 +131,38 @@ impl ServiceAgent {
             }
         }
         for id in removed {
-            self.monitor.remove(&id);
+            self.stop(&id);
             self.publication.drains.forget(&id);
         }
 
+        self.ledger.unskip_configured();
         for (id, service) in settings.services {
             if self.monitor.instances().get(&*id).is_none_or(|local| local.service != service) {
-                self.monitor.insert(service);
+                self.start_or_skip(service);
+                yield_now().await;
             }
         }
 
         // A removed instance may have hidden a saved instance.
         self.add_saved().await;
+
+        let skipped = self.ledger.skipped().len();
+        if skipped > 0 {
+            log::warn!("skipping {skipped} of the services, because of {}", self.ledger.budget);
+        }
     }
 
     /// Adds the instances from `services.toml`, unless their IDs are in use.
     async fn add_saved(&mut self) {
         for id in self.persistence.ids() {
             if !self.monitor.instances().contains_key(&*id)
+                && !self.ledger.skipped().contains_key(&*id)
                 && let Some(service) = self.persistence.load(&id)
             {
-                self.monitor.insert(Arc::new(service));
+                self.start_or_skip(Arc::new(service));
                 yield_now().await;
             }
         }
+        self.start_skipped().await;
     }
 }

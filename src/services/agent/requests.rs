@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::local::Detail;
 use super::persistence::OnDamage;
 use super::{INSTANCES_MAX, ServiceAgent};
+use crate::budget::service_bytes;
 use crate::definition::Origin;
 use crate::handle::{Operation, ResolvedHost, Response};
 use crate::probe::ForbiddenHost;
@@ -28,7 +29,11 @@ impl ServiceAgent {
                 };
 
                 // After a failed save, the file may still have an instance that is not found.
-                if is_saved && matches!(result, Ok(()) | Err(ServiceError::NotFound { .. })) {
+                let needs_save = matches!(
+                    result,
+                    Ok(()) | Err(ServiceError::NotFound { .. } | ServiceError::Skipped { .. })
+                );
+                if is_saved && needs_save {
                     self.persistence.respond_when_saved(Response { reply, result });
                 } else {
                     Response { reply, result }.send();
@@ -36,7 +41,7 @@ impl ServiceAgent {
             }
             Operation::Reconfigure(settings, reply) => {
                 self.configure(*settings).await;
-                let _ = reply.try_send(());
+                let _ = reply.try_send(self.ledger.skipped().len());
             }
             Operation::RereadFile => {
                 // A failure is reported as a condition.
@@ -61,7 +66,8 @@ impl ServiceAgent {
     /// it counts as a default instance.
     fn owner(&self, id: &str) -> Option<InstanceId> {
         let running = self.find(id).ok().map(|service| service.id.clone());
-        running.or_else(|| self.persistence.is_invalid(id).then(|| InstanceId::new(id, id)))
+        let valid = running.or_else(|| self.ledger.find_skipped(id).map(|it| it.id.clone()));
+        valid.or_else(|| self.persistence.is_invalid(id).then(|| InstanceId::new(id, id)))
     }
 
     /// Returns whether the ID now belongs to a service that the request was not authorized for.
@@ -109,7 +115,10 @@ impl ServiceAgent {
 
         for id in self.persistence.reopen(on_damage).await? {
             if self.find_removable(&id).is_ok_and(|service| service.id.id == id) {
-                self.monitor.remove(&id);
+                self.stop(&id);
+            }
+            if self.ledger.skipped().get(&*id).is_some_and(|it| it.configured.is_none()) {
+                self.ledger.unskip(&id);
             }
         }
         self.add_saved().await;
@@ -163,32 +172,56 @@ impl ServiceAgent {
         let service = Service::requested(definition)?;
         let name = service.id.id.clone();
 
-        match self.monitor.instances().get(&*name).map(|local| &*local.service) {
-            Some(existing) if *existing == service => {
-                self.monitor.postpone_deregistration(&name);
-                self.monitor.retry_failed_checks(&name);
-                return Ok(());
-            }
-            Some(existing) if existing.origin == Origin::ConfigFile => {
-                return Err(ServiceError::ChangeConfigured { name });
-            }
-            // A temporary instance must not replace a permanent one, which would be lost when the
-            // command exits.
-            Some(existing) if service.is_temporary && !existing.is_temporary => {
-                return Err(ServiceError::AlreadyExists { name });
-            }
-            None if self.monitor.instances().len() >= INSTANCES_MAX => {
-                return Err(ServiceError::TooMany { max: INSTANCES_MAX });
-            }
-            _ => {}
+        if self.monitor.instances().get(&*name).is_some_and(|local| *local.service == service) {
+            self.monitor.postpone_deregistration(&name);
+            self.monitor.retry_failed_checks(&name);
+            return Ok(());
         }
+        self.validate_id(&service)?;
         self.validate_checks(&service, hosts)?;
+
+        let bytes = service_bytes(&service);
+        if !self.ledger.allows(&name, bytes) {
+            return Err(ServiceError::OverBudget { name, budget: self.ledger.budget });
+        }
 
         if !service.is_temporary {
             self.persistence.insert(&service);
         }
-        self.monitor.insert(Arc::new(service));
+
+        // A skipped instance can shrink, and still not fit.
+        if !self.ledger.fits(&name, bytes) {
+            self.ledger.skip(Arc::new(service), bytes);
+            return Err(ServiceError::Skipped { name, budget: self.ledger.budget });
+        }
+        self.start(Arc::new(service), bytes);
         self.monitor.postpone_deregistration(&name);
+        Ok(())
+    }
+
+    /// Checks that a request may add an instance with this ID, or replace the instance that has it.
+    fn validate_id(&self, service: &Service) -> Result<(), ServiceError> {
+        let name = service.id.id.clone();
+        let running = self.monitor.instances().get(&*name).map(|local| &local.service);
+        let skipped = self.ledger.skipped().get(&name);
+
+        if running.is_some_and(|running| running.origin == Origin::ConfigFile)
+            || skipped.is_some_and(|skipped| skipped.configured.is_some())
+        {
+            return Err(ServiceError::ChangeConfigured { name });
+        }
+
+        // A temporary instance must not replace a permanent one, which would be lost when the
+        // command exits.
+        let is_permanent = skipped.is_some() || running.is_some_and(|it| !it.is_temporary);
+        if service.is_temporary && is_permanent {
+            return Err(ServiceError::AlreadyExists { name });
+        }
+
+        let is_new = running.is_none() && skipped.is_none();
+        if is_new && self.monitor.instances().len() >= INSTANCES_MAX {
+            return Err(ServiceError::TooMany { max: INSTANCES_MAX });
+        }
         Ok(())
     }
 
@@ -214,17 +247,29 @@ impl ServiceAgent {
     }
 
     fn remove(&mut self, id: &str) -> Result<(), ServiceError> {
+        if let Some(skipped) = self.ledger.find_skipped(id).cloned() {
+            if skipped.configured.is_some() {
+                return Err(ServiceError::RemoveConfigured { name: id.to_owned() });
+            }
+            self.delete(&skipped.id.id);
+            return Ok(());
+        }
+
         let service = match self.find_removable(id) {
             // The file's entry was invalid.
             Err(ServiceError::NotFound { .. }) if self.persistence.remove(id) => return Ok(()),
             found => found?,
         };
 
-        let id = &service.id.id;
-        self.monitor.remove(id);
+        self.delete(&service.id.id);
+        Ok(())
+    }
+
+    fn delete(&mut self, id: &str) {
+        self.stop(id);
+        self.ledger.unskip(id);
         self.persistence.remove(id);
         self.publication.drains.forget(id);
-        Ok(())
     }
 
     /// The drain stays, because restarting the command is often part of the maintenance.
@@ -234,7 +279,7 @@ impl ServiceAgent {
             return Err(ServiceError::NotTemporary { name: id.to_owned() });
         }
 
-        self.monitor.remove(&service.id.id);
+        self.stop(&service.id.id);
         Ok(())
     }
 
@@ -310,6 +355,9 @@ impl ServiceAgent {
         let exact = self.monitor.instances().get(id);
         match exact.or_else(|| self.monitor.get(&InstanceId::new(id, id))) {
             Some(local) => Ok(local.service.clone()),
+            None if self.ledger.find_skipped(id).is_some() => {
+                Err(ServiceError::Skipped { name: id.to_owned(), budget: self.ledger.budget })
+            }
             None => Err(ServiceError::NotFound { board: self.cluster.name(), name: id.to_owned() }),
         }
     }

@@ -1,25 +1,27 @@
 //! Keeps a `CatalogState` in memory, and in step with this board's store.
 //!
 //! Nothing is loaded before the first lookup. `follow` then reads the keys and watches them. If the
-//! store has too many instances, the cache is dropped and each lookup reads the store.
+//! store has too many instances, the cache is dropped and each lookup reads the store. A lookup
+//! whose instances exceed the budget fails, so a result is never incomplete.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
 use smol::lock::Mutex;
 use solder_base::signal::{Signal, returning, within};
-use solder_base::types::{Error, KeyRange, Revision};
+use solder_base::types::{Error, Revision};
+use solder_client::rpc::conditions::CATALOG_TOO_LARGE;
 use solder_cluster::member::{Cluster, Waiters, WatchId, WatchStream, into_events};
 use solder_raft_store::store::RecordRef;
 
 use super::entry::Board;
+use super::scope::Scope;
 use super::sources::Sources;
 use super::state::CatalogState;
-use crate::drain::DRAINS_PREFIX;
-use crate::names::{REGISTRATION_PREFIXES, SERVICES_PREFIX};
+use crate::budget::CatalogBudget;
 
 /// Enough for a hundred boards with forty services each. Any client can write more.
 const INSTANCES_MAX: usize = 4000;
@@ -33,6 +35,10 @@ const UNREADABLE_DELAY: Duration = Duration::from_secs(1);
 /// How long a lookup waits for the cache to catch up. DNS clients wait longer than this.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// After a read of all services has exceeded the budget, the next waits this many times as long as
+/// the read took. Otherwise such reads would delay the lookups that can succeed.
+const OVERFLOW_PAUSE_FACTOR: u32 = 4;
+
 /// The ID of progress notifications. The watches of the ranges count from zero.
 const PROGRESS_ID: WatchId = WatchId(-1);
 
@@ -40,14 +46,23 @@ pub(super) type SharedState = Rc<RefCell<CatalogState>>;
 
 #[derive(Debug, thiserror::Error)]
 enum CacheError {
-    #[error("there are more than {INSTANCES_MAX} instances, or they are too large")]
+    #[error("there are more than {INSTANCES_MAX} instances")]
     TooManyInstances,
     #[error(transparent)]
     Store(#[from] Error),
 }
 
+/// The last read of all services has exceeded the budget.
+#[derive(Clone, Copy)]
+struct Overflow {
+    revision: u64,
+    retry_at: Instant,
+}
+
 pub(super) struct Cache {
     cluster: Cluster,
+    pub(super) budget: Cell<CatalogBudget>,
+    overflow: Cell<Option<Overflow>>,
     state: RefCell<Option<SharedState>>,
     /// Raised by a lookup that finds the state missing or behind the store.
     wanted: Signal,
@@ -65,6 +80,8 @@ impl Cache {
     pub(super) fn new(cluster: Cluster) -> Cache {
         Cache {
             cluster,
+            budget: Cell::default(),
+            overflow: Cell::new(None),
             state: RefCell::default(),
             wanted: Signal::new(),
             reading: Mutex::new(()),
@@ -86,9 +103,8 @@ impl Cache {
         }
     }
 
-    /// Returns a state with what this board has applied. It covers at least the services whose
-    /// names begin with `prefix`.
-    pub(super) async fn get(&self, prefix: &str) -> Result<SharedState, Error> {
+    /// Returns a state with what this board has applied. It covers at least `scope`.
+    pub(super) async fn get(&self, scope: Scope<'_>) -> Result<SharedState, Error> {
         // A board that is catching up may be unable to read its store for minutes. Like a board
         // whose store is too slow, it responds with what it has.
         if self.cluster.is_current() {
@@ -97,19 +113,19 @@ impl Cache {
 
         match self.loaded() {
             Some(state) => Ok(state),
-            None => Box::pin(self.load_or_read(prefix)).await,
+            None => Box::pin(self.load_or_read(scope)).await,
         }
     }
 
     /// Like `get`, but reads the store instead of loading the cache, which would keep its memory
     /// and its watch from then on.
-    pub(super) async fn get_without_loading(&self, prefix: &str) -> Result<SharedState, Error> {
+    pub(super) async fn get_without_loading(&self, scope: Scope<'_>) -> Result<SharedState, Error> {
         if self.loaded().is_some() {
-            return self.get(prefix).await;
+            return self.get(scope).await;
         }
 
         let _reading = self.reading.lock().await;
-        let (state, _) = self.read_store(prefix).await?;
+        let (state, _) = self.read_store(scope).await?;
         Ok(state)
     }
 
@@ -126,7 +142,7 @@ impl Cache {
         within(SYNC_TIMEOUT, self.on_sync.wait_until(is_synced)).await.ok_or(Error::Timeout)
     }
 
-    async fn load_or_read(&self, prefix: &str) -> Result<SharedState, Error> {
+    async fn load_or_read(&self, scope: Scope<'_>) -> Result<SharedState, Error> {
         // Let `follow` take the lock first, unless it is pausing after an error.
         self.wanted.notify();
         yield_now().await;
@@ -137,13 +153,55 @@ impl Cache {
             return Ok(state);
         }
 
-        let (state, _) = self.read_store(prefix).await?;
+        let (state, _) = self.read_store(scope).await?;
         Ok(state)
     }
 
-    async fn read_store(&self, prefix: &str) -> Result<(SharedState, Revision), Error> {
+    async fn read_store(&self, scope: Scope<'_>) -> Result<(SharedState, Revision), Error> {
+        match scope {
+            Scope::AllServices => self.read_all().await,
+            _ => self.read_state(scope).await,
+        }
+    }
+
+    /// Reads all services, and reports whether they exceed the budget.
+    async fn read_all(&self) -> Result<(SharedState, Revision), Error> {
+        let revision = self.store_revision();
+        let started_at = Instant::now();
+        if self.overflow.get().is_some_and(|it| it.revision == revision || started_at < it.retry_at)
+        {
+            return Err(Error::CatalogTooLarge);
+        }
+
+        let result = self.read_state(Scope::AllServices).await;
+        if let Err(Error::CatalogTooLarge) = result {
+            let pause = RELOAD_DELAY.min(started_at.elapsed() * OVERFLOW_PAUSE_FACTOR);
+            let overflow = Overflow { revision, retry_at: Instant::now() + pause };
+            if self.overflow.replace(Some(overflow)).is_none() {
+                self.report_overflow();
+            }
+        } else if result.is_ok() && self.overflow.take().is_some() {
+            self.cluster.clear(CATALOG_TOO_LARGE);
+        }
+        result
+    }
+
+    fn report_overflow(&self) {
+        let details = format!(
+            "the cluster's services need more memory than {} allows, so this board can only look \
+             them up by name",
+            self.budget.get()
+        );
+        let fix = "remove services or keys under services/, or raise that limit and restart Solder";
+        self.cluster.warn(CATALOG_TOO_LARGE.with(details, fix));
+
+        // `follow` keeps trying, so that the condition ends even if no client asks again.
+        self.wanted.notify();
+    }
+
+    async fn read_state(&self, scope: Scope<'_>) -> Result<(SharedState, Revision), Error> {
         let (sources, revision) = loop {
-            match self.read_sources(prefix).await {
+            match self.read_sources(scope).await {
                 // The revision was compacted between two ranges.
                 Err(Error::Compacted(_)) => {}
                 result => break result?,
@@ -155,15 +213,21 @@ impl Cache {
         Ok((Rc::new(RefCell::new(state)), revision))
     }
 
-    async fn read_sources(&self, prefix: &str) -> Result<(Sources, Revision), Error> {
-        let mut sources = Sources::new(self.members());
-        let mut apply = |record: RecordRef<'_>| {
-            sources.apply(&record.into());
-        };
-
+    async fn read_sources(&self, scope: Scope<'_>) -> Result<(Sources, Revision), Error> {
+        let mut sources = Sources::new(self.members(), self.budget.get().share_bytes());
         let mut revision = Revision(0);
-        for range in ranges(prefix) {
+
+        for range in scope.ranges() {
+            let mut apply = |record: RecordRef<'_>| {
+                if !sources.is_full() && scope.includes(record.key, &sources.members) {
+                    sources.apply(&record.into());
+                }
+            };
             revision = self.cluster.scan(range, revision, &mut apply).await?;
+
+            if sources.is_full() {
+                return Err(Error::CatalogTooLarge);
+            }
         }
         Ok((sources, revision))
     }
@@ -209,10 +273,12 @@ impl Cache {
             }
             self.unload();
 
-            if let Err(error) = result {
-                log::warn!("cannot cache the services in memory: {error}");
-                Timer::after(RELOAD_DELAY).await;
+            match result {
+                Ok(()) => continue,
+                Err(CacheError::Store(Error::CatalogTooLarge)) => self.wanted.notify(),
+                Err(error) => log::warn!("cannot cache the services in memory: {error}"),
             }
+            Timer::after(RELOAD_DELAY).await;
         }
     }
 
@@ -222,7 +288,7 @@ impl Cache {
         let (state, mut changes) = self.load().await?;
         let mut members_hash = self.cluster.members_hash();
 
-        while state.borrow().size() <= INSTANCES_MAX && !state.borrow().sources().filter.is_full {
+        while state.borrow().size() <= INSTANCES_MAX {
             let members_changed =
                 self.cluster.wait_on_ticks(|| self.cluster.members_hash() != members_hash);
             let other_work = or(self.wanted.notified(), members_changed);
@@ -236,6 +302,9 @@ impl Cache {
                 }
             }
 
+            if state.borrow().sources().is_full() {
+                return Err(Error::CatalogTooLarge.into());
+            }
             if state.borrow().sources().filter.is_outdated {
                 return Ok(());
             }
@@ -258,11 +327,11 @@ impl Cache {
 
     async fn load(&self) -> Result<(SharedState, WatchStream), Error> {
         let _reading = self.reading.lock().await;
-        let (state, revision) = self.read_store("").await?;
+        let (state, revision) = self.read_store(Scope::AllServices).await?;
 
         self.state.replace(Some(state.clone()));
         self.on_change.wake_all();
-        Ok((state, self.cluster.watch_ranges(&ranges(""), revision)))
+        Ok((state, self.cluster.watch_ranges(&Scope::AllServices.ranges(), revision)))
     }
 
     fn unload(&self) {
@@ -273,14 +342,4 @@ impl Cache {
         self.on_sync.wake_all();
         self.on_change.wake_all();
     }
-}
-
-/// The keys that describe the services whose names begin with `prefix`. Registrations come before
-/// instances, because they exempt an instance from the quotas.
-fn ranges(prefix: &str) -> Vec<KeyRange> {
-    let mut ranges = vec![KeyRange::prefix(DRAINS_PREFIX.as_bytes())];
-    for root in REGISTRATION_PREFIXES.into_iter().chain([SERVICES_PREFIX]) {
-        ranges.push(KeyRange::prefix(format!("{root}{prefix}").as_bytes()));
-    }
-    ranges
 }

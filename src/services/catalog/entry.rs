@@ -12,7 +12,7 @@ use crate::instance::{Instance, Status};
 use crate::names::InstanceId;
 
 /// An instance as every view shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
     pub id: InstanceId,
     /// Any name, if a client wrote the key.

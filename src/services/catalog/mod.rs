@@ -12,12 +12,15 @@
 mod cache;
 mod entry;
 mod key_filter;
+mod pool;
 mod probes;
+mod scope;
 mod sources;
 mod state;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, zip};
@@ -28,21 +31,19 @@ use solder_cluster::member::Cluster;
 
 use self::cache::{Cache, SharedState};
 pub use self::entry::{Board, Drain, Entry, Listing, Query};
+use self::pool::EntryPool;
 use self::probes::{PROBE_INTERVAL, Probes};
+use self::scope::Scope;
+use super::budget::CatalogBudget;
 use super::drain::{DrainError, REASON_BYTES_MAX};
 
 /// How often a waiter looks for changes while the cache is not loaded.
 const UNCACHED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The name prefix that selects all services.
-const ALL_SERVICES: &str = "";
-
-/// A name prefix that selects no service.
-const NO_SERVICES: &str = "/";
-
 pub struct Catalog {
     cluster: Cluster,
     cache: Cache,
+    pool: RefCell<EntryPool>,
     probes: Probes,
     /// Raised by every wait for a change.
     has_waiter: Signal,
@@ -53,9 +54,15 @@ impl Catalog {
         Catalog {
             cache: Cache::new(cluster.clone()),
             cluster,
+            pool: RefCell::default(),
             probes: Probes::default(),
             has_waiter: Signal::new(),
         }
+    }
+
+    /// Replaces the default budget. Call this before the first lookup.
+    pub fn set_budget(&self, budget: CatalogBudget) {
+        self.cache.budget.set(budget);
     }
 
     /// Keeps the catalog up to date for as long as the future is polled.
@@ -76,15 +83,10 @@ impl Catalog {
     }
 
     /// Returns the matching instances, including all changes that this board has applied.
+    /// Fails if the service, or else the board or the cluster, has more than the budget allows.
     pub async fn list(&self, query: &Query) -> Result<Listing, Error> {
-        let prefix = match &query.service {
-            Some(service) => format!("{}/", service.to_ascii_lowercase()),
-            None => ALL_SERVICES.to_owned(),
-        };
-
-        let state = self.cache.get(&prefix).await?;
-        self.probe_if_cut_off(&state, query).await;
-        Ok(state.borrow().list(query))
+        let state = self.probed_state(query).await?;
+        self.listing(&state, query)
     }
 
     /// Lists all instances, and the keys that cannot be used. Without `may_probe`, this starts
@@ -97,29 +99,25 @@ impl Catalog {
         let query = Query::default();
         let state;
         if may_probe {
-            state = self.cache.get(ALL_SERVICES).await?;
-            self.probe_if_cut_off(&state, &query).await;
+            state = self.probed_state(&query).await?;
         } else {
-            state = self.cache.get_without_loading(ALL_SERVICES).await?;
+            state = self.cache.get_without_loading(Scope::AllServices).await?;
             self.apply_probes(&state);
         }
 
-        let state = state.borrow();
-        Ok((state.list(&query), state.sources().filter.problems.listed().to_vec()))
+        let problems = state.borrow().sources().filter.problems.listed().to_vec();
+        Ok((self.listing(&state, &query)?, problems))
     }
 
     /// Returns the service with this name, or else the first service with this DNS label.
     pub async fn service_for_label(&self, label: &str) -> Result<Option<String>, Error> {
-        // A name equals its label up to the first separator.
-        let prefix = label.split('-').next().unwrap_or_default();
-
-        let state = self.cache.get(prefix).await?;
+        let state = self.cache.get(Scope::Label(label)).await?;
         Ok(state.borrow().service_for_label(label))
     }
 
     /// Returns the members sorted by name, and the index of the whole catalog.
     pub async fn boards(&self) -> Result<(Vec<Board>, u64), Error> {
-        let state = self.cache.get(NO_SERVICES).await?;
+        let state = self.cache.get(Scope::NoServices).await?;
         self.cache.refresh_members(&state);
         let mut boards = state.borrow().sources().boards();
 
@@ -143,9 +141,14 @@ impl Catalog {
         while !has_changed() {
             let was_current = self.cluster.is_current();
             let poll_interval = match self.cache.loaded() {
+                Some(state) if was_current => {
+                    self.apply_probes(&state);
+                    None
+                }
                 Some(state) => {
-                    self.probe_if_cut_off(&state, &query).await;
-                    if was_current { None } else { Some(PROBE_INTERVAL) }
+                    self.probe(state.clone(), &query).await;
+                    self.apply_probes(&state);
+                    Some(PROBE_INTERVAL)
                 }
                 None => Some(UNCACHED_POLL_INTERVAL),
             };
@@ -164,7 +167,7 @@ impl Catalog {
 
     /// Returns the drains of all boards and instances.
     pub async fn drains(&self) -> Result<Vec<Drain>, Error> {
-        let state = self.cache.get_without_loading(NO_SERVICES).await?;
+        let state = self.cache.get_without_loading(Scope::NoServices).await?;
         Ok(state.borrow().sources().drains())
     }
 
@@ -184,21 +187,44 @@ impl Catalog {
         }
 
         self.catch_up().await?;
-        let state = self.cache.get(ALL_SERVICES).await?;
+        let state = self.cache.get(Scope::Board(board)).await?;
         let target = state.borrow().sources().drain_target(board, id)?;
+        drop(state);
 
         Ok(target.write(&self.cluster, reason).await?)
     }
 
-    /// Probes a query's instances if this board does not receive the cluster's changes. Otherwise
-    /// discards the results of earlier probes.
-    async fn probe_if_cut_off(&self, state: &SharedState, query: &Query) {
+    fn listing(&self, state: &SharedState, query: &Query) -> Result<Listing, Error> {
+        let mut listing = state.borrow().list(query);
+
+        if self.cache.loaded().is_some() {
+            self.pool.take();
+        } else {
+            let bytes_max = self.cache.budget.get().share_bytes();
+            self.pool.borrow_mut().share(&mut listing.entries, bytes_max)?;
+        }
+        Ok(listing)
+    }
+
+    /// Returns a state that covers a query. If this board does not receive the cluster's changes,
+    /// it first probes the query's instances.
+    async fn probed_state(&self, query: &Query) -> Result<SharedState, Error> {
+        let scope = Scope::of(query);
+        let mut state = self.cache.get(scope).await?;
         if !self.cluster.is_current() {
-            let endpoints = state.borrow().endpoints(query);
-            Box::pin(self.probes.refresh(&endpoints)).await;
+            self.probe(state, query).await;
+            state = self.cache.get(scope).await?;
         }
 
-        self.apply_probes(state);
+        self.apply_probes(&state);
+        Ok(state)
+    }
+
+    /// Drops `state` before it waits, because without the cache each lookup has its own.
+    async fn probe(&self, state: SharedState, query: &Query) {
+        let endpoints = state.borrow().endpoints(query);
+        drop(state);
+        Box::pin(self.probes.refresh(&endpoints)).await;
     }
 
     fn apply_probes(&self, state: &SharedState) {

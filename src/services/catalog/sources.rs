@@ -3,6 +3,9 @@
 //! 1. Each published key is an entry.
 //! 2. A member's registration without a published key is an offline entry.
 //! 3. A failed probe or a drain makes an entry unhealthy.
+//!
+//! The last two steps make a copy. Its memory is reserved in advance: with the registration, or
+//! with the published key if its board is not a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,6 +16,7 @@ use solder_raft_store::store::RevRecord;
 use super::entry::{Board, Drain, Entry};
 use super::key_filter::KeyFilter;
 use super::probes::Endpoint;
+use crate::budget::{entry_bytes, key_bytes};
 use crate::drain::{DrainError, DrainTable, DrainTarget};
 use crate::instance::{Instance, Status};
 use crate::names::{InstanceId, parse_instance_key, parse_registration_key};
@@ -20,12 +24,20 @@ use crate::names::{InstanceId, parse_instance_key, parse_registration_key};
 #[derive(Default)]
 pub(super) struct Sources {
     /// The instances as they are stored, by ID and board.
-    published: BTreeMap<(InstanceId, Rc<str>), Rc<Entry>>,
+    published: BTreeMap<(InstanceId, Rc<str>), Published>,
     registered: BTreeMap<(InstanceId, NodeId), Registration>,
     drains: DrainTable,
     pub(super) filter: KeyFilter,
     pub(super) members: Vec<Board>,
     pub(super) unreachable: BTreeSet<Endpoint>,
+    /// The memory of all published keys and registrations.
+    bytes: usize,
+    bytes_max: usize,
+}
+
+struct Published {
+    entry: Rc<Entry>,
+    bytes: usize,
 }
 
 struct Registration {
@@ -33,6 +45,7 @@ struct Registration {
     value: Bytes,
     created: u64,
     modified: u64,
+    bytes: usize,
 }
 
 /// Whose entries a changed key may affect.
@@ -43,13 +56,20 @@ pub(super) enum Affected {
 }
 
 impl Sources {
-    pub(super) fn new(members: Vec<Board>) -> Sources {
-        Sources { members, ..Sources::default() }
+    pub(super) fn new(members: Vec<Board>, bytes_max: usize) -> Sources {
+        Sources { members, bytes_max, ..Sources::default() }
+    }
+
+    /// Full sources ignore all further changes, so no lookup may use them.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > self.bytes_max
     }
 
     /// Applies a changed key.
     pub(super) fn apply(&mut self, record: &RevRecord) -> Affected {
-        if let Some((id, board)) = parse_instance_key(&record.key) {
+        if self.is_full() {
+            Affected::Nothing
+        } else if let Some((id, board)) = parse_instance_key(&record.key) {
             self.apply_instance(&id, board.into(), record);
             Affected::Service(id.service)
         } else if let Some((id, member)) = parse_registration_key(&record.key) {
@@ -66,13 +86,19 @@ impl Sources {
     /// A key that the filter leaves out counts as a deletion.
     fn apply_instance(&mut self, id: &InstanceId, board: Rc<str>, record: &RevRecord) {
         let key = (id.clone(), board.clone());
-        let is_registered = self
-            .member_id(&board)
-            .is_some_and(|member| self.registered.contains_key(&(id.clone(), member)));
+        self.bytes -= self.published.remove(&key).map_or(0, |previous| previous.bytes);
+
+        let member = self.member_id(&board);
+        let is_registered =
+            member.is_some_and(|member| self.registered.contains_key(&(id.clone(), member)));
         let Some(instance) = self.filter.admit(record, &id.service, is_registered) else {
-            self.published.remove(&key);
             return;
         };
+
+        // A member may publish an instance before its registration.
+        let copy_bytes = if member.is_some() { 0 } else { entry_bytes(id, &instance) };
+        let bytes = key_bytes(id, &instance) + board.len() + copy_bytes;
+        self.bytes += bytes;
 
         let entry = Entry {
             id: id.clone(),
@@ -82,20 +108,25 @@ impl Sources {
             created: record.create.0.unsigned_abs(),
             modified: record.rev.main.0.unsigned_abs(),
         };
-        self.published.insert(key, Rc::new(entry));
+        self.published.insert(key, Published { entry: Rc::new(entry), bytes });
     }
 
     fn apply_registration(&mut self, id: &InstanceId, member: NodeId, record: &RevRecord) {
         let key = (id.clone(), member);
+        self.bytes -= self.registered.remove(&key).map_or(0, |previous| previous.bytes);
         if record.tombstone {
-            self.registered.remove(&key);
             return;
         }
+
+        let offline = Instance::parse(&record.value).unwrap_or_default();
+        let bytes = key_bytes(id, &offline) + record.value.len();
+        self.bytes += bytes;
 
         let registration = Registration {
             value: record.value.clone(),
             created: record.create.0.unsigned_abs(),
             modified: record.rev.main.0.unsigned_abs(),
+            bytes,
         };
         self.registered.insert(key, registration);
     }
@@ -117,7 +148,9 @@ impl Sources {
         let mut entries = Vec::new();
 
         let published = self.published.range((first.clone(), Rc::from(""))..);
-        for (_, entry) in published.take_while(|((id, _), _)| id.service == service) {
+        for (_, Published { entry, .. }) in
+            published.take_while(|((id, _), _)| id.service == service)
+        {
             entries.push(entry.clone());
         }
 
@@ -158,7 +191,7 @@ impl Sources {
     /// Returns where to probe an entry, if it was published as healthy.
     pub(super) fn endpoint(&self, entry: &Entry) -> Option<Endpoint> {
         let published = self.published.get(&(entry.id.clone(), entry.board.clone()))?;
-        Endpoint::of_healthy(&published.instance)
+        Endpoint::of_healthy(&published.entry.instance)
     }
 
     pub(super) fn boards(&self) -> Vec<Board> {
@@ -201,7 +234,7 @@ impl Sources {
         }
 
         let id = id.to_owned();
-        if self.published.values().any(|entry| *entry.board == *board && entry.id.id == id) {
+        if self.published.keys().any(|(known, owner)| **owner == *board && known.id == id) {
             Err(DrainError::NotRegistered { board, id })
         } else if member.is_some() {
             Err(DrainError::UnknownInstance { board, id })

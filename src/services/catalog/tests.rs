@@ -48,7 +48,7 @@ fn example() -> CatalogState {
         "/_solder/instances/web/1/blue",
         "services/files/nas",
     ];
-    let mut sources = Sources::new(one_member("hall"));
+    let mut sources = Sources::new(one_member("hall"), usize::MAX);
     for key in keys {
         sources.apply(&record(2, key, ADDRESS));
     }
