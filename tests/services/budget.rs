@@ -65,10 +65,11 @@ fn a_full_board_rejects_only_what_needs_more_memory() {
     assert_eq!(running(&server), accepted);
     assert_eq!(send(&server, "GET", "/services", "").status, 200);
 
-    let check = json!({"Name": "alive", "ServiceID": "big0", "TTL": "1m"}).to_string();
+    let check = json!({"Name": "x".repeat(500), "ServiceID": "small0", "TTL": "1m"}).to_string();
     assert_over_budget(&send(&server, "PUT", "/v1/agent/check/register", &check));
     assert!(server.cli().fails("service add web --port 80").contains(SETTING));
-    assert!(server.cli().fails("service run web --port 80 -- sleep 60").contains(SETTING));
+    let temporary = r#"{"port": 80, "check": "heartbeat", "temporary": true}"#;
+    assert_over_budget(&send(&server, "PUT", "/services/web", temporary));
 
     assert_eq!(register(&server, &tagged("big0", MANY_TAGS)).status, 200);
     assert_eq!(register(&server, &tagged("big0", MANY_TAGS - 1)).status, 200);
