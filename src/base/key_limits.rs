@@ -79,12 +79,11 @@ pub struct KeyQuotas<G> {
     /// The group and the size of each key that is counted.
     charges: BTreeMap<Bytes, (G, usize)>,
     used_bytes: BTreeMap<G, usize>,
-    total_bytes: usize,
 }
 
 impl<G> Default for KeyQuotas<G> {
     fn default() -> Self {
-        KeyQuotas { charges: BTreeMap::new(), used_bytes: BTreeMap::new(), total_bytes: 0 }
+        KeyQuotas { charges: BTreeMap::new(), used_bytes: BTreeMap::new() }
     }
 }
 
@@ -98,23 +97,17 @@ impl<G: Clone + Ord> KeyQuotas<G> {
 
         self.charges.insert(key.into(), (group.clone(), bytes));
         self.used_bytes.insert(group.clone(), used_bytes);
-        self.total_bytes += bytes;
         true
     }
 
     /// Stops counting a key. Returns whether it was counted.
     pub fn release(&mut self, key: &[u8]) -> bool {
         let Some((group, bytes)) = self.charges.remove(&Bytes::from(key)) else { return false };
-        self.total_bytes -= bytes;
 
         let remaining = self.used_bytes.remove(&group).expect("the group was charged") - bytes;
         if remaining > 0 {
             self.used_bytes.insert(group, remaining);
         }
         true
-    }
-
-    pub fn total_bytes(&self) -> usize {
-        self.total_bytes
     }
 }

@@ -63,6 +63,7 @@ impl ServiceTasks {
         let mut tasks = vec![executor.spawn(serving.boxed_local())];
 
         let catalog = api.catalog().clone();
+        catalog.set_budget(settings.services.budget);
         let followed = catalog.clone();
         tasks.push(executor.spawn(async move { followed.follow().await }.boxed_local()));
         tasks
@@ -89,8 +90,10 @@ impl ServiceTasks {
     }
 
     /// Applies reloaded settings. The first service also enables DNS on its default address.
-    pub(super) async fn reconfigure(&mut self, settings: &Settings) {
-        if let Err(error) = self.handle.reconfigure(settings.services.clone()).await {
+    /// Returns the number of instances that are skipped.
+    pub(super) async fn reconfigure(&mut self, settings: &Settings) -> usize {
+        let skipped = self.handle.reconfigure(settings.services.clone()).await;
+        if let Err(error) = &skipped {
             log::warn!("cannot reload the services: {error}");
         }
 
@@ -100,6 +103,7 @@ impl ServiceTasks {
                 Err(error) => log::warn!("{error}"),
             }
         }
+        skipped.unwrap_or(0)
     }
 
     pub(super) fn reread_file(&self) {

@@ -22,10 +22,11 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{or, pending};
 use solder_base::signal::{Job, finished};
 use solder_base::types::{
-    DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout,
+    DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, Revision, TxnOp, scaled_timeout,
 };
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
 use solder_cluster::member::{Cluster, LeaseOutcome, OwnLease};
+use solder_raft_store::store::RecordRef;
 
 use super::names::{InstanceId, REGISTRATION_PREFIXES, parse_registration_key};
 
@@ -323,15 +324,20 @@ async fn read_instance(cluster: &Cluster, id: &InstanceId) -> Result<Option<Vec<
 
 /// Returns this board's registrations, or none if the store cannot be read.
 async fn read_own_registrations(cluster: &Cluster) -> ServiceValues {
-    let ranges = REGISTRATION_PREFIXES.map(|prefix| KeyRange::prefix(prefix.as_bytes()));
-    let (rows, _) = cluster.read_ranges(&ranges).await.unwrap_or_default();
-
     let mut registered = ServiceValues::new();
-    for row in &rows {
-        if let Some((id, member)) = parse_registration_key(&row.key)
+    let mut keep_own = |row: RecordRef<'_>| {
+        if let Some((id, member)) = parse_registration_key(row.key)
             && member == cluster.id()
         {
             registered.insert(ServiceKey::Registration(id), row.value.to_vec());
+        }
+    };
+
+    // The registrations of all boards may not fit in memory.
+    for prefix in REGISTRATION_PREFIXES {
+        let range = KeyRange::prefix(prefix.as_bytes());
+        if cluster.scan(range, Revision(0), &mut keep_own).await.is_err() {
+            return ServiceValues::new();
         }
     }
     registered

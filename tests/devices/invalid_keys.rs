@@ -129,14 +129,11 @@ fn invalid_keys_of_a_service_do_not_affect_other_services() {
     for number in 0..7 {
         put(&board, &format!("services/big/board{number}"), &"x".repeat(LARGE_BYTES));
     }
-    let padded = format!("{{\"addresses\":[\"127.0.0.1\"],{}\"port\":80}}", " ".repeat(4000));
-    put_many(&board, "services/many/board#", 11, &padded);
 
     board.restart();
     let services = board.http("GET", "/v1/catalog/services", "");
     assert!(services.text().contains("web"), "{}", services.text());
     wait_for_status(&board, "the key services/big/board0 has 1300000 bytes");
-    wait_for_status(&board, "the key services/many/board");
 
     board.cli.ok("del services/big services/n");
     board.cli.wait_for("status", |status| !status.contains("the key"));

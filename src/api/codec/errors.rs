@@ -307,7 +307,7 @@ fn error_code(error: &Error) -> Code {
         Error::NoSpace | Error::TooManyLeases | Error::TooManyAlarms | Error::TooManyRequests => {
             Code::ResourceExhausted
         }
-        Error::CannotSort(_) => Code::ResourceExhausted,
+        Error::CannotSort(_) | Error::CatalogTooLarge => Code::ResourceExhausted,
         Error::Corrupt => Code::DataLoss,
         Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
         Error::LeaseExists

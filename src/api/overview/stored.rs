@@ -35,9 +35,14 @@ pub(super) async fn read_parts(
         status.task_failures = Some(failures);
     }
 
-    if let Some((instances, problems)) = read_instances(api, caller, may_probe).await {
-        status.services = Some(instances);
-        key_problems.extend(problems);
+    if let Ok(prefixes) = api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await {
+        match read_instances(api, &prefixes, may_probe).await {
+            Ok((instances, problems)) => {
+                status.services = Some(instances);
+                key_problems.extend(problems);
+            }
+            Err(error) => status.conditions.push(incomplete(api, "services", &error)),
+        }
     }
     status.drains = read_drains(api, caller).await;
     status.singletons = read_singletons(api, caller).await;
@@ -61,8 +66,12 @@ pub(super) fn missing_parts(api: &Api, error: &Error) -> ClusterStatus {
 }
 
 fn incomplete(api: &Api, missing: &str, error: &Error) -> Condition {
-    let details =
-        format!("{missing} are not shown, because the store cannot be read now ({error})");
+    let details = match error {
+        Error::CatalogTooLarge => {
+            format!("{missing} are not shown, because they exceed catalog-bytes-max")
+        }
+        _ => format!("{missing} are not shown, because the store cannot be read now ({error})"),
+    };
     let condition =
         STATUS_INCOMPLETE.with(details, "try again, or run `solder status` on another board");
     condition.about_board(api.member.id(), api.member.name())
@@ -84,15 +93,13 @@ fn keep_under(mut listing: Listing, prefixes: &[Bytes]) -> Listing {
 
 async fn read_instances(
     api: &Api,
-    caller: &Caller,
+    prefixes: &[Bytes],
     may_probe: bool,
-) -> Option<(Vec<InstanceStatus>, Vec<KeyProblem>)> {
-    let prefixes = api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await.ok()?;
-
-    let (all, problems) = api.catalog.list_with_problems(may_probe).await.ok()?;
-    let entries = keep_under(all, &prefixes).entries;
+) -> Result<(Vec<InstanceStatus>, Vec<KeyProblem>), Error> {
+    let (all, problems) = api.catalog.list_with_problems(may_probe).await?;
+    let entries = keep_under(all, prefixes).entries;
     let instances = map_in_slices(&entries, |entry| InstanceStatus::of(entry)).await;
-    Some((instances, problems))
+    Ok((instances, problems))
 }
 
 async fn read_drains(api: &Api, caller: &Caller) -> Option<Vec<Drain>> {

@@ -25,6 +25,9 @@ use crate::auth::Caller;
 use crate::codec::text::{bad_request, missing, read_text, send_json_line, send_line};
 use crate::codec::{ApiResult, HandlerResult, query};
 
+/// As in Consul's API. A list of short tags takes many times its size while it is parsed.
+const DEFINITION_BYTES_MAX: usize = 64 << 10;
+
 /// What a request does to an instance on this board.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -121,7 +124,11 @@ pub(super) async fn change(
     let board = api.member.name();
     authorize_write(api, caller, &service, &board).await?;
 
-    let body = read_text(exchange, api.options.request_bytes_max).await?;
+    let bytes_max = match operation {
+        Operation::Register => DEFINITION_BYTES_MAX.min(api.options.request_bytes_max),
+        _ => api.options.request_bytes_max,
+    };
+    let body = read_text(exchange, bytes_max).await?;
     let (given_id, request) = operation.parse(name, exchange.query(), &body)?;
     let id = InstanceId::new(&service, given_id.as_deref().unwrap_or(&service)).id;
 

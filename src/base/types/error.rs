@@ -64,6 +64,12 @@ pub enum Error {
          or request at most 1000 keys"
     )]
     CannotSort(io::ErrorKind),
+    /// The service instances that a lookup needs exceed this board's memory budget.
+    #[error(
+        "these services need more memory than this board's catalog-bytes-max allows. Look up a \
+         single service, remove instances, or raise that limit"
+    )]
+    CatalogTooLarge,
     /// This member cannot serve the request yet, usually because it is still receiving a copy of
     /// the leader's store. Another member may respond (gRPC: unavailable).
     #[error("etcdserver: not capable: this member is catching up: ask another one")]

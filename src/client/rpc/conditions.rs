@@ -84,6 +84,8 @@ codes! {
         DEVICES_NOT_RUNNING = "devices-not-running",
         SERVICES_NOT_RUNNING = "services-not-running",
         SERVICES_MISSING = "services-missing",
+        SERVICES_SKIPPED = "services-skipped",
+        CATALOG_TOO_LARGE = "catalog-too-large",
         MQTT_NOT_RUNNING = "mqtt-not-running",
         DEVICE_FAILED = "device-failed",
         LIMIT_IGNORED = "limit-ignored",

@@ -57,8 +57,12 @@ impl Components {
         if new.services.services != old.services.services
             || new.services.check_networks != old.services.check_networks
         {
-            self.services.reconfigure(&new).await;
-            changes.push("updated the services".to_owned());
+            changes.push(match self.services.reconfigure(&new).await {
+                0 => "updated the services".to_owned(),
+                count => {
+                    format!("updated the services, but skipped {count} over catalog-bytes-max")
+                }
+            });
         }
         if new.integrations.on_alert != old.integrations.on_alert {
             self.alerts.configure(&new);

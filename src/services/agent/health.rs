@@ -8,9 +8,8 @@
 
 use std::time::Duration;
 
-use solder_base::logging::hide_secrets;
-
 use crate::definition::Check;
+use crate::instance::shorten_output;
 use crate::{CheckError, Status};
 
 /// The check interval after a failure, until the check either passes or counts as critical.
@@ -23,9 +22,6 @@ const PROBATION_MIN: Duration = Duration::from_secs(10);
 /// The limit for that time. Every state change is written to all boards' disks, and two per minute
 /// are acceptable.
 const PROBATION_MAX: Duration = Duration::from_secs(60);
-
-/// Longer output is cut, to limit memory.
-pub(super) const OUTPUT_CHARS_MAX: usize = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct CheckHealth {
@@ -139,7 +135,7 @@ impl CheckHealth {
 
     fn apply(&mut self, check: &Check, now: Duration, status: Status, output: &str) -> bool {
         // The output is published, and may come from a program or a client.
-        self.latest_output = hide_secrets(output).chars().take(OUTPUT_CHARS_MAX).collect();
+        self.latest_output = shorten_output(output);
 
         if status == Status::Critical {
             self.begin_failure(check, now);

@@ -14,10 +14,9 @@ use solder_cluster::member::Cluster;
 
 use super::board::BoardFacts;
 use super::drains::Drains;
-use super::health::OUTPUT_CHARS_MAX;
 use super::local::{Detail, LocalInstance};
 use super::monitor::Monitor;
-use crate::instance::VALUE_BYTES_MAX;
+use crate::instance::{OUTPUT_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::publisher::{ServiceKey, ServicePublisher, ServiceValues};
 use crate::{HealthyNames, Instance, InstanceId};
 
@@ -153,7 +152,9 @@ impl Publication {
         let mut usable = Vec::new();
         for (id, local) in monitor.instances() {
             if local.error().is_none() && self.drains.own.reason(id).is_none() {
-                usable.push((local.service.id.clone(), local.service.instance()));
+                // Tags are not announced, and can take most of an instance's memory.
+                let instance = Instance { tags: Vec::new(), ..local.service.instance() };
+                usable.push((local.service.id.clone(), instance));
             }
         }
         names.set(usable, self.board.networks.clone());
@@ -193,7 +194,7 @@ impl Publication {
 /// then drops secondary addresses, until it fits. A valid definition fits without them.
 fn encode(mut instance: Instance) -> Vec<u8> {
     let mut json = instance.to_json();
-    let mut chars_max = OUTPUT_CHARS_MAX;
+    let mut chars_max = OUTPUT_BYTES_MAX;
 
     while json.len() > VALUE_BYTES_MAX && chars_max > 0 {
         chars_max /= 2;
