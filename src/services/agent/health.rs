@@ -6,6 +6,8 @@
 //!
 //! Points in time, such as `now`, are durations since an origin that the caller chooses.
 
+pub(super) mod resume;
+
 use std::time::Duration;
 
 use crate::definition::Check;
@@ -45,6 +47,10 @@ pub(super) struct CheckHealth {
     passing_since: Option<Duration>,
     recovered_at: Option<Duration>,
     probation: Duration,
+    /// No heartbeat has arrived since `expires_at` was taken over from the previous process.
+    is_expiry_inherited: bool,
+    /// The previous process's deadline. A new status or a new registration ends it.
+    pub(super) inherited_deregistration: Option<Duration>,
 }
 
 impl CheckHealth {
@@ -119,6 +125,7 @@ impl CheckHealth {
         output: &str,
     ) -> bool {
         self.expires_at = Some(now + heartbeat_ttl(check));
+        self.is_expiry_inherited = false;
         self.apply(check, now, status, output)
     }
 
@@ -149,6 +156,7 @@ impl CheckHealth {
         if self.status != Some(status) {
             self.status = Some(status);
             self.since = now;
+            self.inherited_deregistration = None;
         } else if !is_first_reason {
             return false;
         }
@@ -198,7 +206,7 @@ impl CheckHealth {
     /// Returns when the instance will be removed if the check stays critical.
     pub(super) fn deregisters_at(&self, check: &Check) -> Option<Duration> {
         let delay = check.deregister_after.filter(|_| self.is_critical())?;
-        Some(self.since.max(self.registered_at) + delay)
+        Some(self.inherited_deregistration.unwrap_or(self.since.max(self.registered_at) + delay))
     }
 }
 
@@ -213,7 +221,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn check(text: &str, failures: u32) -> Check {
+    pub(super) fn check(text: &str, failures: u32) -> Check {
         Check {
             id: String::new(),
             name: String::new(),

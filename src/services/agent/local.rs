@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::health::CheckHealth;
-use crate::definition::Check;
+use super::health::resume::{Restart, SavedCheck, SavedDeadlines};
+use crate::definition::{Check, Origin};
 use crate::{CheckState, Instance, Service, Status};
 
 const NO_REASON: &str = "the check has not passed";
@@ -18,6 +19,7 @@ pub(super) enum Detail {
     Latest,
 }
 
+#[derive(Clone)]
 pub(super) struct LocalInstance {
     pub(super) service: Arc<Service>,
     /// The health of each of the service's checks, in the same order.
@@ -53,6 +55,39 @@ impl LocalInstance {
 
     fn checks(&self) -> impl Iterator<Item = (&Check, &CheckHealth)> {
         self.service.checks.iter().zip(&self.health)
+    }
+
+    /// A registration counts as a heartbeat, but a change to the config file does not.
+    pub(super) fn keep_configured_heartbeats(&mut self, previous: &LocalInstance) {
+        if self.service.origin != Origin::ConfigFile {
+            return;
+        }
+
+        for (check, health) in self.service.checks.iter().zip(&mut self.health) {
+            if let Some((old, old_health)) = previous.checks().find(|(old, _)| old.id == check.id)
+                && old.probe.is_heartbeat()
+                && check.probe.is_heartbeat()
+            {
+                *health = old_health.reconfigured(old, check);
+            }
+        }
+    }
+
+    /// A temporary instance has no saved checks, because it does not survive a restart.
+    pub(super) fn saved_checks(&self, deadlines: SavedDeadlines) -> Vec<SavedCheck> {
+        if self.service.is_temporary {
+            return Vec::new();
+        }
+        self.checks().filter_map(|(check, health)| health.save(check, deadlines)).collect()
+    }
+
+    pub(super) fn resume(&mut self, saved: Option<&(Restart, Vec<SavedCheck>)>, now: Duration) {
+        for (check, health) in self.service.checks.iter().zip(&mut self.health) {
+            let saved = saved.and_then(|(restart, checks)| {
+                Some((*restart, checks.iter().find(|saved| saved.id == check.id)?))
+            });
+            *health = CheckHealth::resume(check, saved, now);
+        }
     }
 
     /// Returns the health of the check that has been critical the longest.

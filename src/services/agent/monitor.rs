@@ -15,6 +15,7 @@ use smol::{LocalExecutor, Task};
 use solder_base::signal::{returning, sleep_until};
 use solder_programs::ProgramRunner;
 
+use super::health::resume::{Restart, SavedCheck};
 use super::local::LocalInstance;
 use super::schedule::{CheckKey, Deadlines, Lane, Schedule};
 use crate::definition::Origin;
@@ -28,6 +29,8 @@ pub(super) struct Monitor {
     pub(super) request_reach: Reach,
     /// The instances that were added, changed or removed since the caller last took this set.
     pub(super) changed: BTreeSet<InstanceId>,
+    /// Like `changed`, but for any update of their health, even if it is not published.
+    pub(super) updated: BTreeSet<Rc<str>>,
     started_at: Instant,
     runner: ProgramRunner,
     instances: BTreeMap<Rc<str>, LocalInstance>,
@@ -59,6 +62,7 @@ impl Monitor {
             executor: Rc::default(),
             request_reach: Reach::ThisBoardAnd(Rc::default()),
             changed: BTreeSet::new(),
+            updated: BTreeSet::new(),
             started_at: Instant::now(),
             runner: ProgramRunner(settings.command_socket.clone()),
             instances: BTreeMap::new(),
@@ -100,9 +104,36 @@ impl Monitor {
         }
 
         self.changed.insert(service.id.clone());
-        let local = LocalInstance::new(service, previous.as_ref(), now);
+        let mut local = LocalInstance::new(service, previous.as_ref(), now);
+        if let Some(previous) = &previous {
+            local.keep_configured_heartbeats(previous);
+        }
+        self.updated.insert(id.clone());
         self.deadlines.set(id.clone(), local.next_deadline());
         self.instances.insert(id, local);
+    }
+
+    /// Gives each instance the health that `saved` returns for its ID. Call this at the start.
+    pub(super) fn resume(
+        &mut self,
+        mut saved: impl FnMut(&str) -> Option<(Restart, Vec<SavedCheck>)>,
+    ) {
+        let now = self.now();
+        for (id, local) in &mut self.instances {
+            local.resume(saved(id).as_ref(), now);
+            self.deadlines.set(id.clone(), local.next_deadline());
+        }
+    }
+
+    /// Gives an instance the health that it had before a change that has been reverted.
+    pub(super) fn restore_health(&mut self, previous: LocalInstance) {
+        let id = &previous.service.id.id;
+        if let Some(local) = self.instances.get_mut(&**id)
+            && local.service == previous.service
+        {
+            local.health = previous.health;
+            self.after_update(id, false);
+        }
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<LocalInstance> {
@@ -113,6 +144,7 @@ impl Monitor {
             self.running.remove(&key);
         }
 
+        self.updated.insert(id.clone());
         self.deadlines.set(id, None);
         self.changed.insert(local.service.id.clone());
         Some(local)
@@ -150,13 +182,13 @@ impl Monitor {
     /// Restarts the time after which a critical instance is removed.
     pub(super) fn postpone_deregistration(&mut self, id: &str) {
         let now = self.now();
-        let Some((id, mut local)) = self.instances.remove_entry(id) else { return };
+        let Some(local) = self.instances.get_mut(id) else { return };
 
         for health in &mut local.health {
             health.registered_at = now;
+            health.inherited_deregistration = None;
         }
-        self.deadlines.set(id.clone(), local.next_deadline());
-        self.instances.insert(id, local);
+        self.after_update(id, false);
     }
 
     /// Records a service's own report for its check at `index`.
@@ -256,6 +288,7 @@ impl Monitor {
     fn after_update(&mut self, id: &str, has_changed: bool) {
         let Some((id, local)) = self.instances.get_key_value(id) else { return };
         self.deadlines.set(id.clone(), local.next_deadline());
+        self.updated.insert(id.clone());
 
         if has_changed && local.is_health_known() {
             self.changed.insert(local.service.id.clone());

@@ -4,10 +4,13 @@
 //! of the lease. A request gets its response once a save has included its change. All requests that
 //! arrive during one save share the next.
 //!
+//! If a save fails, its registrations are reverted. A removal stays in effect, so that a full disk
+//! does not keep clients on a service that has stopped.
+//!
 //! An operator may unpack the file from an archive while the server runs. So a file that has
 //! changed is read again at a reload, and before each change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,9 +21,11 @@ use solder_base::signal::finished;
 use solder_client::rpc::conditions::{SERVICES_FILE_DAMAGED, SERVICES_MISSING};
 use solder_cluster::member::Cluster;
 
+use super::local::LocalInstance;
 use crate::handle::Response;
 use crate::saved::{
-    self, EntryError, FILE, FileStamp, SavedEntries, SavedEntry, ServicesFileError,
+    self, EntryError, FILE, FileContents, FileLayout, FileStamp, SavedEntries, SavedEntry,
+    ServicesFileError,
 };
 use crate::{Service, ServiceError};
 
@@ -35,16 +40,29 @@ enum FileState {
     Current,
     /// `entries` must be written.
     Outdated,
-    /// The last save has failed. The next request retries it.
+    /// The last save has failed, or the file has been damaged since. The next request retries it.
     Failed,
 }
 
-/// What to do with a damaged file.
-#[derive(Clone, Copy)]
-pub(super) enum OnDamage {
-    Report,
-    /// Move it to a backup, so that a change can be saved.
-    BackUp,
+/// The changes that share one save.
+#[derive(Default)]
+struct Batch {
+    responses: Vec<Response>,
+    /// What to return to if the save fails, for each ID that was registered.
+    previous: BTreeMap<String, PreviousInstance>,
+}
+
+#[derive(Default)]
+struct PreviousInstance {
+    entry: Option<SavedEntry>,
+    running: Option<LocalInstance>,
+}
+
+/// Each variant has the IDs that were registered.
+pub(super) enum SaveOutcome {
+    Saved(Vec<String>),
+    /// Also has the instances that the registrations had replaced.
+    Reverted(Vec<String>, Vec<LocalInstance>),
 }
 
 pub(super) struct Persistence {
@@ -53,36 +71,44 @@ pub(super) struct Persistence {
     state: FileState,
     /// The file as this server last read or wrote it.
     stamp: Option<FileStamp>,
-    /// This includes invalid entries, and those that the config file hides.
+    layout: Option<FileLayout>,
+    /// The file needs a backup before it is written.
+    is_damaged: bool,
+    /// This includes invalid entries.
     entries: SavedEntries,
     invalid: BTreeMap<String, EntryError>,
-    saving: Option<Task<Result<(), ServicesFileError>>>,
-    after_this_save: Vec<Response>,
-    after_next_save: Vec<Response>,
+    /// The IDs in the config files.
+    configured: BTreeSet<String>,
+    saving: Option<Task<Result<FileLayout, ServicesFileError>>>,
+    this_save: Batch,
+    next_save: Batch,
 }
 
 impl Persistence {
-    pub(super) fn open(cluster: Cluster, data_dir: PathBuf) -> Persistence {
-        let stamp = FileStamp::read(&data_dir);
-        let (state, entries) = match saved::read(&data_dir) {
-            Ok(entries) => (FileState::Current, entries),
-            Err(error) => {
-                report_unread(&cluster, &error);
-                (FileState::Unread, SavedEntries::new())
-            }
-        };
-
-        Persistence {
+    pub(super) async fn open(cluster: Cluster, data_dir: PathBuf) -> Persistence {
+        let mut persistence = Persistence {
             cluster,
             data_dir,
-            state,
-            stamp,
-            entries,
+            state: FileState::Unread,
+            stamp: None,
+            layout: None,
+            is_damaged: false,
+            entries: SavedEntries::new(),
             invalid: BTreeMap::new(),
+            configured: BTreeSet::new(),
             saving: None,
-            after_this_save: Vec::new(),
-            after_next_save: Vec::new(),
+            this_save: Batch::default(),
+            next_save: Batch::default(),
+        };
+
+        if matches!(persistence.data_dir.join(FILE).try_exists(), Ok(false)) {
+            // A board without services starts no thread to read them.
+            persistence.state = FileState::Current;
+        } else {
+            // A failure is reported as a condition.
+            let _ = persistence.reopen().await;
         }
+        persistence
     }
 
     fn is_unread(&self) -> bool {
@@ -98,22 +124,39 @@ impl Persistence {
 
     /// Reads the file again, and returns the IDs of its new and changed instances. While it
     /// `needs_reading`, this must succeed before any change.
-    pub(super) async fn reopen(
-        &mut self,
-        on_damage: OnDamage,
-    ) -> Result<Vec<String>, ServiceError> {
+    pub(super) async fn reopen(&mut self) -> Result<Vec<String>, ServiceError> {
         let data_dir = self.data_dir.clone();
         let stamp = FileStamp::read(&data_dir);
-        let reading = unblock(move || match on_damage {
-            OnDamage::Report => saved::read(&data_dir),
-            OnDamage::BackUp => saved::read_or_back_up(&data_dir),
-        });
-        let found = reading.await.inspect_err(|error| report_unread(&self.cluster, error));
-        let mut found = found.map_err(ServiceError::Unread)?;
+        let reading = unblock(move || saved::read(&data_dir));
+        let contents = reading.await.inspect_err(|error| report_unread(&self.cluster, error));
+        let contents = contents.map_err(ServiceError::Unread)?;
 
-        // Only a request removes an instance, so those that the file lacks are written back.
-        if self.entries.keys().any(|id| !found.contains_key(id)) {
+        self.stamp = stamp;
+        self.layout = None;
+        self.is_damaged = contents.damaged_line.is_some();
+        if let Some(line) = contents.damaged_line {
+            let path = self.data_dir.join(FILE);
+            report_unread(&self.cluster, &ServicesFileError::Damaged { path, line });
+        } else {
+            self.cluster.clear(SERVICES_MISSING);
+        }
+
+        let changed = self.merge(contents);
+        self.remove_configured();
+        self.report_invalid();
+        Ok(changed)
+    }
+
+    fn merge(&mut self, contents: FileContents) -> Vec<String> {
+        let mut found = contents.entries;
+
+        // Only a request removes an instance, so those that the file lacks are written back. A
+        // damaged file waits for the next change, because the operator may want to repair it.
+        let is_incomplete = self.entries.keys().any(|id| !found.contains_key(id));
+        if (is_incomplete || contents.is_interrupted) && !self.is_damaged {
             self.state = FileState::Outdated;
+        } else if is_incomplete && self.state == FileState::Current {
+            self.state = FileState::Failed;
         } else if self.is_unread() {
             self.state = FileState::Current;
         }
@@ -122,11 +165,22 @@ impl Persistence {
         let changed = found.keys().cloned().collect();
         self.invalid.retain(|id, _| !found.contains_key(id));
         self.entries.extend(found);
-        self.stamp = stamp;
+        changed
+    }
 
-        self.report_invalid();
-        self.cluster.clear(SERVICES_MISSING);
-        Ok(changed)
+    /// Sets the IDs of the instances in the config files, which replace saved instances for good.
+    pub(super) fn set_configured(&mut self, ids: BTreeSet<String>) {
+        self.configured = ids;
+        self.remove_configured();
+    }
+
+    fn remove_configured(&mut self) {
+        for id in self.ids() {
+            if self.configured.contains(&id) {
+                log::info!("the config file replaces the added service {id}");
+                self.remove(&id);
+            }
+        }
     }
 
     pub(super) fn is_invalid(&self, id: &str) -> bool {
@@ -150,13 +204,22 @@ impl Persistence {
         }
     }
 
-    pub(super) fn insert(&mut self, service: &Service) {
-        self.entries.insert(service.id.id.clone(), SavedEntry::new(service));
-        self.mark_changed(&service.id.id);
+    /// `running` is the instance that `service` replaces.
+    pub(super) fn insert(&mut self, service: &Service, running: Option<LocalInstance>) {
+        let id = &service.id.id;
+        let entry = self.entries.insert(id.clone(), SavedEntry::new(service));
+        self.next_save.previous.entry(id.clone()).or_insert(PreviousInstance { entry, running });
+        self.mark_changed(id);
     }
 
     /// Returns whether the file had this entry.
     pub(super) fn remove(&mut self, id: &str) -> bool {
+        for batch in [&mut self.this_save, &mut self.next_save] {
+            if let Some(previous) = batch.previous.get_mut(id) {
+                *previous = PreviousInstance::default();
+            }
+        }
+
         let was_saved = self.entries.remove(id).is_some();
         if was_saved {
             self.mark_changed(id);
@@ -188,50 +251,89 @@ impl Persistence {
     pub(super) fn respond_when_saved(&mut self, response: Response) {
         if matches!(self.state, FileState::Outdated | FileState::Failed) {
             self.state = FileState::Outdated;
-            self.after_next_save.push(response);
+            self.next_save.responses.push(response);
         } else if self.saving.is_some() {
-            self.after_this_save.push(response);
+            self.this_save.responses.push(response);
         } else {
             response.send();
         }
     }
 
     pub(super) fn is_backlogged(&self) -> bool {
-        self.after_this_save.len() + self.after_next_save.len() >= WAITING_MAX
+        self.this_save.responses.len() + self.next_save.responses.len() >= WAITING_MAX
     }
 
     /// Saves any changes, and sends their responses. Never completes without changes. Cancel-safe.
-    pub(super) async fn save(&mut self) {
+    pub(super) async fn save(&mut self) -> SaveOutcome {
         if self.state == FileState::Outdated && self.saving.is_none() {
-            let data_dir = self.data_dir.clone();
-            let text = saved::encode(&self.entries);
-            self.saving = Some(smol::unblock(move || saved::write(&data_dir, &text)));
-            self.after_this_save = mem::take(&mut self.after_next_save);
-            self.state = FileState::Current;
+            self.start_save();
         }
 
-        let result = finished(&mut self.saving).await;
-        self.stamp = FileStamp::read(&self.data_dir);
-        if let Err(error) = result {
-            log::warn!("{error}");
-            if self.state == FileState::Current {
-                self.state = FileState::Failed;
-            }
+        let layout = match finished(&mut self.saving).await {
+            Ok(layout) => layout,
+            Err(error) => return self.revert(error),
+        };
+        self.stamp = Some(layout.stamp);
+        self.layout = Some(layout);
+        self.is_damaged = false;
 
-            let error = Arc::new(error);
-            for response in &mut self.after_this_save {
-                response.result = Err(ServiceError::Save(error.clone()));
-            }
+        let batch = mem::take(&mut self.this_save);
+        if !batch.responses.is_empty() {
+            self.cluster.clear(SERVICES_MISSING);
         }
-
-        for response in mem::take(&mut self.after_this_save) {
+        for response in batch.responses {
             response.send();
         }
+        SaveOutcome::Saved(batch.previous.into_keys().collect())
+    }
+
+    fn start_save(&mut self) {
+        let data_dir = self.data_dir.clone();
+        let entries = self.entries.clone();
+        let layout = self.layout.take();
+        let is_damaged = self.is_damaged;
+
+        self.saving = Some(smol::unblock(move || {
+            if is_damaged {
+                saved::back_up(&data_dir)?;
+            }
+            saved::write(&data_dir, entries, layout)
+        }));
+        self.this_save = mem::take(&mut self.next_save);
+        self.state = FileState::Current;
+    }
+
+    /// Also fails the changes for the next save, because they may build on the reverted changes.
+    fn revert(&mut self, error: ServicesFileError) -> SaveOutcome {
+        log::warn!("{error}");
+        self.state = FileState::Failed;
+        self.stamp = FileStamp::read(&self.data_dir);
+
+        let error = Arc::new(error);
+        let mut oldest = BTreeMap::new();
+        for batch in [mem::take(&mut self.next_save), mem::take(&mut self.this_save)] {
+            oldest.extend(batch.previous);
+            for mut response in batch.responses {
+                response.result = Err(ServiceError::Save(error.clone()));
+                response.send();
+            }
+        }
+
+        let ids = oldest.keys().cloned().collect();
+        let mut replaced = Vec::new();
+        for (id, previous) in oldest {
+            match previous.entry {
+                Some(entry) => self.entries.insert(id, entry),
+                None => self.entries.remove(&id),
+            };
+            replaced.extend(previous.running);
+        }
+        SaveOutcome::Reverted(ids, replaced)
     }
 }
 
 fn report_unread(cluster: &Cluster, error: &ServicesFileError) {
-    let details = format!("{error}. Services that were added at runtime are missing");
+    let details = format!("{error}. Services that were added at runtime may be missing");
     let fix = match error {
         ServicesFileError::Damaged { .. } => "add them again with `solder service add`",
         ServicesFileError::NewerFormat { .. } => "upgrade Solder, or remove the file",

@@ -12,7 +12,10 @@ use serde_json::json;
 use test_support::golden::assert_message;
 use test_support::{Server, assert_contains, wait};
 
-use super::{http_put, http_request, reload_config, start_hall_board, wait_until_healthy};
+use super::{
+    http_put, http_request, reload_config, start_hall_board, wait_for_check_error,
+    wait_until_healthy,
+};
 
 fn services_file(server: &Server) -> PathBuf {
     server.data_dir().join("services.toml")
@@ -90,6 +93,38 @@ fn repeating_a_request_retries_a_failed_save() {
 }
 
 #[test]
+fn a_registration_that_cannot_be_saved_changes_nothing() {
+    let server = start_hall_board();
+    http_put(&server, "/services/old?port=1&check=heartbeat", "");
+    http_put(&server, "/services/old/fail", "overheated");
+    wait_for_check_error(&server, "old/hall", "overheated");
+    let published = server.cli().ok("get --prefix services/old");
+
+    fs::create_dir(server.data_dir().join("services.toml.new")).unwrap();
+    for name in ["old", "new"] {
+        server.cli().fails(format!("service add {name} --port=2 --check=off"));
+    }
+
+    // Any earlier change is published by the time that this service is.
+    http_put(&server, "/services/later", "temporary=true");
+    wait_until_healthy(&server, "later/hall");
+    assert_eq!(server.cli().ok("get --prefix services/old"), published);
+    assert_eq!(http_request(&server, "GET", "/kv/services/new/hall", "").status, 404);
+}
+
+#[test]
+fn removing_a_configured_service_does_not_revive_an_added_service() {
+    let server = start_hall_board();
+    http_put(&server, "/services/web?check=heartbeat", "");
+
+    reload_config(&server, "[service.web]\nport = 2");
+    reload_config(&server, "");
+
+    assert_eq!(http_request(&server, "PUT", "/services/web/pass", "").status, 404);
+    wait::until("the entry is removed", || !read_services_file(&server).contains("web"));
+}
+
+#[test]
 fn an_invalid_entry_is_kept_and_reported_until_it_is_removed() {
     let server =
         restart_with_services_file(b"format = 1\n[services.bad]\nport = 'x'\n[services.good]\n");
@@ -128,7 +163,7 @@ fn a_file_of_a_newer_version_is_never_replaced() {
 fn a_damaged_file_is_backed_up_before_it_is_replaced() {
     let damaged = b"format = 1\n\xff";
     let server = restart_with_services_file(damaged);
-    // This condition means that the server could not load the file at all.
+    // This condition means that the server could not load the whole file.
     server.wait_for_condition("services-missing");
 
     http_put(&server, "/services/web", "");
