@@ -145,6 +145,7 @@ impl Listeners {
         http.stop.trigger();
         http.clients.await;
         http.metrics.await;
+        components.services.prepare_stop().await;
         member.stop().await;
     }
 }

@@ -110,6 +110,10 @@ impl ServiceTasks {
         self.handle.reread_file();
     }
 
+    pub(super) async fn prepare_stop(&self) {
+        self.handle.prepare_stop().await;
+    }
+
     /// Starts a DNS server for each listener.
     fn start_dns(&mut self, listeners: Vec<DnsSockets>) {
         self.serves_dns = !listeners.is_empty();

@@ -17,6 +17,7 @@ const SERVICE_BYTES: usize = 1024;
 const CHECK_BYTES: usize = 640;
 /// The smallest node of a map of strings.
 const MAP_NODE_BYTES: usize = 560;
+const CONSUL_SETTINGS_BYTES: usize = 48;
 const STRING_BYTES: usize = 24;
 const ADDRESS_BYTES: usize = 17;
 
@@ -120,16 +121,21 @@ pub(crate) fn entry_bytes(id: &InstanceId, instance: &Instance) -> usize {
         bytes += item_bytes(tag);
     }
     for check in &instance.checks {
-        let texts = [&check.id, &check.name, &check.kind, &check.output];
+        let texts = [&check.id, &check.name, &check.notes, &check.kind, &check.output];
         bytes += size_of::<u64>() + texts.into_iter().map(|text| item_bytes(text)).sum::<usize>();
     }
 
-    // A node that has been split holds about six pairs.
-    bytes += MAP_NODE_BYTES * instance.meta.len().div_ceil(6);
-    for (key, value) in &instance.meta {
-        bytes += heap_bytes(key) + heap_bytes(value);
+    if let Some(consul) = &instance.consul {
+        let addresses = consul.tagged_addresses.iter().map(|(tag, it)| (tag, &it.address));
+        bytes += CONSUL_SETTINGS_BYTES + map_bytes(addresses);
     }
-    bytes
+    bytes + map_bytes(instance.meta.iter())
+}
+
+fn map_bytes<'a>(pairs: impl ExactSizeIterator<Item = (&'a String, &'a String)>) -> usize {
+    // A node that has been split holds about six pairs.
+    let node_bytes = MAP_NODE_BYTES * pairs.len().div_ceil(6);
+    node_bytes + pairs.map(|(key, value)| heap_bytes(key) + heap_bytes(value)).sum::<usize>()
 }
 
 fn id_bytes(id: &InstanceId) -> usize {

@@ -20,6 +20,9 @@ use super::{
 /// How long a registration waits for the host names in its checks.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a hanging disk may delay a stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The capacity of the request queue. Each client waits for its response, so it has at most one
 /// request queued.
 const REQUESTS_MAX: usize = 64;
@@ -93,8 +96,10 @@ pub enum ServiceError {
          {budget} allows. Remove other services, or raise that limit"
     )]
     Skipped { name: String, budget: CatalogBudget },
-    /// The change has taken effect, but will not survive a restart.
-    #[error(transparent)]
+    #[error(
+        "{0}. Fix that, and try again. No service was added or changed, and a removed service may \
+         return at a restart"
+    )]
     Save(Arc<ServicesFileError>),
     #[error("{0}. Nothing was changed. Fix or remove the file, and try again")]
     Unread(ServicesFileError),
@@ -112,6 +117,7 @@ pub(super) enum Operation {
         hosts: Vec<ResolvedHost>,
         reply: Sender<Result<(), ServiceError>>,
     },
+    SaveDeadlines(Sender<Result<(), ServiceError>>),
     RereadFile,
     Reconfigure(Box<ServiceSettings>, Sender<usize>),
     List(Sender<Vec<(InstanceId, Instance)>>),
@@ -194,6 +200,11 @@ impl ServicesHandle {
     pub fn reread_file(&self) {
         // If the queue is full, the agent still reads the file before its next change.
         let _ = self.0.try_send(Operation::RereadFile);
+    }
+
+    /// Saves the deadlines of heartbeats for the next start. Call this after the last request.
+    pub async fn prepare_stop(&self) {
+        within(STOP_TIMEOUT, self.call(Operation::SaveDeadlines)).await;
     }
 
     async fn call<T>(

@@ -14,6 +14,7 @@ mod admission;
 mod board;
 mod drains;
 mod health;
+mod health_files;
 mod ledger;
 mod local;
 mod monitor;
@@ -30,10 +31,12 @@ use futures_lite::future::{or, pending, yield_now};
 use solder_base::signal::returning;
 use solder_cluster::member::Cluster;
 
+use self::health_files::HealthFiles;
 use self::ledger::Ledger;
 use self::monitor::Monitor;
-use self::persistence::{OnDamage, Persistence};
+use self::persistence::{Persistence, SaveOutcome};
 use self::publication::Publication;
+use super::budget::service_bytes;
 use super::definition::Origin;
 use super::handle::Operation;
 use super::probe::Reach;
@@ -44,7 +47,8 @@ const INSTANCES_MAX: usize = 1000;
 
 enum AgentEvent {
     Request(Operation),
-    /// A timer has expired, or a probe, a save or a write has finished.
+    SaveFinished(SaveOutcome),
+    /// A timer has expired, or a probe or a write has finished.
     Progress,
     Stopped,
 }
@@ -54,6 +58,7 @@ struct ServiceAgent {
     ledger: Ledger,
     monitor: Monitor,
     persistence: Persistence,
+    health_files: HealthFiles,
     publication: Publication,
 }
 
@@ -72,10 +77,12 @@ pub async fn run(
         publication: Publication::new(cluster.clone(), names, &data_dir).await,
         ledger: Ledger::new(settings.budget),
         monitor: Monitor::new(&settings),
-        persistence: Persistence::open(cluster.clone(), data_dir),
+        health_files: HealthFiles::new(&data_dir),
+        persistence: Persistence::open(cluster.clone(), data_dir).await,
         cluster,
     };
     agent.configure(settings).await;
+    agent.health_files.resume(&mut agent.monitor).await;
 
     let executor = agent.monitor.executor.clone();
     executor.run(agent.serve(requests)).await;
@@ -86,17 +93,19 @@ impl ServiceAgent {
         loop {
             for id in self.monitor.expire() {
                 log::warn!("removing the service {id}, because it has been unhealthy for too long");
-                if self.reread_file(OnDamage::Report).await.is_ok() {
+                if self.reread_file().await.is_ok() {
                     self.persistence.remove(&id);
                 }
                 self.stop(&id);
             }
             self.start_skipped().await;
             self.publication.update(&mut self.monitor);
+            self.health_files.update(&mut self.monitor);
             self.monitor.start_probes(self.publication.board.primary);
 
             match self.next_event(&requests).await {
                 AgentEvent::Request(operation) => Box::pin(self.execute(operation)).await,
+                AgentEvent::SaveFinished(outcome) => self.finish_save(outcome).await,
                 AgentEvent::Progress => {}
                 AgentEvent::Stopped => return,
             }
@@ -114,14 +123,32 @@ impl ServiceAgent {
             requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request)
         };
 
+        let saved = async { AgentEvent::SaveFinished(self.persistence.save().await) };
         let progress =
-            or(self.publication.wait(), or(self.persistence.save(), self.monitor.wait()));
-        or(returning(progress, AgentEvent::Progress), request).await
+            or(self.publication.wait(), or(self.health_files.wait(), self.monitor.wait()));
+        or(saved, or(returning(progress, AgentEvent::Progress), request)).await
+    }
+
+    /// Publishes the registrations that were saved, or undoes those that were not.
+    async fn finish_save(&mut self, outcome: SaveOutcome) {
+        let (SaveOutcome::Saved(ids) | SaveOutcome::Reverted(ids, _)) = &outcome;
+        self.publication.release(ids, &mut self.monitor);
+
+        if let SaveOutcome::Reverted(ids, replaced) = outcome {
+            self.reload_saved(ids).await;
+            for previous in replaced {
+                if previous.service.is_temporary {
+                    self.start(previous.service.clone(), service_bytes(&previous.service));
+                }
+                self.monitor.restore_health(previous);
+            }
+        }
     }
 
     /// Applies the config files, at the start or for a reload.
     async fn configure(&mut self, settings: ServiceSettings) {
         self.monitor.set_request_reach(Reach::ThisBoardAnd(settings.check_networks.into()));
+        self.persistence.set_configured(settings.services.keys().cloned().collect());
 
         let mut removed = Vec::new();
         for service in self.monitor.services() {
@@ -143,7 +170,6 @@ impl ServiceAgent {
             }
         }
 
-        // A removed instance may have hidden a saved instance.
         self.add_saved().await;
 
         let skipped = self.ledger.skipped().len();

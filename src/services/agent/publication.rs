@@ -3,6 +3,7 @@
 //! `names` describes the two keys of each instance: its value and its registration. Only the keys
 //! of changed instances are rebuilt. Nothing is written before this board knows its drains.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::Path;
 use std::rc::Rc;
@@ -40,6 +41,8 @@ pub(super) struct Publication {
     is_outdated: bool,
     /// The keys that should be in the store. `publisher` writes the differences.
     desired: ServiceValues,
+    /// The IDs whose registration is not saved yet, each with the instances that wait for that.
+    held: BTreeMap<String, BTreeSet<InstanceId>>,
     publisher: ServicePublisher,
     /// `None` if multicast DNS is disabled.
     names: Option<Rc<HealthyNames>>,
@@ -63,6 +66,7 @@ impl Publication {
             has_instances: false,
             is_outdated: true,
             desired,
+            held: BTreeMap::new(),
             publisher,
             names,
             announce_at: None,
@@ -87,7 +91,11 @@ impl Publication {
         if !changed.is_empty() {
             log::debug!("rebuilding the keys of {} services", changed.len());
             for id in changed {
-                self.rebuild_keys(monitor.get(&id), id);
+                if let Some(waiting) = self.held.get_mut(&id.id) {
+                    waiting.insert(id);
+                } else {
+                    self.rebuild_keys(monitor.get(&id), id);
+                }
             }
             self.publisher.is_synced = false;
 
@@ -102,6 +110,15 @@ impl Publication {
         if self.may_publish() {
             self.publisher.start(&self.desired);
         }
+    }
+
+    /// Leaves the keys of an instance as they are until `release`.
+    pub(super) fn hold(&mut self, id: &str) {
+        self.held.entry(id.to_owned()).or_default();
+    }
+
+    pub(super) fn release(&mut self, ids: &[String], monitor: &mut Monitor) {
+        monitor.changed.extend(ids.iter().filter_map(|id| self.held.remove(id)).flatten());
     }
 
     fn may_publish(&self) -> bool {
@@ -157,6 +174,7 @@ impl Publication {
                 usable.push((local.service.id.clone(), instance));
             }
         }
+        usable.retain(|(id, _)| self.desired.contains_key(&ServiceKey::Instance(id.clone())));
         names.set(usable, self.board.networks.clone());
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::local::Detail;
-use super::persistence::OnDamage;
 use super::{INSTANCES_MAX, ServiceAgent};
 use crate::budget::service_bytes;
 use crate::definition::Origin;
@@ -36,8 +35,13 @@ impl ServiceAgent {
                 if is_saved && needs_save {
                     self.persistence.respond_when_saved(Response { reply, result });
                 } else {
-                    Response { reply, result }.send();
+                    let response = Response { reply, result };
+                    self.health_files.respond_when_saved(&mut self.monitor, response);
                 }
+            }
+            Operation::SaveDeadlines(reply) => {
+                let response = Response { reply, result: Ok(()) };
+                self.health_files.save_deadlines(&mut self.monitor, response);
             }
             Operation::Reconfigure(settings, reply) => {
                 self.configure(*settings).await;
@@ -45,7 +49,7 @@ impl ServiceAgent {
             }
             Operation::RereadFile => {
                 // A failure is reported as a condition.
-                let _ = self.reread_file(OnDamage::Report).await;
+                let _ = self.reread_file().await;
             }
             Operation::List(reply) => {
                 let _ = reply.try_send(self.list());
@@ -104,16 +108,23 @@ impl ServiceAgent {
 
     /// Fails if a change could not be saved without overwriting instances that are unknown.
     async fn prepare_file(&mut self, is_needed: bool) -> Result<(), ServiceError> {
-        if is_needed { self.reread_file(OnDamage::BackUp).await } else { Ok(()) }
+        if is_needed { self.reread_file().await } else { Ok(()) }
     }
 
     /// Applies the changes that others have made to `services.toml`.
-    pub(super) async fn reread_file(&mut self, on_damage: OnDamage) -> Result<(), ServiceError> {
+    pub(super) async fn reread_file(&mut self) -> Result<(), ServiceError> {
         if !self.persistence.needs_reading() {
             return Ok(());
         }
 
-        for id in self.persistence.reopen(on_damage).await? {
+        let changed = self.persistence.reopen().await?;
+        self.reload_saved(changed).await;
+        Ok(())
+    }
+
+    /// Replaces these instances with their saved entries, or removes those that have no entry.
+    pub(super) async fn reload_saved(&mut self, ids: Vec<String>) {
+        for id in ids {
             if self.find_removable(&id).is_ok_and(|service| service.id.id == id) {
                 self.stop(&id);
             }
@@ -122,7 +133,6 @@ impl ServiceAgent {
             }
         }
         self.add_saved().await;
-        Ok(())
     }
 
     fn handle(
@@ -186,7 +196,8 @@ impl ServiceAgent {
         }
 
         if !service.is_temporary {
-            self.persistence.insert(&service);
+            self.persistence.insert(&service, self.monitor.instances().get(&*name).cloned());
+            self.publication.hold(&name);
         }
 
         // A skipped instance can shrink, and still not fit.

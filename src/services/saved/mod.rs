@@ -39,6 +39,7 @@ use solder_base::system::{create_temporary, if_exists, rename_durably, with_suff
 pub(super) use self::entry::{EntryError, SavedEntry};
 pub(super) use self::reader::FileContents;
 pub(super) use self::writer::FileLayout;
+use crate::Definition;
 
 pub const FILE: &str = solder_cluster::board::record::SERVICES_FILE;
 const FORMAT: i64 = 1;
@@ -125,12 +126,14 @@ pub fn add_saved_instances(data_dir: &Path, copy: &[u8]) -> Result<(), ServicesF
     write(data_dir, contents.entries, None).map(drop)
 }
 
-/// Returns the IDs of the saved instances that versions before 0.3 ignore, and may delete.
-pub fn newer_instance_ids(data_dir: &Path) -> Result<Vec<String>, ServicesFileError> {
+/// Returns the IDs of the saved instances whose definitions are too new for some older version.
+pub fn newer_instance_ids(
+    data_dir: &Path,
+    is_newer: fn(&Definition) -> bool,
+) -> Result<Vec<String>, ServicesFileError> {
     let mut entries = read(data_dir)?.entries;
-    entries.retain(|id, entry| {
-        entry.parse(id).is_ok_and(|service| service.definition().released_pairs().is_none())
-    });
+    entries
+        .retain(|id, entry| entry.parse(id).is_ok_and(|service| is_newer(&service.definition())));
     Ok(entries.into_keys().collect())
 }
 

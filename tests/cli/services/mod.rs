@@ -8,6 +8,7 @@
 mod checks;
 mod commands;
 mod json;
+mod restarts;
 mod run;
 mod saved;
 
