@@ -41,6 +41,7 @@ pub struct Announcer {
     changed: Signal,
     /// Wakes `wait_empty`. A signal has only one waiter.
     changed_for_run: Signal,
+    changed_for_denials: Signal,
     last_logged: RefCell<String>,
 }
 
@@ -138,6 +139,29 @@ impl Announcer {
         }
     }
 
+    /// Denies the types that the shared names lack, for as long as avahi publishes those names.
+    pub(super) async fn send_denials<T>(&self) -> T {
+        let mut server = MdnsServer::default();
+        let mut level = Level::Warn;
+        loop {
+            let mut retry_at = None;
+            if let Err(error) = server.publish(Publication::denials_only(self.records())) {
+                log::log!(
+                    level,
+                    "cannot share the mDNS port with avahi, so lookups of .local names may be \
+                     slow: {error}. Check disallow-other-stacks in avahi-daemon.conf"
+                );
+                level = Level::Debug;
+                retry_at = Some(Instant::now() + RETRY_DELAY);
+                // The previous denials may no longer be true.
+                server = MdnsServer::default();
+            }
+
+            let outdated = or(self.changed_for_denials.notified(), sleep_until(retry_at));
+            or(outdated, server.serve()).await;
+        }
+    }
+
     pub(super) fn member(&self) -> Option<MdnsService> {
         self.member.borrow().clone()
     }
@@ -154,6 +178,7 @@ impl Announcer {
     fn notify(&self) {
         self.changed.notify();
         self.changed_for_run.notify();
+        self.changed_for_denials.notify();
     }
 
     /// Logs a message, but not the same message twice in a row.

@@ -13,6 +13,10 @@
 //! to port 5353 (RFC 6762, 15.1). So Solder publishes through an existing responder if there is
 //! one. It publishes only a service there, because the host name belongs to the operator.
 //!
+//! Avahi ignores a query for a type that a name lacks, and the client then waits for seconds. So
+//! next to avahi, the built-in responder receives multicast packets only, and sends the *denials*
+//! (RFC 6762, 6.1) for the shared names.
+//!
 //! - `service`: what a board publishes.
 //! - `announce`: publishes it through `avahi` or `server`.
 //! - `server`, `sockets`: the I/O of the built-in responder.
@@ -53,15 +57,24 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// An address family. Each family has its own mDNS group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Family {
+pub enum Family {
     V4,
     V6,
 }
 
 impl Family {
-    fn of(address: IpAddr) -> Family {
+    pub fn of(address: IpAddr) -> Family {
         if address.is_ipv4() { Family::V4 } else { Family::V6 }
     }
+}
+
+/// What the built-in responder does on this board.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    #[default]
+    Full,
+    /// Avahi publishes the records.
+    DenialsOnly,
 }
 
 /// A network that this board is attached to.

@@ -4,13 +4,14 @@
 //! The instance's SRV record has a port and a *host* name, whose A and AAAA records have the
 //! addresses.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use domain::base::name::NameBuilder;
 use domain::base::{Name, Rtype};
 
 use super::service::fit_label;
-use super::{MdnsService, SERVICE_TYPE};
+use super::{Family, MdnsService, SERVICE_TYPE};
 
 /// The TTLs of records with and without a host name (RFC 6762, 10).
 const HOST_TTL_S: u32 = 120;
@@ -88,6 +89,15 @@ impl Record {
         Record { name, data, ttl_s: SHARED_NAME_TTL_S, is_unique: false }
     }
 
+    /// Denies all types of a shared name, except for the addresses of these families.
+    pub(super) fn shared_negative(name: &DnsName, families: &BTreeSet<Family>) -> Record {
+        let types = families.iter().map(|family| match family {
+            Family::V4 => Rtype::A,
+            Family::V6 => Rtype::AAAA,
+        });
+        Record { ttl_s: SHARED_NAME_TTL_S, ..Record::negative(name, types) }
+    }
+
     fn pointer(name: DnsName, target: DnsName) -> Record {
         Record { name, data: RecordData::Pointer(target), ttl_s: OTHER_TTL_S, is_unique: false }
     }
@@ -119,6 +129,16 @@ impl Record {
 
     pub(super) fn is_negative(&self) -> bool {
         self.rtype() == Rtype::NSEC
+    }
+
+    /// Returns whether this is a record from `negative` that does not list the type.
+    pub(super) fn denies(&self, rtype: Rtype) -> bool {
+        let RecordData::Opaque { rtype: Rtype::NSEC, bytes } = &self.data else { return false };
+
+        // The bitmap follows the name, the block's number and the bitmap's length.
+        let bit = usize::from(rtype.to_int());
+        let byte = bytes.get(self.name.len() + 2 + bit / 8);
+        rtype != Rtype::ANY && byte.is_none_or(|byte| byte & (0x80 >> (bit % 8)) == 0)
     }
 
     /// Compares names and data only.

@@ -1,5 +1,5 @@
-//! The built-in mDNS server, for boards without avahi. It runs one `Responder` for each network
-//! interface, in the task of its caller.
+//! The built-in mDNS server. It runs one `Responder` for each network interface, in the task of its
+//! caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,7 +30,7 @@ impl MdnsServer {
 
         let interfaces = publication.networks.iter().map(|network| network.interface).collect();
         if publication.networks != self.publication.networks {
-            let sockets = MulticastSockets::open(&publication.networks)?;
+            let sockets = MulticastSockets::open(&publication.networks, publication.role)?;
             self.withdraw_except(&interfaces);
             self.withdraw_replaced(&publication);
             self.sockets = sockets;

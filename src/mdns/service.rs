@@ -1,9 +1,9 @@
 //! What a board publishes: services that browsers list (DNS-SD, RFC 6763), and shared names.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::{LABEL_BYTES_MAX, Network, SERVICE_TYPE};
+use super::{Family, LABEL_BYTES_MAX, Network, SERVICE_TYPE};
 
 /// A service that other machines find by browsing for its type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +91,8 @@ impl SharedName {
 pub struct ServiceRecords {
     pub services: Vec<MdnsService>,
     pub names: BTreeSet<SharedName>,
+    /// For each name, the families in which others may publish an address. They are never denied.
+    pub families_elsewhere: BTreeMap<String, BTreeSet<Family>>,
     /// The networks to publish on.
     pub networks: Vec<Network>,
 }

@@ -1,8 +1,8 @@
-//! The sockets for responding to mDNS queries without avahi: one for IPv4 and one for IPv6. Each
-//! joins the multicast group on all networks of its family.
+//! The sockets for responding to mDNS queries: one for IPv4 and one for IPv6. Each joins the
+//! multicast group on all networks of its family.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 
 use async_io::Async;
 use futures_lite::future::{or, pending};
@@ -11,7 +11,7 @@ use socket_pktinfo::PktInfoUdpSocket;
 
 use super::packets::Packet;
 use super::responder::PacketSource;
-use super::{Family, GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
+use super::{Family, GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT, Role};
 
 /// The IP TTL of all responses, unicast too, which receivers may check (RFC 6762, 11).
 const HOPS: u8 = 255;
@@ -36,8 +36,8 @@ pub(super) struct IncomingPacket {
 
 impl MulticastSockets {
     /// Fails only if the multicast group cannot be joined on any network.
-    pub(super) fn open(networks: &[Network]) -> io::Result<MulticastSockets> {
-        match (join_group(networks, Family::V4), join_group(networks, Family::V6)) {
+    pub(super) fn open(networks: &[Network], role: Role) -> io::Result<MulticastSockets> {
+        match (join_group(networks, Family::V4, role), join_group(networks, Family::V6, role)) {
             (Err(error), Ok(None) | Err(_)) | (Ok(None), Err(error)) => Err(error),
             // A failure in one address family does not affect the other.
             (v4, v6) => {
@@ -97,14 +97,12 @@ fn log_failure(sent: io::Result<usize>) {
 
 /// Opens a socket and joins the group on all networks of one address family. Returns `None` if
 /// there are none.
-fn join_group(networks: &[Network], family: Family) -> io::Result<Option<GroupSocket>> {
+fn join_group(networks: &[Network], family: Family, role: Role) -> io::Result<Option<GroupSocket>> {
     let networks: Vec<&Network> =
         networks.iter().filter(|network| Family::of(network.address) == family).collect();
-    if networks.is_empty() {
-        return Ok(None);
-    }
+    let Some(first) = networks.first() else { return Ok(None) };
 
-    let group = open(family)?;
+    let group = open(local_address(first, role))?;
     let socket = group.socket.get_ref();
 
     // Try every network, and fail with the last error only if all have failed.
@@ -124,23 +122,33 @@ fn join_group(networks: &[Network], family: Family) -> io::Result<Option<GroupSo
     if has_joined { Ok(Some(group)) } else { Err(last_error) }
 }
 
+/// A socket that is bound to the group's address cannot take unicast packets away from avahi. In
+/// IPv6, that address belongs to one interface.
+fn local_address(network: &Network, role: Role) -> SocketAddr {
+    match (role, Family::of(network.address)) {
+        (Role::Full, Family::V4) => (Ipv4Addr::UNSPECIFIED, PORT).into(),
+        (Role::Full, Family::V6) => (Ipv6Addr::UNSPECIFIED, PORT).into(),
+        (Role::DenialsOnly, Family::V4) => (GROUP_V4, PORT).into(),
+        (Role::DenialsOnly, Family::V6) => {
+            SocketAddrV6::new(GROUP_V6, PORT, 0, network.interface).into()
+        }
+    }
+}
+
 /// Shares the port with other responders of this machine.
-fn open(family: Family) -> io::Result<GroupSocket> {
+fn open(address: SocketAddr) -> io::Result<GroupSocket> {
+    let family = Family::of(address.ip());
     let domain = if family == Family::V4 { libc::AF_INET } else { libc::AF_INET6 };
     let reader = PktInfoUdpSocket::new(domain.into())?;
     let socket = reader.try_clone_std()?;
     set_hop_limits(&socket, family)?;
 
-    let address: IpAddr = if family == Family::V4 {
-        Ipv4Addr::UNSPECIFIED.into()
-    } else {
+    if family == Family::V6 {
         sockopt::set_ipv6_v6only(&socket, true)?;
-        Ipv6Addr::UNSPECIFIED.into()
-    };
-
+    }
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_reuseport(&socket, true)?;
-    bind(&socket, &SocketAddr::new(address, PORT))?;
+    bind(&socket, &address)?;
     Ok(GroupSocket { socket: Async::new(socket)?, reader })
 }
 

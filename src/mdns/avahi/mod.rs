@@ -13,6 +13,7 @@ use std::io;
 use std::time::Duration;
 
 use async_io::Timer;
+use futures_lite::future::or;
 use solder_base::dbus::{Bus, Error, Message, Method};
 
 use self::session::AvahiSession;
@@ -63,7 +64,7 @@ impl Avahi {
             return Ok(AvahiStop::NotRunning);
         }
 
-        AvahiSession::new(bus, announcer).run().await?;
+        or(AvahiSession::new(bus, announcer).run(), announcer.send_denials()).await?;
         Ok(AvahiStop::Exited)
     }
 

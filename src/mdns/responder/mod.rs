@@ -17,13 +17,14 @@
 //! needs no claim, because several boards may add their addresses to it.
 
 mod claim;
+mod denials;
 mod probing;
 mod publication;
 #[cfg(test)]
 mod tests;
 mod zone;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -33,8 +34,8 @@ use self::claim::{Claim, PROBE_INTERVAL, WantedName};
 pub(super) use self::publication::Publication;
 use self::zone::{MULTICAST_INTERVAL, Zone};
 use super::packets::Packet;
-use super::records::Record;
-use super::{Family, Network, PORT};
+use super::records::{DnsName, Record};
+use super::{Family, Network, PORT, Role};
 
 /// The delay of a shared answer, so that not all machines respond at once (RFC 6762, 6).
 const SHARED_DELAY_MS: Range<u64> = 20..120;
@@ -63,6 +64,8 @@ pub(super) struct Responder {
     claims: BTreeMap<WantedName, Claim>,
     /// The records that the services have if all claims succeed.
     proposed: Vec<Record>,
+    /// The shared names, each with the address families that responses have shown it to have.
+    seen_families: HashMap<DnsName, BTreeSet<Family>>,
     /// One zone for each family in which the interface has an address.
     zones: BTreeMap<Family, Zone>,
     outbox: Vec<(Destination, Packet)>,
@@ -76,6 +79,7 @@ impl Responder {
             publication: Publication::default(),
             claims: BTreeMap::new(),
             proposed: Vec::new(),
+            seen_families: HashMap::new(),
             zones: BTreeMap::new(),
             outbox: Vec::new(),
             rng,
@@ -91,6 +95,7 @@ impl Responder {
         // The random delay separates boards that are powered on together.
         let probe_at = now + PROBE_INTERVAL.mul_f32(self.rng.f32());
         self.update_claims(probe_at);
+        self.track_shared_names();
         self.withdraw_stale_records(now);
 
         let families: BTreeSet<_> = addresses.iter().copied().map(Family::of).collect();
@@ -152,6 +157,7 @@ impl Responder {
         }
 
         self.detect_conflicts(packet, now);
+        self.learn_families(packet, now);
         // Another machine's goodbye may cover a shared record that this board still has. Send that
         // record again before caches drop it.
         if let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) {
@@ -188,6 +194,12 @@ impl Responder {
         let Some(zone) = self.zones.get_mut(&Family::of(from.ip())) else { return };
         let answers = zone.answers(query);
         if answers.is_empty() {
+            return;
+        }
+
+        // A plain DNS client reads only one response. That must be avahi's, if avahi has any.
+        let is_next_to_avahi = self.publication.role == Role::DenialsOnly;
+        if is_plain_dns && is_next_to_avahi && !zone.answers_every_question(query) {
             return;
         }
 

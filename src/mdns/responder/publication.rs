@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::Responder;
 use super::claim::WantedName;
 use crate::records::{DnsName, Record, host_records, service_records};
-use crate::{Family, MdnsService, Network, ServiceHost, ServiceRecords};
+use crate::{Family, MdnsService, Network, Role, ServiceHost, ServiceRecords};
 
 /// What this board publishes, and where.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +18,7 @@ pub(crate) struct Publication {
     pub(crate) records: Rc<ServiceRecords>,
     /// All networks, including those of `records`.
     pub(crate) networks: Vec<Network>,
+    pub(crate) role: Role,
 }
 
 impl Publication {
@@ -33,16 +34,22 @@ impl Publication {
                 networks.push(network.clone());
             }
         }
-        Publication { member, records, networks }
+        Publication { member, records, networks, role: Role::Full }
+    }
+
+    /// What remains to be published if avahi has these records.
+    pub(crate) fn denials_only(records: Rc<ServiceRecords>) -> Publication {
+        let networks = if records.names.is_empty() { Vec::new() } else { records.networks.clone() };
+        Publication { member: None, records, networks, role: Role::DenialsOnly }
     }
 }
 
 impl Responder {
     /// The services to publish on this interface.
     pub(super) fn services(&self) -> impl Iterator<Item = &MdnsService> {
-        let users_services = match self.service_network() {
-            Some(_) => self.publication.records.services.as_slice(),
-            None => &[],
+        let users_services = match (self.service_network(), self.publication.role) {
+            (Some(_), Role::Full) => self.publication.records.services.as_slice(),
+            _ => &[],
         };
         self.publication.member.iter().chain(users_services)
     }
@@ -65,7 +72,9 @@ impl Responder {
             }
         }
 
-        if let Some(network) = network {
+        let Some(network) = network else { return records };
+        records.extend(self.denials());
+        if self.publication.role == Role::Full {
             for shared in &self.publication.records.names {
                 let Ok(name) = DnsName::vec_from_str(&shared.name) else { continue };
                 records.push(Record::shared_address(name, shared.address_on(network)));

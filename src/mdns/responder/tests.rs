@@ -1,5 +1,7 @@
 //! Runs responders on a simulated link.
 
+use std::rc::Rc;
+
 use domain::base::Rtype;
 
 use super::*;
@@ -98,7 +100,7 @@ fn member(name: &str, id: &str, host: u8) -> Publication {
 
 fn shared(names: &[&str], host: u8) -> Publication {
     let names = names.iter().map(|&name| SharedName { name: name.into(), address: None }).collect();
-    let records = ServiceRecords { services: Vec::new(), names, networks: vec![network(1, host)] };
+    let records = ServiceRecords { names, networks: vec![network(1, host)], ..Default::default() };
     Publication::new(None, Vec::new(), records.into())
 }
 
@@ -305,7 +307,8 @@ fn every_board_answers_for_a_shared_name() {
     let questions = [Rtype::HTTPS, Rtype::from_int(65_000), Rtype::A]
         .map(|rtype| Question { wants_unicast: true, ..Question::new(name.clone(), rtype) });
     let expected = [1, 2].map(|host| {
-        Packet::response(vec![Record::shared_address(name.clone(), network(1, host).address)])
+        let address = Record::shared_address(name.clone(), network(1, host).address);
+        Packet::response(vec![Record::shared_negative(&name, &[Family::V4].into()), address])
     });
     assert_eq!(link.ask(&Packet::query(questions.into()), PORT), expected);
 }
@@ -317,4 +320,70 @@ fn withdraws_only_the_removed_shared_name() {
 
     let record = Record::shared_address(local_name(["db"]), network(1, 1).address);
     assert_eq!(link.settle(), [Packet::response(vec![Record { ttl_s: 0, ..record }])]);
+}
+
+fn web_query(types: &[Rtype]) -> Packet {
+    Packet::query(types.iter().map(|&rtype| Question::new(local_name(["web"]), rtype)).collect())
+}
+
+fn responds(link: &mut Link, types: &[Rtype]) -> bool {
+    !link.ask(&web_query(types), PLAIN_DNS_PORT).is_empty()
+}
+
+#[test]
+fn denies_the_types_that_a_shared_name_lacks() {
+    let full = shared(&["web.local"], 1);
+
+    for publication in [Publication::denials_only(full.records.clone()), full] {
+        for rtype in [Rtype::AAAA, Rtype::HTTPS, Rtype::CAA] {
+            let mut link = Link::with(&publication);
+            let mut query = web_query(&[rtype]);
+
+            let plain = link.ask(&query, PLAIN_DNS_PORT);
+            link.multicast(&query, PORT);
+            let multicast = link.settle();
+            query.questions[0].wants_unicast = true;
+            let unicast = link.ask(&query, PORT);
+
+            for responses in [plain, multicast, unicast] {
+                assert_eq!(types(&responses[0].answers), [Rtype::NSEC]);
+                assert_eq!(responses[0].answers[0].data.encode(), b"\x03web\x05local\0\0\x01\x40");
+            }
+        }
+    }
+}
+
+#[test]
+fn leaves_existing_records_to_avahi() {
+    let link = &mut Link::new();
+    link.add(1, &Publication::denials_only(shared(&["web.local"], 1).records));
+
+    assert_eq!(link.settle(), []);
+    assert!(!responds(link, &[Rtype::A]));
+    assert!(!responds(link, &[Rtype::ANY]));
+    assert!(!responds(link, &[Rtype::A, Rtype::AAAA]));
+}
+
+#[test]
+fn does_not_deny_an_address_that_the_cluster_knows() {
+    let mut publication = shared(&["web.local"], 1);
+    let records = Rc::make_mut(&mut publication.records);
+    records.families_elsewhere.insert("web.local".into(), [Family::V6].into());
+    let link = &mut Link::with(&publication);
+
+    assert!(!responds(link, &[Rtype::AAAA]));
+    let response = link.ask(&web_query(&[Rtype::HTTPS]), PLAIN_DNS_PORT).remove(0);
+    assert!(response.answers[0].data.encode().ends_with(b"\0\x04\x40\0\0\x08"));
+}
+
+#[test]
+fn does_not_deny_an_announced_address_until_its_goodbye() {
+    let link = &mut Link::with(&shared(&["web.local"], 1));
+    let record = Record::shared_address(local_name(["web"]), [0xfd77, 0, 0, 0, 0, 0, 0, 7].into());
+
+    link.multicast(&Packet::response(vec![record.clone()]), PORT);
+    assert!(!responds(link, &[Rtype::AAAA]));
+
+    link.multicast(&Packet::response(vec![Record { ttl_s: 0, ..record }]), PORT);
+    assert!(responds(link, &[Rtype::AAAA]));
 }

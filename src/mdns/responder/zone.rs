@@ -113,14 +113,19 @@ impl Zone {
         answers
     }
 
-    /// The records of the requested type, or else the name's negative record.
+    pub(super) fn answers_every_question(&self, query: &Packet) -> bool {
+        query.questions.iter().all(|question| !self.look_up(question).is_empty())
+    }
+
+    /// The records of the requested type, or else the negative record that denies the type.
     fn look_up(&self, question: &Question) -> Vec<&Record> {
-        let (negative, mut found): (Vec<_>, Vec<_>) = self
+        let (mut negative, mut found): (Vec<_>, Vec<_>) = self
             .records()
             .filter(|record| record.name == question.name)
             .partition(|record| record.is_negative());
 
         found.retain(|record| question.rtype == Rtype::ANY || question.rtype == record.rtype());
+        negative.retain(|record| record.denies(question.rtype));
         if found.is_empty() { negative } else { found }
     }
 
