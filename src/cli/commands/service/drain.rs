@@ -2,7 +2,8 @@
 //!
 //! 1. Work out the target: a board, all instances of a service on a board, or one instance.
 //! 2. Ask any board to record the change. Lookups through DNS and HTTP follow immediately.
-//! 3. Wait until the owning board has updated its keys, which templates and etcd clients read.
+//! 3. Wait until the selected singletons have moved to other boards.
+//! 4. Wait until the owning board has updated its keys, which templates and etcd clients read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +12,15 @@ use async_io::Timer;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use solder_base::input::percent_encode;
-use solder_base::signal::within;
-use solder_services::{Instance, InstanceId, dns_label, validate_id, validate_name};
+use solder_base::signal::{join_all, within};
+use solder_services::{
+    Instance, InstanceId, SingletonState, dns_label, validate_id, validate_name,
+};
 
 use super::instance::InstanceEntry;
 use super::listing::{ServiceListing, from_keys, key_range, on_board, parse_json};
 use super::local_board::LocalBoard;
+use super::singletons::{self, SingletonMove};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,6 +65,10 @@ impl DrainTarget {
             DrainTarget::Instance(id) => Some(&id.id),
         }
     }
+
+    fn selects(&self, singleton: &SingletonState) -> bool {
+        self.id().or(self.service()).is_none_or(|word| singleton.is_named(word))
+    }
 }
 
 /// An item of `GET /drains`.
@@ -90,10 +98,13 @@ struct DrainReport<'a> {
     /// An instance stays drained after `undrain` if its whole board is drained.
     drained: bool,
     reason: Option<&'a str>,
-    /// The board has updated its keys.
+    /// The board has updated its keys, and the selected singletons run on other boards.
     confirmed: bool,
     /// The selected instances after the change.
     instances: Vec<InstanceEntry<'a>>,
+    /// The selected singletons that the board held.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    singletons: Vec<SingletonMove>,
     /// The server's response.
     #[serde(skip)]
     text: String,
@@ -124,14 +135,39 @@ impl<'a> DrainReport<'a> {
             reason,
             confirmed: false,
             instances: entries.collect(),
+            singletons: Vec::new(),
             text: String::new(),
         }
+    }
+
+    /// Describes the selected singletons that are not known to run on another board.
+    fn singleton_warnings(&self) -> Vec<String> {
+        let board = self.board;
+        if !self.drained || !self.singletons.is_empty() {
+            let stuck = self.singletons.iter().filter(|singleton| !singleton.moved);
+            return stuck.map(|singleton| singleton.describe(board)).collect();
+        }
+
+        // A client that may not read the singletons sees only their instances.
+        let mut warnings = Vec::new();
+        for InstanceEntry { service, instance, .. } in &self.instances {
+            if instance.is_some_and(|instance| instance.singleton) {
+                warnings.push(format!(
+                    "the singleton {service} has not left {board} yet. Check with `solder service \
+                     list {service}`"
+                ));
+            }
+        }
+        warnings
     }
 }
 
 impl Report for DrainReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
         output.line(&self.text);
+        for singleton in self.singletons.iter().filter(|singleton| singleton.moved) {
+            output.single_line(singleton.describe(self.board));
+        }
     }
 }
 
@@ -151,31 +187,67 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
 
     let target = find_target(args, &board, session).await?;
     let before = visible_drains(&server, &board, &target, session).await;
+    let held = match action {
+        DrainAction::Start { .. } => held_singletons(&board, &target, session).await,
+        DrainAction::End => Vec::new(),
+    };
     let text = send(&server, &board, &target, action).await?;
 
     // The change is recorded, so nothing that follows may fail the command.
+    let moves = held.into_iter().map(|state| SingletonMove::wait(state, &board, session));
+    let singletons = join_all(moves).await;
+
     let mut listed = BTreeMap::new();
     let waiting = wait_for_owner(&board, &target, action, &mut listed, session);
     let outcome = within(CONFIRMATION_TIMEOUT, waiting).await;
 
     let after = visible_drains(&server, &board, &target, session).await;
-    let report = DrainReport {
-        confirmed: matches!(outcome, Some(Ok(()))),
-        text,
-        ..DrainReport::new(&board, &target, action, &listed)
-    };
+    let mut report =
+        DrainReport { singletons, text, ..DrainReport::new(&board, &target, action, &listed) };
+    let mut warnings = report.singleton_warnings();
+    warnings.extend(owner_warning(&board, outcome));
+    report.confirmed = warnings.is_empty();
+
     session.printer().print_change(&report, before.is_none() || before != after)?;
-    match outcome {
-        Some(Ok(())) => warn_about_singletons(&board, &listed),
-        Some(Err(error)) => {
-            errln!("Warning: cannot tell whether {board} has applied this: {error}")
-        }
-        None => errln!(
-            "Warning: {board} has not confirmed this, so templates, .local names and older boards \
-             may not follow yet. Check that the board is online and runs Solder 0.3 or later"
-        ),
+    for warning in warnings {
+        errln!("Warning: {warning}");
     }
     Ok(())
+}
+
+/// `outcome` is the result of `wait_for_owner`, or `None` after a timeout.
+fn owner_warning(board: &str, outcome: Option<CliResult>) -> Option<String> {
+    match outcome {
+        Some(Ok(())) => None,
+        Some(Err(error)) => Some(format!("cannot tell whether {board} has applied this: {error}")),
+        None => Some(format!(
+            "{board} has not confirmed this, so templates, .local names and older boards may not \
+             follow yet. Check that the board is online and runs Solder 0.3 or later"
+        )),
+    }
+}
+
+/// Returns the selected singletons that `board` holds, or none if the client may not read them.
+async fn held_singletons(
+    board: &str,
+    target: &DrainTarget,
+    session: &Session,
+) -> Vec<SingletonState> {
+    let mut selected = singletons::fetch(session).await.unwrap_or_default();
+    selected.retain(|singleton| target.selects(singleton));
+
+    for singleton in &selected {
+        if singleton.is_running && singleton.holder.is_none() {
+            let name = singleton.keys().name();
+            errln!(
+                "Warning: the holder of the singleton {name} is too old to follow drains. If it \
+                 is {board}, run `sudo systemctl restart solder-singleton@{name}` there"
+            );
+        }
+    }
+
+    selected.retain(|singleton| singleton.is_held_by(board));
+    selected
 }
 
 /// Interprets the arguments. A word that is both a service's name and an ID means the service.
@@ -255,6 +327,11 @@ async fn visible_drains(
     }
 
     let listed = listed_on(board, target.service(), session).await.ok()?;
+    // No instance shows the drain of a singleton.
+    if listed.values().all(|instance| instance.singleton) {
+        return None;
+    }
+
     let drains = listed.into_iter().filter_map(|(id, instance)| {
         Some(RecordedDrain { board: board.to_owned(), id: Some(id.id), reason: instance.drained? })
     });
@@ -324,16 +401,4 @@ async fn listed_on(
     session: &Session,
 ) -> CliResult<BTreeMap<InstanceId, Instance>> {
     Ok(on_board(&ServiceListing::fetch(service, session).await?.services, board))
-}
-
-fn warn_about_singletons(board: &str, instances: &BTreeMap<InstanceId, Instance>) {
-    for (id, instance) in instances {
-        if instance.singleton && instance.drained.is_some() {
-            let name = id.id.strip_suffix(".singleton").unwrap_or(&id.service);
-            errln!(
-                "Warning: the singleton {name} still runs on {board}. To move it, run `sudo \
-                 systemctl restart solder-singleton@{name}` there"
-            );
-        }
-    }
 }

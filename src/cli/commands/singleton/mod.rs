@@ -10,8 +10,10 @@
 //! ```
 //!
 //! systemd calls `release` however `run` ends, and then starts the next attempt. `holder` makes
-//! all decisions while the lock is held, and `hold` carries them out.
+//! all decisions while the lock is held, and `hold` carries them out. `drain` decides when a drained
+//! board gives up the lock.
 
+mod drain;
 mod error;
 mod floating_ip;
 mod hold;

@@ -44,7 +44,9 @@ pub(super) async fn release(name: &str, state: &StateDir) -> Result {
 
     // If another singleton controls the unit, this board's key belongs to that singleton.
     let Ok(_claim) = state.claim(&unit.name) else { return Ok(()) };
-    let error = if is_retired(&own_unit).await { None } else { Some(state.history().error) };
+    // After a drain, systemd restarts even a singleton that is not enabled.
+    let is_leaving = !state.is_drained() && is_retired(&own_unit).await;
+    let error = if is_leaving { None } else { Some(state.history().error) };
     if let Err(error) = within(REQUEST_TIMEOUT, report(&client, &unit, error)).await {
         errln!("Warning: cannot report the singleton's state to the cluster: {error}");
     }

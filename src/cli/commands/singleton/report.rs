@@ -11,11 +11,8 @@ use solder_base::system::{host_name, is_own_address};
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
-use solder_services::{
-    Instance, InstanceId, SingletonHolder, SingletonKeys, dns_label, validate_name,
-};
+use solder_services::{Instance, SingletonHolder, SingletonKeys};
 
-use super::without_suffix;
 use crate::store;
 
 const NO_LEASE: i64 = 0;
@@ -53,9 +50,7 @@ impl<'a> Reporter<'a> {
         let json = serde_json::to_vec(&holder).expect("strings and booleans always serialize");
         self.write(self.keys.holder(), json, lease).await;
 
-        let name = without_suffix(self.keys.unit);
-        if let Ok(service) = validate_name(&dns_label(name)) {
-            let id = InstanceId { service, id: format!("{name}.singleton") };
+        if let Some(id) = self.keys.instance() {
             self.write(id.key(&self.board), instance(address, is_running).to_json(), lease).await;
         }
 

@@ -2,12 +2,12 @@
 //!
 //! 1. Check the settings, and keep the unit from running without the lock.
 //! 2. After a failure, pause outside the lock's queue, so that other boards get their turn.
-//! 3. Wait for the lock, and hold it. A lock that was held is given up only by `release`.
+//! 3. Wait for the lock, and hold it. Once the unit may have started, only `release` gives it up.
 
 use std::fs::File;
 use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use async_signal::Signals;
@@ -17,6 +17,7 @@ use sd_notify::NotifyState;
 use solder_base::input;
 use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
+use solder_client::rpc::KeyValue;
 use solder_cluster::board::primary_address;
 use solder_services::SingletonKeys;
 
@@ -46,7 +47,13 @@ pub(super) struct Singleton<'a> {
     _claim: File,
 }
 
-/// Succeeds only if it was asked to stop.
+enum TurnEnd {
+    /// The board is drained, and has left the lock to another board without starting the unit.
+    Passed,
+    Stopped,
+}
+
+/// Succeeds only if it was asked to stop, by a signal or by a drain.
 pub(super) async fn run(name: &str, state: &StateDir) -> Result {
     let result = match Singleton::prepare(name, state).await {
         Ok(singleton) => singleton.attempt().await,
@@ -90,20 +97,36 @@ impl<'a> Singleton<'a> {
         sd_notify::notify(&[NotifyState::Ready])
             .map_err(|source| SingletonError::System { action: "notify systemd", source })?;
 
-        let Some((reporter, turn)) = unless_stopped(&mut signals, self.take_turn()).await? else {
-            return Ok(());
+        let mut passed_at = None;
+        while let TurnEnd::Passed = self.queue_and_hold(&mut signals, passed_at).await? {
+            errln!("Passed the lock to another board, because this board is drained");
+            passed_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn queue_and_hold(
+        &self,
+        signals: &mut Signals,
+        passed_at: Option<Instant>,
+    ) -> Result<TurnEnd> {
+        let Some((reporter, turn)) = unless_stopped(signals, self.take_turn()).await? else {
+            return Ok(TurnEnd::Stopped);
         };
+        let board = reporter.board.clone();
 
         // `lost` renews the lease, and moves the client away from an endpoint that hangs.
         let mut lost = Box::pin(turn.lost());
-        let acquired = async { Ok(or(turn.wait(), async { Err(lost.as_mut().await) }).await?) };
-        let Some(mut response) = unless_stopped(&mut signals, acquired).await? else {
-            // If this fails, the place in the queue expires with the lease.
-            within(REQUEST_TIMEOUT, turn.end()).await;
-            return Ok(());
+        let waiting = self.wait_for_lock(&turn, &board, passed_at);
+        let acquired = or(waiting, async { Err(lost.as_mut().await.into()) });
+        let lock = match unless_stopped(signals, acquired).await? {
+            Some(Some(lock)) => lock,
+            unused => {
+                // If this fails, the place in the queue expires with the lease.
+                within(REQUEST_TIMEOUT, turn.end()).await;
+                return Ok(if unused.is_some() { TurnEnd::Passed } else { TurnEnd::Stopped });
+            }
         };
-
-        let lock = response.kvs.pop().ok_or(SingletonError::LockDeleted)?;
         self.state.save_lease(lock.lease, self.floating_ip.as_ref())?;
 
         // The holder has its own, earlier deadlines, so it does not need the result of `lost`.
@@ -111,7 +134,21 @@ impl<'a> Singleton<'a> {
             lost.await;
             pending().await
         };
-        or(hold(self, reporter, &lock, signals.next()), change_endpoints).await
+        let must_stop = or(returning(signals.next(), ()), self.wait_until_moving(&board));
+        or(hold(self, reporter, &lock, must_stop), change_endpoints).await?;
+        Ok(TurnEnd::Stopped)
+    }
+
+    /// Returns this board's key once it is first in the queue, or `None` to pass the lock on.
+    async fn wait_for_lock(
+        &self,
+        turn: &Turn<'_>,
+        board: &str,
+        passed_at: Option<Instant>,
+    ) -> Result<Option<KeyValue>> {
+        let lock = turn.wait().await?.kvs.pop().ok_or(SingletonError::LockDeleted)?;
+        let should_pass = self.should_pass_lock(board, passed_at).await;
+        Ok((!should_pass).then_some(lock))
     }
 
     /// Pauses if the last attempt has failed, and then gets the lease with which to queue.

@@ -4,6 +4,7 @@
 //!   NAME/unit      the unit's name, once this singleton controls the unit
 //!   NAME/lease     "LEASE ADDRESS INTERFACE", once the lock is held. LEASE is hexadecimal
 //!   NAME/held      exists while the unit is allowed to start
+//!   NAME/drained   exists if `run` has ended because of a drain
 //!   NAME.history   `History` as JSON
 //!   UNIT.lock      locked by the singleton that controls the unit
 //! ```
@@ -115,6 +116,16 @@ impl StateDir {
         let path = self.held_path();
         if_exists(fs::remove_file(&path)).map_err(|error| SingletonError::file(&path, error))?;
         Ok(())
+    }
+
+    pub(super) fn mark_drained(&self) {
+        if let Err(error) = write(&self.path.join("drained"), "") {
+            errln!("Warning: {error}");
+        }
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.path.join("drained").exists()
     }
 
     pub(super) fn history(&self) -> History {
