@@ -88,8 +88,8 @@ browse() { on laptop avahi-browse --parsable --terminate --no-db-lookup "$@" >"$
 laptop_resolves() { browse --all --resolve && grep -q "^=.*$1" "$work/browse.log"; }
 # laptop_lists COUNT TYPE: succeeds if the laptop sees exactly COUNT instances of the service type.
 laptop_lists() { browse "$2" && [ "$(cut -d';' -f4 "$work/browse.log" | sort -u | wc -l)" = "$1" ]; }
-# 14E9 is port 5353, the port of multicast DNS, in hexadecimal.
-has_one_responder() { [ "$(on board grep -c ':14E9 ' /proc/net/udp)" = 1 ]; }
+# 14E9 is port 5353, the port of multicast DNS, in hexadecimal. Only a socket on 0.0.0.0 receives unicast packets.
+has_one_responder() { [ "$(on board grep -c ' 00000000:14E9 ' /proc/net/udp)" = 1 ]; }
 
 # check_browsing HOST: HOST is a pattern for the host name that the board's responder uses.
 check_browsing() {

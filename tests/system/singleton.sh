@@ -537,6 +537,71 @@ test_down_everywhere() {
     say 'a singleton that runs nowhere is reported until it is disabled'
 }
 
+# drain_holder ARGUMENT...: drains the holder. The command must wait for the new holder.
+drain_holder() { expect 'now runs on' "$holder" solder ${root_user:+--user "$root_user"} service drain "$@"; }
+
+# resolves_to NAME ADDRESS: succeeds if the client gets this address by mDNS, and no other.
+resolves_to() { [ "$(on sgclient getent ahostsv4 "$1" | cut -d' ' -f1 | sort -u)" = "$2" ]; }
+
+# Drains the boards one by one, each in another way. The last board must keep the unit until a drain ends.
+test_drains() {
+    local first=$holder second last runs
+    expect_failover 'service drained' drain_holder my-web-a-b
+    wait_until_healthy
+    second=$holder
+    expect_failover "Consul's maintenance mode" on "$holder" curl -sfX PUT 'localhost:2379/v1/agent/maintenance?enable=true'
+    wait_until_healthy
+    last=$holder
+    [ "$last" != "$first" ] || fail 'a drained board took the unit'
+
+    # Both drained boards get the lock first, and must pass it on.
+    runs=$(unit_intervals | grep -vc "$last")
+    on "$last" systemctl restart "$singleton"
+    wait_until_healthy
+    [ "$(unit_intervals | grep -vc "$last")" = "$runs" ] || fail 'a drained board took the unit during a restart'
+
+    expect 'no other board can take over' "$first" solder service drain --board "$last"
+    soon "still runs on $last" "$first" solder status
+    expect "$floating_ip:8080" "$first" solder service resolve my-web-a-b
+    expect_failover 'standby undrained' expect cleared "$first" solder service undrain my-web-a-b
+    [ "$holder" = "$first" ] || fail "the unit moved to $holder, which is drained"
+
+    expect cleared "$first" solder service undrain --board "$second"
+    expect cleared "$first" solder service undrain --board "$last"
+    wait_until_healthy
+    wait_for 'the .local name' resolves_to my-web-a-b.local "$floating_ip"
+}
+
+# Without a floating IP, the name must follow the holder: from avahi on sg1 to the built-in responder on sg2, and back.
+test_local_name() {
+    local board unit=solder-singleton@radio.service
+    on sg2 systemctl -q mask --now avahi-daemon.socket avahi-daemon.service
+    for board in sg1 sg2; do
+        printf '[Service]\nExecStart=/bin/sleep infinity\n' | write_file "$board" /etc/systemd/system/radio.service
+        on "$board" systemctl start "$unit"
+        wait_for 'radio.local on sg1' resolves_to radio.local "$(own_address sg1)"
+    done
+
+    soon sg2 sg1 solder get --prefix singleton/radio.service/
+    expect 'now runs on sg2' sg1 solder service drain radio
+    expect cleared sg1 solder service undrain radio
+    wait_for 'radio.local on sg2' resolves_to radio.local "$(own_address sg2)"
+
+    # Only the cluster is unreachable, so sg2 can still respond to the client.
+    for board in sg1 sg3; do on sg2 ip route add blackhole "$(own_address "$board")"; done
+    wait_for 'radio.local on sg1 again' resolves_to radio.local "$(own_address sg1)"
+    on sg2 ip route flush type blackhole
+    wait_until_healthy
+
+    for board in sg2 sg1; do
+        on "$board" systemctl stop "$unit"
+        ! output_contains 'already has this name' "$board" journalctl -u solder || fail "$board reports a conflict"
+    done
+    on sg1 solder service remove radio >/dev/null
+    on sg2 sh -c 'systemctl -q unmask avahi-daemon.socket avahi-daemon.service && systemctl start avahi-daemon'
+    say 'the .local name follows the holder'
+}
+
 downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downgrade" 2>&1; }
 
 # Downgrades the holder, which is refused while it uses what the old version lacks. The old version's singleton, a
@@ -564,9 +629,10 @@ test_previous_release() {
     expect_failover 'downgrade' downgrade "$board"
     grep -qF 'ignores drains' "$work/downgrade" || fail "no warning about drains: $(cat "$work/downgrade")"
     wait_until_healthy
-    # A restarted singleton goes to the end of the queue, so the lock eventually reaches the downgraded board.
+    # A drained singleton goes to the end of the queue, so the lock eventually reaches the downgraded board.
     while [ "$holder" != "$board" ]; do
-        expect_failover 'restart in a mixed cluster' on "$holder" systemctl restart "$singleton"
+        expect_failover 'drain in a mixed cluster' drain_holder my-web-a-b
+        expect cleared "$old_holder" solder service undrain my-web-a-b
         wait_until_healthy
     done
     # The old version does not publish its board's name.
@@ -594,6 +660,8 @@ test_authentication() {
     wait_until_healthy
     expect_failover 'unit crash, with authentication' signal_main_process "$holder" "$web_unit" KILL
     repair_old_holder
+    expect_failover 'drain, with authentication' drain_holder my-web-a-b
+    wait_until_healthy
 }
 
 # Starts a second holder on purpose, to prove that this script detects overlaps. The file `held` is what allows the unit
@@ -620,6 +688,8 @@ start_singletons
 test_idle_holder
 for ((round = 0; round < failovers; round++)); do run_failover_round "$round"; done
 if [ "$failovers" -gt 0 ]; then print_failover_summary; fi
+test_drains
+test_local_name
 test_advertised_addresses
 shorten_stop_timeout
 test_singleton_ends

@@ -110,9 +110,14 @@ impl<'a> NameConflicts<'a> {
         }
 
         let (boards, _) = self.catalog.boards().await.unwrap_or_default();
+        let is_board = |sender| boards.iter().any(|board| board.addresses.contains(&sender));
+        if name.is_singleton {
+            // The previous holder has no instance any more, but may still be withdrawing the name.
+            answers.retain(|answer| !is_board(answer.sender));
+        }
+
         for sender in answers.iter().map(|answer| answer.sender) {
-            let is_board = boards.iter().any(|board| board.addresses.contains(&sender));
-            if !is_board && name.addresses.contains(&Some(sender)) {
+            if !is_board(sender) && name.addresses.contains(&Some(sender)) {
                 return Some(NameOwner::ServiceMachine(sender));
             }
         }

@@ -2,15 +2,20 @@
 //! of `web`, and service browsers list each instance (DNS-SD).
 //!
 //! ```text
-//!   agent --> HealthyNames --> plan --> conflicts --> mdns::Announcer
+//!   agent --> HealthyNames --+--> plan --> conflicts, families --> mdns::Announcer
+//!   held ---> HealthyNames --'
 //! ```
 //!
 //! `plan` derives the records. `conflicts` holds back a `.local` name that another machine uses.
-//! Each board announces its own instances, so this works without a leader.
+//! `families` finds the kinds of address that other boards add to a name. Each board announces its
+//! own instances, so this works without a leader, except for the singletons from `held`.
 
 mod conflicts;
+mod families;
+mod held;
 mod plan;
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,10 +27,11 @@ use solder_cluster::member::Cluster;
 use solder_mdns::{Announcer, Network, ServiceHost};
 
 use self::conflicts::NameConflicts;
+use self::families::FamiliesElsewhere;
 use self::plan::{AnnouncementPlan, LISTED_MAX, NAMES_MAX};
 use super::{Catalog, Instance, InstanceId};
 
-/// Passes this board's usable instances from the agent to [announce].
+/// Passes this board's usable instances to [announce].
 #[derive(Default)]
 pub struct HealthyNames {
     /// The latest update, until [announce] takes it.
@@ -33,6 +39,7 @@ pub struct HealthyNames {
     changed: Signal,
 }
 
+#[derive(Default)]
 struct UsableInstances {
     instances: Vec<(InstanceId, Instance)>,
     networks: Vec<Network>,
@@ -53,29 +60,72 @@ pub async fn announce(
     healthy: &HealthyNames,
     announcer: &Announcer,
 ) {
-    let mut plan = AnnouncementPlan::default();
+    let held = HealthyNames::default();
+    let families = FamiliesElsewhere::new(cluster);
+
+    let following = or(held::follow(cluster, &held), families.follow());
+    or(following, update_records(cluster, catalog, healthy, &held, &families, announcer)).await;
+}
+
+async fn update_records(
+    cluster: &Cluster,
+    catalog: &Catalog,
+    healthy: &HealthyNames,
+    held: &HealthyNames,
+    families: &FamiliesElsewhere<'_>,
+    announcer: &Announcer,
+) {
+    let mut services = AnnouncementPlan::default();
+    let mut singletons = UsableInstances::default();
     let mut conflicts = NameConflicts::new(cluster, catalog);
 
     loop {
         if let Some(usable) = healthy.update.take() {
-            let was_limited = plan.is_limited;
-            plan = make_plan(cluster, usable);
-            conflicts.track(&plan.names);
+            let was_limited = services.is_limited;
+            services = make_plan(cluster, usable);
 
-            if plan.is_limited && !was_limited {
+            if services.is_limited && !was_limited {
                 log::warn!(
                     "mDNS announces at most {LISTED_MAX} instances and {NAMES_MAX} .local names of \
                      this board. Use DNS to find the others"
                 );
             }
         }
-        announcer.set_records(plan.records(|label| conflicts.is_free(label)));
+        if let Some(usable) = held.update.take() {
+            singletons = usable;
+        }
+
+        let plan = with_singletons(cluster, &services, &singletons);
+        conflicts.track(&plan.names);
+        families.track(&plan.names);
+        let records = plan.records(|label| conflicts.is_free(label), |label| families.of(label));
+        announcer.set_records(records);
 
         let has_checked = Box::pin(conflicts.check_due(&plan.names)).await;
         if !has_checked {
-            or(healthy.changed.notified(), sleep_until(conflicts.next_check())).await;
+            let instances_changed = or(healthy.changed.notified(), held.changed.notified());
+            let changed = or(instances_changed, families.changed.notified());
+            or(changed, sleep_until(conflicts.next_check())).await;
         }
     }
+}
+
+fn with_singletons<'a>(
+    cluster: &Cluster,
+    services: &'a AnnouncementPlan,
+    singletons: &UsableInstances,
+) -> Cow<'a, AnnouncementPlan> {
+    if singletons.networks.is_empty() {
+        return Cow::Borrowed(services);
+    }
+
+    let own_host = ServiceHost::this_board(&cluster.id().to_string());
+    let mut plan = services.clone();
+    plan.set_networks(singletons.networks.clone());
+    for (id, instance) in &singletons.instances {
+        plan.add(id, instance, &cluster.name(), &own_host);
+    }
+    Cow::Owned(plan)
 }
 
 fn make_plan(cluster: &Cluster, usable: UsableInstances) -> AnnouncementPlan {
@@ -88,7 +138,8 @@ fn make_plan(cluster: &Cluster, usable: UsableInstances) -> AnnouncementPlan {
     let own_addresses = board::addresses();
     let mut internal = BTreeMap::new();
 
-    let mut plan = AnnouncementPlan::new(usable.networks);
+    let mut plan = AnnouncementPlan::default();
+    plan.set_networks(usable.networks);
     for (id, instance) in &usable.instances {
         let is_hidden = instance.addresses.first().is_some_and(|&address| {
             *internal.entry(address).or_insert_with(|| is_internal(address, &own_addresses))

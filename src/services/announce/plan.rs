@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use solder_mdns::{MdnsService, Network, ServiceHost, ServiceRecords, ServiceType, SharedName};
+use solder_mdns::{
+    Family, MdnsService, Network, ServiceHost, ServiceRecords, ServiceType, SharedName,
+};
 
 use crate::{Instance, InstanceId, dns_label};
 
@@ -28,13 +30,15 @@ const TYPES_KEY: &str = "dns-sd";
 /// The wanted `.local` names, by their first label.
 pub(super) type LocalNames = BTreeMap<String, LocalName>;
 
+#[derive(Clone, Default)]
 pub(super) struct LocalName {
     pub(super) service: String,
     /// `None` stands for this board.
     pub(super) addresses: BTreeSet<Option<IpAddr>>,
+    pub(super) is_singleton: bool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct AnnouncementPlan {
     pub(super) names: LocalNames,
     /// Something was left out because of a limit.
@@ -45,9 +49,8 @@ pub(super) struct AnnouncementPlan {
 }
 
 impl AnnouncementPlan {
-    pub(super) fn new(networks: Vec<Network>) -> AnnouncementPlan {
-        let listings = ServiceRecords { networks, ..ServiceRecords::default() };
-        AnnouncementPlan { listings, ..AnnouncementPlan::default() }
+    pub(super) fn set_networks(&mut self, networks: Vec<Network>) {
+        self.listings.networks = networks;
     }
 
     pub(super) fn add(
@@ -59,7 +62,7 @@ impl AnnouncementPlan {
     ) {
         let address = instance.addresses.first().copied();
         if address.is_some() || instance.host.is_empty() {
-            self.add_name(&id.service, address);
+            self.add_name(&id.service, address, instance.singleton);
         }
 
         let host = match address {
@@ -73,23 +76,31 @@ impl AnnouncementPlan {
     }
 
     /// Returns all records, but only those `.local` names whose label is free.
-    pub(super) fn records(&self, is_free: impl Fn(&str) -> bool) -> ServiceRecords {
+    pub(super) fn records(
+        &self,
+        is_free: impl Fn(&str) -> bool,
+        families_elsewhere: impl Fn(&str) -> BTreeSet<Family>,
+    ) -> ServiceRecords {
         let mut records = self.listings.clone();
         for (label, name) in self.names.iter().filter(|(label, _)| is_free(label)) {
+            let host = format!("{label}.local");
             for &address in &name.addresses {
-                records.names.insert(SharedName { name: format!("{label}.local"), address });
+                records.names.insert(SharedName { name: host.clone(), address });
             }
+            records.families_elsewhere.insert(host, families_elsewhere(label));
         }
         records
     }
 
-    fn add_name(&mut self, service: &str, address: Option<IpAddr>) {
-        if self.address_count == NAMES_MAX {
+    fn add_name(&mut self, service: &str, address: Option<IpAddr>, is_singleton: bool) {
+        // Singletons have their own limit, so that a name survives the move to a full board.
+        if self.address_count >= NAMES_MAX && !is_singleton {
             self.is_limited = true;
             return;
         }
 
-        let create = || LocalName { service: service.to_owned(), addresses: BTreeSet::new() };
+        let create =
+            || LocalName { service: service.to_owned(), is_singleton, ..LocalName::default() };
         let name = self.names.entry(dns_label(service)).or_insert_with(create);
 
         // `a-b` and `a_b` have the same label, but are different services.
@@ -115,8 +126,7 @@ impl AnnouncementPlan {
         }
         self.listed_count += 1;
 
-        let has_spelling = id.is_default() && !instance.name.is_empty();
-        let title = if has_spelling { &instance.name } else { &id.id };
+        let title = title(id, instance);
         for service_type in types {
             self.listings.add_service(MdnsService {
                 name: format!("{title} on {board}"),
@@ -135,6 +145,16 @@ impl AnnouncementPlan {
     }
 }
 
+fn title<'a>(id: &'a InstanceId, instance: &'a Instance) -> &'a str {
+    if instance.singleton {
+        &id.service
+    } else if id.is_default() && !instance.name.is_empty() {
+        &instance.name
+    } else {
+        &id.id
+    }
+}
+
 /// A name for exactly one address. The service's own name also resolves to its other instances.
 fn host_name(address: IpAddr) -> String {
     match address {
@@ -149,11 +169,21 @@ fn service_types(service: &str, instance: &Instance) -> BTreeSet<ServiceType> {
     }
 
     let protocol = if instance.udp { "_udp" } else { "_tcp" };
-    let mut types = vec![format!("_{}.{protocol}", dns_label(service))];
+    let mut types = vec![format!("_{}.{protocol}", type_name(service))];
     if instance.web && !instance.udp {
         types.push("_http._tcp".to_owned());
     }
     types.iter().filter_map(|text| ServiceType::parse(text)).collect()
+}
+
+/// Browsers reject a type that has two hyphens in a row, or no letter (RFC 6335, 5.1).
+fn type_name(service: &str) -> String {
+    let label = dns_label(service);
+    let mut words: Vec<&str> = label.split('-').filter(|word| !word.is_empty()).collect();
+    if !label.contains(|c: char| c.is_ascii_alphabetic()) {
+        words.insert(0, "svc");
+    }
+    words.join("-")
 }
 
 /// Returns the strings of the TXT record. Omits a pair that does not fit, because a shortened
@@ -186,6 +216,8 @@ mod tests {
     fn lists_an_instance_under_its_valid_types() {
         for (service, json, expected) in [
             ("node_exporter", r#"{"port": 1}"#, "_node-exporter._tcp"),
+            ("app__db", r#"{"port": 1}"#, "_app-db._tcp"),
+            ("1234", r#"{"port": 1}"#, "_svc-1234._tcp"),
             ("ntp", r#"{"port": 1, "udp": true}"#, "_ntp._udp"),
             ("shop", r#"{"port": 1, "web": true}"#, "_http._tcp _shop._tcp"),
             ("http", r#"{"port": 1, "web": true}"#, "_http._tcp"),

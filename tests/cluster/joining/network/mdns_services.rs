@@ -97,6 +97,10 @@ fn check_external_service(lan: &mut LanFixture) {
     mdns::wait_for_record(lan, 0, &[("_nas._tcp.local", Rtype::PTR)], &srv);
     wait_for_address(lan, 0, host, "10.77.0.9");
     wait_for_address(lan, 0, "nas.local", "10.77.0.9");
+
+    for rtype in [Rtype::AAAA, Rtype::HTTPS] {
+        mdns::wait_for_record(lan, 0, &[("nas.local", rtype)], "nas.local NSEC");
+    }
 }
 
 #[test]
@@ -120,6 +124,7 @@ fn check_ipv6_service(responder: Responder) {
     add_service(&lan, 0, "web");
 
     mdns::wait_for_record(&lan, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
+    mdns::wait_for_record(&lan, 0, &[("web.local", Rtype::A)], "web.local NSEC");
     lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web.local"));
 }
 
