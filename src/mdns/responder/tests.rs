@@ -308,7 +308,8 @@ fn every_board_answers_for_a_shared_name() {
         .map(|rtype| Question { wants_unicast: true, ..Question::new(name.clone(), rtype) });
     let expected = [1, 2].map(|host| {
         let address = Record::shared_address(name.clone(), network(1, host).address);
-        Packet::response(vec![Record::shared_negative(&name, &[Family::V4].into()), address])
+        let denial = Record::shared_negative(&local_name(["web"]), &[Family::V4].into());
+        Packet::response(vec![denial, address])
     });
     assert_eq!(link.ask(&Packet::query(questions.into()), PORT), expected);
 }
