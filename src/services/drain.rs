@@ -35,8 +35,7 @@ pub enum DrainError {
     #[error("{board} has no instance {id:?}. `solder service list` lists the instances")]
     UnknownInstance { board: String, id: String },
     #[error(
-        "cannot drain {id:?} on {board}, because a client or a singleton wrote its key. Change the \
-         key, or stop the singleton on that board"
+        "cannot drain {id:?} on {board}, because a client wrote its key. Change the key instead"
     )]
     NotRegistered { board: String, id: String },
     #[error("the reason is not valid. Use one line of at most {REASON_BYTES_MAX} bytes")]

@@ -57,7 +57,9 @@ pub use self::saved::{
     saved_instance_ids,
 };
 pub use self::settings::ServiceSettings;
-pub use self::singletons::{SingletonHolder, SingletonKeys, SingletonState, singletons};
+pub use self::singletons::{
+    SingletonHolder, SingletonKeys, SingletonState, singletons, singletons_on,
+};
 
 /// Ends the first line of the response to `PUT /services/NAME` if the instance already had that
 /// definition. Released clients accept no other status, and print any further line as a warning.

@@ -13,8 +13,11 @@
 
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
+use solder_cluster::member::Cluster;
 use solder_http::{Exchange, decode_path};
-use solder_services::{DrainError, InstanceId, Query, SERVICES_PREFIX, validate_name};
+use solder_services::{
+    DrainError, InstanceId, Query, SERVICES_PREFIX, singletons_on, validate_name,
+};
 
 use super::services::{authorize_read, authorize_write};
 use crate::Api;
@@ -131,6 +134,21 @@ async fn select_instances(
     for entry in &entries {
         if entry.id.service == service && wanted_id.is_none_or(|id| id == entry.id.id) {
             ids.push(entry.id.id.clone());
+        }
+    }
+
+    // A singleton has no instance while the board is a standby.
+    for singleton in singletons_on(&Cluster::new(&api.member), board).await? {
+        let Some(instance) = singleton.keys().instance() else { continue };
+        let is_selected = match wanted_id {
+            Some(id) => ids.is_empty() && singleton.is_named(id),
+            None => singleton.is_named(service),
+        };
+        if is_selected && !ids.contains(&instance.id) {
+            ids.push(instance.id.clone());
+        }
+        if ids.contains(&instance.id) {
+            authorize_write(api, caller, &instance.service, board).await?;
         }
     }
 

@@ -9,7 +9,7 @@ use solder_services::{Drain, SingletonState};
 use super::board::BoardStatus;
 use super::device::{DeviceProblem, DeviceStatus};
 use super::headline::Headline;
-use super::service::{InstanceStatus, down_singletons, service_conditions};
+use super::service::{InstanceStatus, down_singletons, drained_singletons, service_conditions};
 
 /// The state of everything at one point in time: the response of `/page/overview`.
 ///
@@ -110,7 +110,9 @@ impl ClusterStatus {
 
         let instances = self.services.as_deref().unwrap_or_default();
         let drains = self.drains.as_deref().unwrap_or_default();
-        found.extend(down_singletons(self.singletons.as_deref().unwrap_or_default()));
+        let singletons = self.singletons.as_deref().unwrap_or_default();
+        found.extend(down_singletons(singletons));
+        found.extend(drained_singletons(singletons, drains));
         found.extend(service_conditions(instances, drains, &self.boards));
         found.extend(self.task_failures.iter().flatten().map(TaskFailure::condition));
         found

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DOWN};
 use solder_services::views::listing::client_address;
-use solder_services::{Drain, Entry, SingletonState};
+use solder_services::{Drain, Entry, InstanceId, SingletonState};
 
 use super::board::{BoardStatus, is_board_offline};
 use crate::codec::text::shell_word;
@@ -113,6 +113,8 @@ fn instance_condition(instance: &InstanceStatus, boards: &[BoardStatus]) -> Opti
     let InstanceStatus { service, board, id, .. } = instance;
 
     let condition = match instance.state(boards) {
+        // `drained_singletons` reports this drain.
+        InstanceState::Drained(_) if instance.details.as_ref()?.singleton => return None,
         InstanceState::Drained(reason) => {
             // Without the ID, the command would also end the drains of the service's other
             // instances.
@@ -152,6 +154,44 @@ fn drained(reason: &str, arguments: &str) -> Condition {
     SERVICE_DRAINED.with(details, fix)
 }
 
+/// Reports the drains of single singletons, and the singletons that still run on a drained board.
+pub(super) fn drained_singletons(
+    singletons: &[SingletonState],
+    drains: &[Drain],
+) -> Vec<Condition> {
+    let mut found = Vec::new();
+    for singleton in singletons {
+        found.extend(drained_holder(singleton));
+
+        let Some(InstanceId { service, id }) = singleton.keys().instance() else { continue };
+        for drain in drains.iter().filter(|drain| drain.id.as_ref() == Some(&id)) {
+            let Drain { board, reason, .. } = drain;
+            let arguments =
+                format!("{service} --id {} --board {}", shell_word(&id), shell_word(board));
+            found.push(drained(reason, &arguments).about(format!("{service} ({id}) on {board}")));
+        }
+    }
+    found
+}
+
+fn drained_holder(singleton: &SingletonState) -> Option<Condition> {
+    let holder = singleton.holder.as_ref()?;
+    if !singleton.is_running || !singleton.drained.contains(holder) {
+        return None;
+    }
+
+    let unit = shell_word(&format!("solder-singleton@{}", singleton.keys().name()));
+    let restart = format!("run `sudo systemctl restart {unit}`");
+    let details = format!("still runs on {holder}, which is drained");
+    let condition = if singleton.is_moving {
+        SERVICE_DRAINED.with(details, format!("if it does not move, {restart} on {holder}"))
+    } else {
+        let details = format!("{details}, because no other board can take over");
+        SERVICE_DRAINED.with(details, format!("undrain another board, or {restart} there"))
+    };
+    Some(condition.about(singleton.unit.clone()))
+}
+
 /// Reports the singletons that are enabled on some board, but run nowhere.
 pub(crate) fn down_singletons(singletons: &[SingletonState]) -> Vec<Condition> {
     singletons.iter().filter_map(singleton_condition).collect()
@@ -159,7 +199,7 @@ pub(crate) fn down_singletons(singletons: &[SingletonState]) -> Vec<Condition> {
 
 fn singleton_condition(singleton: &SingletonState) -> Option<Condition> {
     let last_errors = &singleton.boards;
-    if singleton.is_running || last_errors.is_empty() {
+    if singleton.is_running || singleton.is_moving || last_errors.is_empty() {
         return None;
     }
 

@@ -36,6 +36,7 @@ use self::probes::{PROBE_INTERVAL, Probes};
 use self::scope::Scope;
 use super::budget::CatalogBudget;
 use super::drain::{DrainError, REASON_BYTES_MAX};
+use super::singletons::singleton_drain_target;
 
 /// How often a waiter looks for changes while the cache is not loaded.
 const UNCACHED_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -187,6 +188,10 @@ impl Catalog {
         }
 
         self.catch_up().await?;
+        if let Some(target) = singleton_drain_target(&self.cluster, board, id).await? {
+            return Ok(target.write(&self.cluster, reason).await?);
+        }
+
         let state = self.cache.get(Scope::Board(board)).await?;
         let target = state.borrow().sources().drain_target(board, id)?;
         drop(state);

@@ -180,6 +180,11 @@ impl Sources {
             mark_unreachable(&mut Rc::make_mut(entry).instance, endpoint);
         }
 
+        // A drain moves a singleton. Until then, clients have no other instance to use.
+        if entry.instance.singleton && entry.instance.healthy {
+            return;
+        }
+
         if let Some(member) = self.member_id(&entry.board)
             && let Some(reason) = self.drains.reason(member, &entry.id.id)
             && (entry.instance.healthy || entry.instance.drained.as_deref() != Some(reason))

@@ -16,6 +16,7 @@ use super::{Consul, ConsulError, service_keys};
 use crate::instance::DEFAULT_WEIGHT;
 use crate::{
     CheckDefinition, CheckState, DrainError, Entry, InstanceId, Query, ServiceRequest, Status, key,
+    singletons_on,
 };
 
 /// The longest wait for a publication. The change has succeeded either way.
@@ -72,13 +73,21 @@ impl Consul<'_> {
         match change {
             Change::Register { instance: InstanceId { id, .. }, .. }
             | Change::Deregister { id }
-            | Change::AddCheck { id, .. }
-            | Change::DrainInstance { id, .. } => self.services.find(id).await,
+            | Change::AddCheck { id, .. } => self.services.find(id).await,
+            Change::DrainInstance { id, .. } => match self.services.find(id).await {
+                None => self.find_singleton(id).await,
+                found => found,
+            },
             Change::RemoveCheck { check } | Change::Report { check, .. } => {
                 self.services.find_check(check).await
             }
             Change::DrainBoard { .. } => None,
         }
+    }
+
+    async fn find_singleton(&self, id: &str) -> Option<InstanceId> {
+        let singletons = singletons_on(&self.cluster, &self.cluster.name()).await.ok()?;
+        singletons.iter().find(|singleton| singleton.is_named(id))?.keys().instance()
     }
 
     pub(super) async fn apply(

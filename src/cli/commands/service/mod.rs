@@ -14,6 +14,7 @@ mod local_board;
 mod query;
 mod register;
 mod resolve;
+mod singletons;
 mod temporary;
 
 use std::ffi::OsString;
@@ -51,7 +52,9 @@ pub(crate) enum ServiceCommand {
     /// Prints one ADDRESS:PORT line for each distinct address. The exit status is 1 if no instance
     /// is healthy.
     Resolve(ResolveArgs),
-    /// Remove a service that was added on this board.
+    /// Remove a service that was added on this board
+    ///
+    /// For a singleton that runs on no board, this makes the cluster stop expecting it.
     Remove(InstanceArgs),
     /// Report that a service with a heartbeat check is healthy
     ///
@@ -72,6 +75,9 @@ pub(crate) enum ServiceCommand {
     ///
     /// A board's drain also covers instances that are added later. Ending it does not end the
     /// drains of single instances.
+    ///
+    /// A singleton moves to another board, and the command waits for that. If no other board can
+    /// take over, the singleton keeps serving clients, and the command prints a warning.
     Drain {
         #[command(flatten)]
         target: DrainArgs,

@@ -9,9 +9,8 @@ use solder_services::{
 };
 
 use super::instance::{InstanceEntry, address_text, has_tags};
-use super::listing::{
-    ServiceListing, Services, from_keys, instances, key_range, label, parse_json,
-};
+use super::listing::{ServiceListing, Services, from_keys, instances, key_range, label};
+use super::singletons;
 use crate::support::board_order::board_order;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
@@ -46,7 +45,8 @@ pub(super) async fn list(service: Option<&str>, tags: &[String], session: &Sessi
     let mut services = listing.services;
 
     let mut singleton_rows = Vec::new();
-    for singleton in fetch_singletons(session).await {
+    // The server may be too old, or the user may read only services.
+    for singleton in singletons::fetch(session).await.unwrap_or_default() {
         singleton_rows.extend(singleton_row(&singleton, &services));
     }
     singleton_rows.retain(|[name, ..]| service.is_none_or(|only| dns_label(only) == *name));
@@ -83,15 +83,9 @@ fn instance_row(service: &str, label: &str, instance: &Instance) -> [String; 5] 
     [name.to_owned(), board.to_owned(), address_text(instance), instance.tags.join(","), state]
 }
 
-/// Returns no singletons if the server is too old, or the user may read only services.
-async fn fetch_singletons(session: &Session) -> Vec<SingletonState> {
-    let Ok(body) = session.client.page("GET", "/singletons").await else { return Vec::new() };
-    parse_json(&body).unwrap_or_default()
-}
-
 /// Describes a singleton, unless its holder has published an instance, which has its own row.
 fn singleton_row(singleton: &SingletonState, services: &Services) -> Option<[String; 5]> {
-    let name = dns_label(singleton.unit.strip_suffix(".service").unwrap_or(&singleton.unit));
+    let name = dns_label(singleton.keys().name());
     if services.get(&name).is_some_and(|all| all.values().any(|instance| instance.singleton)) {
         return None;
     }

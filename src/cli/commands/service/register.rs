@@ -10,6 +10,7 @@ use super::description::ServiceArgs;
 use super::instance::{InstanceEntry, address_text};
 use super::listing::{ServiceListing, instances};
 use super::local_board::LocalBoard;
+use super::singletons;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 #[derive(Serialize)]
@@ -101,8 +102,13 @@ pub(super) async fn remove(args: &InstanceArgs, session: &Session) -> CliResult 
     let instance = args.parse()?;
     let (confirmation, changed) = match board.remove(&instance).await {
         Err(error) if error.code() == ErrorCode::NotFound => {
-            let hint = other_boards_hint(&instance, &board, session).await.unwrap_or_default();
-            (format!("Nothing was changed: {error}{hint}"), false)
+            let known = singletons::fetch(session).await.unwrap_or_default();
+            if let Some(singleton) = known.iter().find(|known| known.is_named(&instance.id)) {
+                singletons::forget(singleton, &board, session).await?
+            } else {
+                let hint = other_boards_hint(&instance, &board, session).await.unwrap_or_default();
+                (format!("Nothing was changed: {error}{hint}"), false)
+            }
         }
         result => (result?, true),
     };

@@ -21,6 +21,9 @@ fn singleton_schema() -> Value {
         "holder": nullable_string().doc("The board that holds the lock, if it is known."),
         "is_running": boolean(),
         "boards": map_of(string()).doc("The boards that can run the unit, with their last errors."),
+        "drained": array_of(string()).doc("The boards on which the singleton is drained."),
+        "has_standby": boolean().doc("A board that is not drained waits for the lock."),
+        "is_moving": boolean().doc("The holder is drained, and must give up the lock."),
     });
     object(properties).required(&["unit", "is_running"])
 }
