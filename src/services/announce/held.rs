@@ -32,7 +32,7 @@ pub(super) async fn follow(cluster: &Cluster, names: &HealthyNames) {
     loop {
         cluster.wait_current(true).await;
         or(wait_until_cut_off(cluster), Box::pin(follow_keys(cluster, names))).await;
-        publish(&[], names);
+        publish(cluster, &[], names);
     }
 }
 
@@ -58,7 +58,7 @@ async fn follow_keys(cluster: &Cluster, names: &HealthyNames) {
 
         let now = Instant::now();
         if running != published || refresh_at.is_some_and(|at| at <= now) {
-            publish(&running, names);
+            publish(cluster, &running, names);
             refresh_at = (!running.is_empty()).then_some(now + NETWORK_POLL_INTERVAL);
             published = running;
         }
@@ -67,12 +67,13 @@ async fn follow_keys(cluster: &Cluster, names: &HealthyNames) {
 }
 
 /// Only a floating IP is published as it is. Otherwise each network gets the board's address there.
-fn publish(running: &[(InstanceId, Instance)], names: &HealthyNames) {
+fn publish(cluster: &Cluster, running: &[(InstanceId, Instance)], names: &HealthyNames) {
     if running.is_empty() {
         return names.set(Vec::new(), Vec::new());
     }
 
-    let own_addresses = board::addresses();
+    let mut own_addresses = board::addresses();
+    own_addresses.extend(cluster.service_address());
     let mut instances = running.to_vec();
     for (_, Instance { addresses, .. }) in &mut instances {
         addresses.retain(|address| !address.is_loopback() && !own_addresses.contains(address));

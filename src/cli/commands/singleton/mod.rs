@@ -19,6 +19,7 @@ mod floating_ip;
 mod hold;
 mod holder;
 mod netlink;
+mod own_board;
 mod release;
 mod report;
 mod run;

@@ -11,6 +11,7 @@ use solder_client::client::{Client, ClientError, within};
 use solder_client::rpc::LeaseRevokeRequest;
 
 use super::error::Result;
+use super::own_board::OwnBoard;
 use super::report::Reporter;
 use super::settings::SettingsFile;
 use super::state_dir::StateDir;
@@ -102,7 +103,8 @@ async fn is_retired(own_unit: &str) -> bool {
 
 /// Publishes this board's last error. With `None`, removes the board from the singleton instead.
 async fn report(client: &Client, unit: &Unit, error: Option<String>) -> Result<(), ClientError> {
-    let mut reporter = Reporter::new(client, &unit.name).await?;
+    let board = OwnBoard::find(client).await?.name();
+    let mut reporter = Reporter::new(client, &unit.name, board);
     match error {
         Some(error) => reporter.register(&error).await,
         None => reporter.unregister().await?,

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use solder_base::logging::hide_secrets;
-use solder_base::system::{host_name, is_own_address};
 use solder_base::types::Bytes;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{DeleteRangeRequest, PutRequest};
@@ -26,9 +25,8 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) async fn new(client: &'a Client, unit: &'a str) -> Result<Self, ClientError> {
-        let board = board_name(client).await?.unwrap_or_else(host_name);
-        Ok(Reporter { client, keys: SingletonKeys { unit }, board, settled: BTreeMap::new() })
+    pub(super) fn new(client: &'a Client, unit: &'a str, board: String) -> Self {
+        Reporter { client, keys: SingletonKeys { unit }, board, settled: BTreeMap::new() }
     }
 
     /// Records that this board can run the singleton, and its last error, which may be empty.
@@ -101,28 +99,4 @@ fn instance(address: SocketAddr, is_running: bool) -> Instance {
         singleton: true,
         ..Instance::default()
     }
-}
-
-/// Asks the member on this machine for its name. Returns `None` if there is no such member, or if
-/// the singleton can do without it.
-async fn board_name(client: &Client) -> Result<Option<String>, ClientError> {
-    let endpoints = &client.options().endpoints;
-
-    for endpoint in endpoints {
-        let addresses = endpoint.resolve().await.unwrap_or_default();
-        if !addresses.iter().any(|address| is_own_address(address.ip())) {
-            continue;
-        }
-
-        match client.of(endpoint).known_members().await {
-            Ok(list) => {
-                let own_id = list.header.map(|header| header.member_id);
-                let own = list.members.into_iter().find(|member| Some(member.id) == own_id);
-                return Ok(own.map(|member| member.name).filter(|name| !name.is_empty()));
-            }
-            Err(error) if error.is_transient() && endpoints.len() == 1 => return Err(error),
-            Err(_) => {}
-        }
-    }
-    Ok(None)
 }

@@ -4,9 +4,10 @@
 //! 2. After a failure, pause outside the lock's queue, so that other boards get their turn.
 //! 3. Wait for the lock, and hold it. Once the unit may have started, only `release` gives it up.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::future::pending;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -18,12 +19,12 @@ use solder_base::input;
 use solder_base::signal::{returning, within};
 use solder_client::client::{Client, Turn};
 use solder_client::rpc::KeyValue;
-use solder_cluster::board::primary_address;
 use solder_services::SingletonKeys;
 
 use super::error::{Result, SingletonError};
 use super::floating_ip::FloatingIp;
 use super::hold::hold;
+use super::own_board::OwnBoard;
 use super::release::REQUEST_TIMEOUT;
 use super::report::Reporter;
 use super::settings::{Settings, SettingsFile};
@@ -44,6 +45,7 @@ pub(super) struct Singleton<'a> {
     pub(super) unit: Unit,
     pub(super) floating_ip: Option<FloatingIp>,
     pub(super) client: Client,
+    own_board: RefCell<OwnBoard>,
     _claim: File,
 }
 
@@ -88,7 +90,15 @@ impl<'a> Singleton<'a> {
             }
             None => None,
         };
-        Ok(Singleton { state, settings, unit, floating_ip, client: file.client()?, _claim: claim })
+        Ok(Singleton {
+            state,
+            settings,
+            unit,
+            floating_ip,
+            client: file.client()?,
+            own_board: RefCell::default(),
+            _claim: claim,
+        })
     }
 
     async fn attempt(&self) -> Result {
@@ -162,7 +172,10 @@ impl<'a> Singleton<'a> {
 
         let lock = SingletonKeys { unit: &self.unit.name }.lock();
         set_status(&format!("Waiting for the lock {lock}"));
-        let mut reporter = Reporter::new(&self.client, &self.unit.name).await?;
+        let mut own_board = OwnBoard::find(&self.client).await?;
+        let mut reporter = Reporter::new(&self.client, &self.unit.name, own_board.name());
+        own_board.locate_members().await;
+        self.own_board.replace(own_board);
 
         // Registering comes second, because the lease proves that the cluster accepts writes.
         let board = reporter.board.as_bytes().into();
@@ -177,7 +190,7 @@ impl<'a> Singleton<'a> {
     pub(super) fn address(&self) -> IpAddr {
         match &self.floating_ip {
             Some(ip) => ip.address.into(),
-            None => primary_address().unwrap_or(Ipv4Addr::LOCALHOST.into()),
+            None => self.own_board.borrow().address(),
         }
     }
 }
