@@ -9,7 +9,7 @@ use solder_base::types::{Error, NodeId};
 use solder_cluster::member::{Cluster, MemberInfo};
 use solder_http::{Closed, Exchange, ResponseHead};
 use solder_services::consul::{
-    Body, Boxed, Consul, ConsulError, Disconnected, Membership, Outcome, Request, Response, Sink,
+    Body, Boxed, Consul, ConsulError, Membership, Outcome, Reply, Request, Response,
 };
 use solder_services::{DrainError, ServiceError, Status};
 
@@ -17,6 +17,7 @@ use crate::Api;
 use crate::auth::Caller;
 use crate::codec::text::{self, bad_request};
 use crate::codec::{ApiError, Code, HandlerError, HandlerResult};
+use crate::lists::{List, ListBody, ListKind};
 
 /// Far more than the largest valid registration. The output of a check can be this long.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -72,23 +73,39 @@ async fn serve(
         Box::pin(api.require(caller, need)).await?;
     }
 
-    let response = if request.is_blocking() {
+    let reply = if request.is_blocking() {
         let responding = async { Ok(consul.respond(request).await?) };
         future::or(responding, interrupted(exchange)).await?
     } else {
         consul.respond(request).await?
     };
-    Ok(Box::pin(send(response, exchange)).await?)
+    Box::pin(send(api, caller, &consul, reply, exchange)).await
 }
 
 /// Fails when the client disconnects or the server stops.
-async fn interrupted(exchange: &mut Exchange<'_>) -> HandlerResult<Response> {
+async fn interrupted(exchange: &mut Exchange<'_>) -> HandlerResult<Reply> {
     exchange.closed().await;
     Err(if exchange.is_stopping() { ApiError::stopped().into() } else { HandlerError::Closed })
 }
 
-/// Sends a short response with its length, and a long response in chunks.
-async fn send(response: Response, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+async fn send(
+    api: &Api,
+    caller: &Caller,
+    consul: &Consul<'_>,
+    reply: Reply,
+    exchange: &mut Exchange<'_>,
+) -> HandlerResult {
+    match reply {
+        Reply::Ready(response) => Ok(to_list(response).send(exchange).await?),
+        Reply::Deferred(list) => {
+            let kind = if list.is_one_service() { ListKind::Service } else { ListKind::Catalog };
+            let build = async { Ok(to_list(consul.build(list).await?).encode_rows().await) };
+            api.send_list(kind, caller, exchange, build).await
+        }
+    }
+}
+
+fn to_list(response: Response) -> List {
     let code = match response.outcome {
         Outcome::Success | Outcome::Health(Status::Passing) => Code::Ok,
         Outcome::Health(Status::Warning) => Code::ResourceExhausted,
@@ -103,37 +120,11 @@ async fn send(response: Response, exchange: &mut Exchange<'_>) -> Result<(), Clo
         headers: &headers,
     };
 
-    let last_piece = match response.body {
-        Body::Complete(body) => body,
-        Body::Streamed(rows) => {
-            let mut sink = ChunkSink { exchange, head };
-            rows.write(&mut sink).await.map_err(|Disconnected| Closed)?
-        }
+    let body = match response.body {
+        Body::Complete(bytes) => ListBody::Encoded(bytes.into()),
+        Body::Streamed(rows) => ListBody::Rows(rows),
     };
-
-    if !exchange.has_responded() {
-        return exchange.reply(head, &last_piece).await;
-    }
-    exchange.chunk(&last_piece).await?;
-    exchange.finish().await
-}
-
-struct ChunkSink<'a, 'x> {
-    exchange: &'a mut Exchange<'x>,
-    head: ResponseHead<'a>,
-}
-
-impl Sink for ChunkSink<'_, '_> {
-    fn send(&mut self, piece: Vec<u8>) -> Boxed<'_, Result<(), Disconnected>> {
-        Box::pin(async move {
-            self.exchange.ensure_started(self.head).await.map_err(|Closed| Disconnected)?;
-            self.exchange.chunk(&piece).await.map_err(|Closed| Disconnected)?;
-
-            drop(piece);
-            self.exchange.backpressure().wait().await;
-            Ok(())
-        })
-    }
+    List::new(head, body)
 }
 
 impl Membership for Api {

@@ -20,6 +20,7 @@
 //!   board_calls: requests to the other boards over the peer connections
 //!   board_call_handlers: serves those requests
 //!   peers: polls the other boards, and sends requests to their client URLs
+//!   lists: bounds the memory of the responses that list services or devices
 //!   pacer: keeps expensive requests from delaying the others
 //!   request_class: which requests an overloaded server still serves
 //!   key_rules, key_writes: the permissions and the hook for keys with a special meaning
@@ -54,6 +55,7 @@ mod frontend;
 mod grpc;
 mod key_rules;
 mod key_writes;
+mod lists;
 mod monitoring;
 // The two stubs are always compiled, so that every build checks them.
 #[allow(dead_code)]
@@ -200,6 +202,7 @@ pub struct ApiState {
     pacer: Pacer,
     /// For `solder status`, which must not queue behind those requests.
     status_pacer: Pacer,
+    lists: lists::ListQueues,
     hash_cache: HashCache,
     token_limiter: TokenRateLimiter,
     waiters: WaiterLimit,
@@ -263,6 +266,7 @@ impl Api {
             timer: SharedTimer::default(),
             pacer: Pacer::new(),
             status_pacer: Pacer::new(),
+            lists: lists::ListQueues::default(),
             hash_cache: HashCache::default(),
             token_limiter: TokenRateLimiter::default(),
             waiters: WaiterLimit::default(),

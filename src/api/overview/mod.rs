@@ -32,8 +32,9 @@ pub use self::alerts::send_alerts;
 pub(super) use self::metrics::cluster_metrics;
 pub use self::metrics::poll_after_scrapes;
 use super::auth::Caller;
-use super::codec::text::{self, json_text, send_json};
+use super::codec::text::{self, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};
+use super::lists::{List, ListKind};
 use super::peers::BoardPoller;
 use super::{Api, devices};
 
@@ -62,7 +63,7 @@ pub(super) async fn handle_get(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     match path {
-        "/overview" => Box::pin(api.status_pacer.run(send_overview(api, caller, exchange))).await,
+        "/overview" => Box::pin(send_overview(api, caller, exchange)).await,
         "/board" => send_json(exchange, json!(boards::own_report(api))).await,
         "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
@@ -72,6 +73,6 @@ pub(super) async fn handle_get(
 async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.require(caller, Need::Authenticated).await?;
 
-    let json = json_text(&collect::available_status(api, caller).await?);
-    send_json(exchange, json).await
+    let build = async { Ok(List::json(&Box::pin(collect::available_status(api, caller)).await?)) };
+    api.send_list(ListKind::Status, caller, exchange, build).await
 }

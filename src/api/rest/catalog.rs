@@ -69,9 +69,6 @@ pub(crate) async fn handle(
     };
 
     let result = match request {
-        CatalogRequest::ListServices(None) => {
-            api.pacer.run(services::list(api, caller, None, exchange)).await
-        }
         CatalogRequest::ListServices(name) => services::list(api, caller, name, exchange).await,
         CatalogRequest::ChangeService(name, operation) => {
             services::change(api, caller, name, operation, exchange).await
@@ -85,7 +82,7 @@ pub(crate) async fn handle(
         CatalogRequest::ListDrains => drains::list(api, caller, exchange).await,
         CatalogRequest::ListSingletons => singletons::list(api, caller, exchange).await,
         CatalogRequest::ServiceTargets(name) => {
-            api.pacer.run(prometheus::list_services(api, caller, name, exchange)).await
+            prometheus::list_services(api, caller, name, exchange).await
         }
         CatalogRequest::BoardTargets => prometheus::list_boards(api, caller, exchange).await,
     };

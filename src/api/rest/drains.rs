@@ -22,8 +22,9 @@ use solder_services::{
 use super::services::{authorize_read, authorize_write};
 use crate::Api;
 use crate::auth::Caller;
-use crate::codec::text::{bad_request, json_text, missing, read_text, send_json_line, send_line};
+use crate::codec::text::{bad_request, json_text, missing, read_text, send_line};
 use crate::codec::{ApiError, ApiResult, HandlerResult, query};
+use crate::lists::{List, ListKind};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DrainAction {
@@ -49,8 +50,8 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     query::parse_strict(exchange.query(), &[])?;
     authorize_read(api, caller, None).await?;
 
-    let drains = api.catalog.drains().await?;
-    send_json_line(exchange, json_text(&drains)).await
+    let build = async { Ok(List::json_line(json_text(&api.catalog.drains().await?))) };
+    api.send_list(ListKind::Catalog, caller, exchange, build).await
 }
 
 /// Starts or ends the drain of a whole board. `board` is still percent-encoded.

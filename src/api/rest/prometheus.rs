@@ -5,11 +5,12 @@ use solder_http::Exchange;
 use solder_services::Query;
 use solder_services::views::prometheus::{Scraper, board_targets, service_targets};
 
-use super::services::authorize_read;
+use super::services::{authorize_read, send_instances};
 use crate::Api;
 use crate::auth::Caller;
 use crate::codec::text::send_json_line;
 use crate::codec::{HandlerResult, query};
+use crate::lists::List;
 
 /// Lists the instances of the service `name`, or of all services. An unknown service has an empty
 /// list, because Prometheus keeps its previous targets after an error.
@@ -26,8 +27,11 @@ pub(super) async fn list_services(
         ..Query::default()
     };
 
-    let listing = api.catalog.list(&query).await?;
-    send_json_line(exchange, service_targets(&listing.entries)).await
+    let build = async {
+        let listing = api.catalog.list(&query).await?;
+        Ok(List::json_line(service_targets(&listing.entries)))
+    };
+    send_instances(api, caller, &query, exchange, build).await
 }
 
 /// Lists the boards. Like the member list, this needs no access to keys.

@@ -29,6 +29,7 @@ use crate::auth::Caller;
 use crate::calls::next_while_connected;
 use crate::codec::text::{self, bad_request, text_head};
 use crate::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
+use crate::lists::{List, ListKind};
 
 const SETTINGS: &str = "settings/";
 
@@ -73,17 +74,31 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         wait_for_change(api, &board, after, exchange).await?;
     }
 
-    let info = board_info(api, &board).await?;
     let path = decode_path(path.trim_matches('/')).map_err(|_| ApiError::bad_escape())?;
     let path = String::from_utf8_lossy(&path).into_owned();
 
-    let (head, text) = match select(&info, &path) {
+    let build = Box::pin(build_response(api, &board, &path, wants_text(exchange)));
+    if lists_all_services(&path) {
+        api.send_list(ListKind::Catalog, caller, exchange, build).await
+    } else {
+        Ok(build.await?.send(exchange).await?)
+    }
+}
+
+fn lists_all_services(path: &str) -> bool {
+    matches!(path.trim_matches('/'), "" | "services")
+}
+
+async fn build_response(api: &Api, board: &str, path: &str, as_text: bool) -> ApiResult<List> {
+    let info = board_info(api, board, path).await?;
+
+    let (head, text) = match select(&info, path) {
         None => (text_head(status::NOT_FOUND), format!("{board} has no {path}\n")),
         Some(Value::String(text)) => (text_head(status::OK), text.clone()),
-        Some(value) if wants_text(exchange) => (text_head(status::OK), to_lines(value, "")),
+        Some(value) if as_text => (text_head(status::OK), to_lines(value, "")),
         Some(value) => (text::json_head(&[text::NO_SNIFF]), format!("{value}\n")),
     };
-    Ok(exchange.reply(head, text.as_bytes()).await?)
+    Ok(List::new(head, text))
 }
 
 fn parse_wait(text: &str) -> ApiResult<Revision> {
@@ -130,8 +145,9 @@ fn wants_text(exchange: &Exchange<'_>) -> bool {
     exchange.header("accept").is_some_and(|accept| accept.starts_with(b"text/plain"))
 }
 
-/// Builds the whole response of `/self` from this board's local data.
-async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
+/// Builds the response of `/self` from this board's local data, without the instances that `path`
+/// cannot select.
+async fn board_info(api: &Api, board: &str, path: &str) -> Result<Value, Error> {
     let mut settings = BTreeMap::new();
     let mut oldest = Revision(0);
 
@@ -155,18 +171,23 @@ async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
 
     // The catalog is read last, so it has all changes up to the reported revision.
     let query = Query { board: Some(board.to_owned()), ..Query::default() };
-    let services = listing::own_instances(&api.catalog.list(&query).await?.entries);
+    let mut entries = api.catalog.list(&query).await?.entries;
+    if !lists_all_services(path) {
+        entries.retain(|entry| path.contains(&entry.id.id));
+    }
 
     let preferred = api.member.membership().service_address();
-    Ok(json!({
+    let mut info = json!({
         "board": board,
         "member": api.member.id().to_string(),
         "addresses": distinct(preferred.into_iter().chain(addresses())),
         "hasLeader": api.member.health().has_leader(),
-        "services": services,
         "settings": settings,
         "revision": oldest.0,
-    }))
+    });
+    // `json!` would copy the instances.
+    info["services"] = listing::own_instances(&entries);
+    Ok(info)
 }
 
 /// Waits until something that belongs to the board has changed after a revision.

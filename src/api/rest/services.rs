@@ -13,7 +13,7 @@
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
 use solder_http::Exchange;
-use solder_services::views::listing;
+use solder_services::views::{SHORT_LIST_INSTANCES_MAX, listing};
 use solder_services::{
     InstanceId, Query, SERVICES_PREFIX, ServiceError, ServiceRequest, UNCHANGED_MARKER, key,
     validate_name,
@@ -22,8 +22,9 @@ use solder_services::{
 use super::service_description::parse_description;
 use crate::Api;
 use crate::auth::Caller;
-use crate::codec::text::{bad_request, missing, read_text, send_json_line, send_line};
+use crate::codec::text::{bad_request, missing, read_text, send_line};
 use crate::codec::{ApiResult, HandlerResult, query};
+use crate::lists::{List, ListKind};
 
 /// As in Consul's API. A list of short tags takes many times its size while it is parsed.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -94,16 +95,40 @@ pub(super) async fn list(
         usable_only: parameters.flag("healthy")?,
         ..Query::default()
     };
-    let entries = api.catalog.list(&query).await?.entries;
+    send_instances(api, caller, &query, exchange, build_list(api, &query)).await
+}
+
+async fn build_list(api: &Api, query: &Query) -> ApiResult<List> {
+    let entries = api.catalog.list(query).await?.entries;
 
     let json = match &query.service {
         None => listing::all_services(&entries),
         Some(name) if entries.is_empty() && !is_known(api, name).await? => {
-            return Err(missing(format!("no board serves {name}")).into());
+            return Err(missing(format!("no board serves {name}")));
         }
         Some(_) => listing::one_service(&entries),
     };
-    send_json_line(exchange, json).await
+    Ok(List::json_line(json))
+}
+
+/// Responds with `build`, which lists the result of `query`. A service with few instances is sent
+/// immediately.
+pub(super) async fn send_instances(
+    api: &Api,
+    caller: &Caller,
+    query: &Query,
+    exchange: &mut Exchange<'_>,
+    build: impl Future<Output = ApiResult<List>>,
+) -> HandlerResult {
+    if query.service.is_none() {
+        return api.send_list(ListKind::Catalog, caller, exchange, build).await;
+    }
+
+    let count = api.catalog.list(query).await?.entries.len();
+    if count > SHORT_LIST_INSTANCES_MAX {
+        return api.send_list(ListKind::Service, caller, exchange, build).await;
+    }
+    Ok(build.await?.send(exchange).await?)
 }
 
 async fn is_known(api: &Api, service: &str) -> ApiResult<bool> {

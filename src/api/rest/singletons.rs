@@ -9,15 +9,15 @@ use solder_services::{SingletonState, singletons};
 
 use crate::Api;
 use crate::auth::Caller;
-use crate::codec::text::send_json_line;
 use crate::codec::{ApiResult, HandlerResult, query};
+use crate::lists::{List, ListKind};
 
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
     authorize(api, caller).await?;
 
-    let states = read(api).await?;
-    send_json_line(exchange, json!(states).to_string()).await
+    let build = async { Ok(List::json_line(json!(read(api).await?).to_string())) };
+    api.send_list(ListKind::Catalog, caller, exchange, build).await
 }
 
 /// Checks that the client may read the keys of all singletons.

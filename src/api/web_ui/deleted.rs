@@ -10,9 +10,8 @@ use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_cluster::member::{WatchId, WatchUpdate, changes_after, into_events};
 
 use super::tree::text;
-use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, open_folder, query, send_json,
-};
+use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, open_folder, query};
+use crate::lists::{List, ListKind};
 
 /// The maximum length of the list. People do not read more.
 const ENTRIES_MAX: usize = 100;
@@ -31,9 +30,14 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let query = query::parse_strict(exchange.query(), &["below"])?;
     let (prefix, readable) = open_folder(api, caller, &query).await?;
 
+    let build = Box::pin(build_list(api, &prefix, &readable));
+    api.send_list(ListKind::History, caller, exchange, build).await
+}
+
+async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<List> {
     let started = Instant::now();
     let mut deleted = Vec::new();
-    for part in &readable {
+    for part in readable {
         deleted.extend(scan_history(api, KeyRange::prefix(part), started).await?);
         deleted.sort_by_key(|(_, revision)| Reverse(*revision));
         deleted.truncate(ENTRIES_MAX);
@@ -44,7 +48,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
         let name = text(&key[prefix.len()..]);
         entries.push(json!({ "key": hex(key), "text": name, "deleted": revision.0 }));
     }
-    send_json(exchange, json!({ "entries": entries })).await
+    Ok(List::json(&json!({ "entries": entries })))
 }
 
 /// Replays the history of `range` through a watch. Returns the keys whose last change is a deletion

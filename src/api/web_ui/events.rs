@@ -51,6 +51,7 @@ use crate::calls::next_message;
 use crate::codec::UNBUFFERED;
 use crate::codec::text::json_text;
 use crate::devices::DeviceFeed;
+use crate::lists::{List, ListKind, SharedList};
 use crate::rest::singletons;
 use crate::status::{BoardStatus, ClusterInfo, TaskFailure, down_singletons};
 
@@ -67,6 +68,12 @@ const BATCH_WINDOW: Duration = Duration::from_millis(100);
 /// The minimum time between two `keys` events, each of which makes the web UI reload the displayed
 /// keys.
 const KEYS_EVENT_INTERVAL: Duration = Duration::from_secs(1);
+
+const STREAM_HEAD: ResponseHead<'static> = ResponseHead {
+    status: status::OK,
+    content_type: "text/event-stream",
+    headers: &[NO_STORE, UNBUFFERED, NO_SNIFF],
+};
 
 /// The parts that the parameter `show` selects.
 #[derive(Clone, Copy, Default)]
@@ -168,14 +175,12 @@ pub(super) async fn stream(
 /// Sends the head of the response, which also renews the browser's cookie.
 async fn start_response(caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let cookie = login::renewed_cookie(caller, exchange);
-    let mut headers = vec![NO_STORE, UNBUFFERED, NO_SNIFF];
+    let mut headers = STREAM_HEAD.headers.to_vec();
     if let Some(cookie) = &cookie {
         headers.push(("Set-Cookie", cookie.as_str()));
     }
 
-    let head =
-        ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
-    Ok(exchange.start(head).await?)
+    Ok(exchange.start(ResponseHead { headers: &headers, ..STREAM_HEAD }).await?)
 }
 
 impl<'a, 'x> EventStream<'a, 'x> {
@@ -208,8 +213,8 @@ impl<'a, 'x> EventStream<'a, 'x> {
         key_prefix: Option<Bytes>,
     ) -> HandlerResult {
         if shown.devices {
-            let events = self.devices.start(self.api, caller).await?;
-            self.send_all(events).await?;
+            let events = build_events(self.api, self.devices.start(self.api, caller)).await?;
+            self.send_list(&events).await?;
         }
         if shown.services {
             self.watch_services(caller).await?;
@@ -235,11 +240,7 @@ impl<'a, 'x> EventStream<'a, 'x> {
                     self.keys_changed(watch, revision).await?;
                 }
                 UiWakeup::Services => self.update_services().await?,
-                UiWakeup::Devices(changed) => {
-                    Timer::after(BATCH_WINDOW).await;
-                    let events = self.devices.drain(self.api, changed);
-                    self.send_all(events).await?;
-                }
+                UiWakeup::Devices(changed) => self.update_devices(changed).await?,
                 UiWakeup::PeersPolled => self.refresh_at = Instant::now(),
                 UiWakeup::TimerFired => self.on_timer().await?,
             }
@@ -300,13 +301,11 @@ impl EventStream<'_, '_> {
         self.send_text(name, &data.to_string()).await
     }
 
-    /// `json` must not contain line breaks, because it is sent as one `data` line.
     async fn send_text(&mut self, name: &str, json: &str) -> HandlerResult {
         self.sent_at = Instant::now();
         self.backpressure.wait().await;
 
-        let event = format!("event: {name}\ndata: {json}\n\n");
-        Ok(self.exchange.chunk(event.as_bytes()).await?)
+        Ok(self.exchange.chunk(encode_event(name, json).as_bytes()).await?)
     }
 
     async fn send_hello(&mut self, caller: &Caller) -> HandlerResult {
@@ -346,16 +345,46 @@ impl EventStream<'_, '_> {
         self.send("denied", &json!({ "show": name, "why": error.text() })).await
     }
 
-    async fn send_all(&mut self, events: Vec<(&str, String)>) -> HandlerResult {
-        for (name, json) in events {
-            self.send_text(name, &json).await?;
+    async fn send_list(&mut self, events: &SharedList) -> HandlerResult {
+        if !events.is_empty() {
+            self.sent_at = Instant::now();
+            events.send(self.exchange).await?;
         }
         Ok(())
     }
 }
 
-/// Services and keys, which are watched.
+/// `json` must not contain line breaks, because it is sent as one `data` line.
+fn encode_event(name: &str, json: &str) -> String {
+    format!("event: {name}\ndata: {json}\n\n")
+}
+
+fn encode_events(events: Vec<(&str, String)>) -> String {
+    events.into_iter().map(|(name, json)| encode_event(name, &json)).collect()
+}
+
+/// Produces events that may list all devices or services, within the memory for lists.
+async fn build_events(
+    api: &Api,
+    events: impl Future<Output = ApiResult<Vec<(&'static str, String)>>>,
+) -> ApiResult<Rc<SharedList>> {
+    let build = Box::pin(async { Ok(List::new(STREAM_HEAD, encode_events(events.await?))) });
+    api.build_list(ListKind::Events, build).await
+}
+
+/// Devices, services and keys, which are watched.
 impl EventStream<'_, '_> {
+    /// A device's new state does not queue behind lists. It is sent as one chunk, so that the
+    /// server's limit on unsent data covers all of it.
+    async fn update_devices(&mut self, changed: ChangeSet) -> HandlerResult {
+        Timer::after(BATCH_WINDOW).await;
+        self.backpressure.wait().await;
+
+        let events = encode_events(self.devices.drain(self.api, changed));
+        self.sent_at = Instant::now();
+        Ok(self.exchange.chunk(events.as_bytes()).await?)
+    }
+
     /// Sends all services, and starts watching for later changes.
     async fn watch_services(&mut self, caller: &Caller) -> HandlerResult {
         let prefixes = match self.api.readable_under(caller, SERVICES_PREFIX.as_bytes()).await {
@@ -370,8 +399,9 @@ impl EventStream<'_, '_> {
     async fn update_services(&mut self) -> HandlerResult {
         let Some(feed) = &mut self.services else { return Ok(()) };
 
-        let events = feed.update(self.api).await;
-        self.send_all(events).await
+        let api = self.api;
+        let events = build_events(api, async { Ok(feed.update(api).await) }).await?;
+        self.send_list(&events).await
     }
 
     async fn watch_keys(&mut self, prefix: Bytes, caller: &Caller) -> HandlerResult {

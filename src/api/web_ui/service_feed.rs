@@ -80,7 +80,9 @@ fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
     let mut items = Vec::new();
     for entry in current {
         let before = unmatched.remove(&(&entry.id, &entry.board));
-        if before.is_none_or(|before| before.instance != entry.instance) {
+        if before
+            .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance)
+        {
             items.push(json_text(&InstanceStatus::of(entry)));
         }
     }

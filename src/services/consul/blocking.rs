@@ -25,8 +25,9 @@ use super::nodes::Nodes;
 use super::output::{Body, Disconnected, Response, Rows, Sink};
 use super::parameters::{Parameters, Selection};
 use super::view::{CatalogQuery, View};
-use super::{Boxed, Consul, ConsulError};
+use super::{Boxed, Consul, ConsulError, DeferredList, ListQuery, Reply};
 use crate::Query;
+use crate::views::SHORT_LIST_INSTANCES_MAX;
 
 /// The most queries whose last result is remembered, at about 60 bytes each. Forgetting a query
 /// costs its clients at most one response without a change.
@@ -46,6 +47,8 @@ pub struct Cache {
     /// The last result of each query, by the hash of the query. The lock is held while a result is
     /// hashed, so that equal queries that wake together do that work once.
     versions: Mutex<BTreeMap<u64, Version>>,
+    /// The same for the queries about one service, which must not wait for a list of all services.
+    service_versions: Mutex<BTreeMap<u64, Version>>,
     /// The latest list of nodes, so that concurrent responses do not each hold a copy.
     nodes: RefCell<Option<Rc<Nodes>>>,
 }
@@ -63,7 +66,7 @@ impl Consul<'_> {
         &self,
         query: CatalogQuery,
         parameters: Parameters,
-    ) -> Result<Response, ConsulError> {
+    ) -> Result<Reply, ConsulError> {
         let start = Instant::now();
         let selection = Rc::new(parameters.selection);
         let mut first_version = None;
@@ -72,6 +75,10 @@ impl Consul<'_> {
             if parameters.is_consistent {
                 Box::pin(self.catalog.catch_up()).await?;
             }
+            if parameters.index == 0 && query.service().is_none() {
+                return Ok(defer(query, selection));
+            }
+
             // Boxed, so that a waiting query stays small.
             let (view, version) = Box::pin(self.evaluate(&query, &selection)).await?;
             let first = *first_version.get_or_insert(version);
@@ -79,7 +86,7 @@ impl Consul<'_> {
             let wait = allowed_wait(parameters.wait, parameters.index, first.index);
             let mut remaining = wait.saturating_sub(start.elapsed());
             if remaining.is_zero() || version.result_hash != first.result_hash {
-                return Ok(self.indexed_response(view, version.index));
+                return Ok(self.reply_or_defer(view, version.index));
             }
 
             let catalog_index = view.index;
@@ -90,6 +97,22 @@ impl Consul<'_> {
             within(remaining, self.catalog.changed(query.service(), catalog_index)).await;
             yield_now().await;
         }
+    }
+
+    fn reply_or_defer(&self, view: View, index: u64) -> Reply {
+        if view.entries.len() > SHORT_LIST_INSTANCES_MAX {
+            return defer(view.query, view.selection);
+        }
+        Reply::Ready(self.indexed_response(view, index))
+    }
+
+    pub(super) async fn read_catalog(
+        &self,
+        query: CatalogQuery,
+        selection: Rc<Selection>,
+    ) -> Result<Response, ConsulError> {
+        let (view, version) = self.evaluate(&query, &selection).await?;
+        Ok(self.indexed_response(view, version.index))
     }
 
     /// Takes a snapshot, and finds the version of its result.
@@ -107,7 +130,7 @@ impl Consul<'_> {
         }
 
         // Taking the snapshot under the lock keeps the versions in order.
-        let mut versions = self.cache.versions.lock().await;
+        let mut versions = self.cache.versions_for(query).lock().await;
         let view = self.snapshot(query, selection, &offline).await?;
 
         let key = hash(&(query, selection));
@@ -157,6 +180,10 @@ impl Consul<'_> {
 }
 
 impl Cache {
+    fn versions_for(&self, query: &CatalogQuery) -> &Mutex<BTreeMap<u64, Version>> {
+        if query.service().is_some() { &self.service_versions } else { &self.versions }
+    }
+
     fn share(&self, nodes: Nodes) -> Rc<Nodes> {
         let mut latest = self.nodes.borrow_mut();
         match &*latest {
@@ -164,6 +191,10 @@ impl Cache {
             _ => latest.insert(Rc::new(nodes)).clone(),
         }
     }
+}
+
+fn defer(query: CatalogQuery, selection: Rc<Selection>) -> Reply {
+    Reply::Deferred(DeferredList(ListQuery::Catalog(query, selection)))
 }
 
 fn allowed_wait(requested: Duration, client_index: u64, result_index: u64) -> Duration {

@@ -13,7 +13,8 @@
 //! ```
 //!
 //! The server parses a [`Request`], checks the permissions from [`Consul::prepare`], calls
-//! [`Consul::respond`] and sends the [`Response`].
+//! [`Consul::respond`] and sends the [`Response`]. For a long list, it calls [`Consul::build`] in
+//! between.
 
 mod agent;
 mod blocking;
@@ -31,6 +32,7 @@ mod status;
 mod view;
 
 use std::pin::Pin;
+use std::rc::Rc;
 
 use solder_base::types::KeyRange;
 use solder_cluster::auth::Need;
@@ -40,9 +42,11 @@ use self::agent::AgentQuery;
 pub use self::blocking::Cache;
 pub use self::error::ConsulError;
 pub use self::output::{Body, Disconnected, Outcome, Response, Rows, Sink};
+use self::parameters::{Parameters, Selection};
 use self::request::Call;
 pub use self::request::Request;
 pub use self::status::Membership;
+use self::view::CatalogQuery;
 use crate::{Catalog, SERVICES_PREFIX, ServicesHandle};
 
 /// A cluster is one datacenter, with Consul's default name.
@@ -58,6 +62,29 @@ pub struct Consul<'a> {
     pub catalog: &'a Catalog,
     pub services: &'a ServicesHandle,
     pub cache: &'a Cache,
+}
+
+pub enum Reply {
+    Ready(Response),
+    Deferred(DeferredList),
+}
+
+/// A response that may be large. It holds no instances yet, so that the server can wait for memory,
+/// and build one response for many clients.
+pub struct DeferredList(ListQuery);
+
+enum ListQuery {
+    Catalog(CatalogQuery, Rc<Selection>),
+    Agent(AgentQuery, Box<Parameters>),
+}
+
+impl DeferredList {
+    pub fn is_one_service(&self) -> bool {
+        match &self.0 {
+            ListQuery::Catalog(query, _) => query.service().is_some(),
+            ListQuery::Agent(query, _) => matches!(query, AgentQuery::ServiceHealth(_)),
+        }
+    }
 }
 
 impl Consul<'_> {
@@ -84,16 +111,38 @@ impl Consul<'_> {
     }
 
     /// Executes a request that has been prepared and authorized.
-    pub fn respond(&self, request: Request) -> Boxed<'_, Result<Response, ConsulError>> {
+    pub fn respond(&self, request: Request) -> Boxed<'_, Result<Reply, ConsulError>> {
         let Request { call, parameters, target } = request;
 
         match call {
-            Call::Status(query) => Box::pin(self.query_status(query)),
+            Call::Status(query) => ready(Box::pin(self.query_status(query))),
             Call::Catalog(query) => Box::pin(self.query_catalog(query, parameters)),
-            Call::Agent(query) => Box::pin(self.query_agent(query, target, parameters)),
-            Call::Change(change) => Box::pin(self.apply(change, target)),
+            Call::Agent(query @ (AgentQuery::Instance(_) | AgentQuery::InstanceHealth(_))) => {
+                ready(Box::pin(self.query_agent(query, target, parameters)))
+            }
+            Call::Agent(query) => {
+                let list = DeferredList(ListQuery::Agent(query, Box::new(parameters)));
+                Box::pin(async { Ok(Reply::Deferred(list)) })
+            }
+            Call::Change(change) => ready(Box::pin(self.apply(change, target))),
         }
     }
+
+    /// Reads the current result of a list.
+    pub fn build(&self, list: DeferredList) -> Boxed<'_, Result<Response, ConsulError>> {
+        match list.0 {
+            ListQuery::Catalog(query, selection) => Box::pin(self.read_catalog(query, selection)),
+            ListQuery::Agent(query, parameters) => {
+                Box::pin(self.query_agent(query, None, *parameters))
+            }
+        }
+    }
+}
+
+fn ready(
+    response: Boxed<'_, Result<Response, ConsulError>>,
+) -> Boxed<'_, Result<Reply, ConsulError>> {
+    Box::pin(async { response.await.map(Reply::Ready) })
 }
 
 /// Returns the keys of one service, or of all services.

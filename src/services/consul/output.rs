@@ -1,7 +1,7 @@
 //! Responses, and the writer that sends a large result in pieces.
 //!
-//! One change can wake hundreds of blocking queries, each with a result of a megabyte. So a result
-//! is encoded row by row, and only a few rows are in memory at a time.
+//! A result can be many times larger than the catalog. So it is encoded row by row, and the server
+//! decides how much of it to hold in memory.
 
 use std::mem;
 

@@ -5,3 +5,7 @@
 
 pub mod listing;
 pub mod prometheus;
+
+/// A response with at most this many instances is cheap enough to build for each client. The server
+/// makes clients share a longer list.
+pub const SHORT_LIST_INSTANCES_MAX: usize = 20;

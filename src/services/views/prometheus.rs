@@ -30,16 +30,19 @@ pub enum Scraper {
 /// Lists the instances that have an address and a port.
 pub fn service_targets(entries: &[Rc<Entry>]) -> String {
     // Each group becomes text immediately, because a `Value` takes several times the memory.
-    let mut groups = Vec::new();
+    let mut groups = String::from("[");
     for entry in entries {
         if entry.instance.port != 0
             && let Some(address) = client_address(&entry.instance)
         {
             let group = json!({ "targets": [address], "labels": service_labels(entry) });
-            groups.push(group.to_string());
+            if groups.len() > 1 {
+                groups.push(',');
+            }
+            groups += &group.to_string();
         }
     }
-    format!("[{}]", groups.join(","))
+    groups + "]"
 }
 
 fn service_labels(entry: &Entry) -> Value {
