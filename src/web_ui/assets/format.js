@@ -16,6 +16,12 @@ export const formatWeekday = dateFormat({ weekday: "long" });
 const formatDate = dateFormat({ day: "numeric", month: "long" });
 const formatFullDate = dateFormat({ day: "numeric", month: "long", year: "numeric" });
 
+/** Returns null unless `text` is a valid time. Any client can write such a field. */
+export function parseTime(text) {
+  const at = new Date(text || NaN);
+  return Number.isNaN(at.getTime()) ? null : at;
+}
+
 export const startOfDay = (at) => new Date(at.getFullYear(), at.getMonth(), at.getDate());
 
 const daysAgo = (at) => Math.round((startOfDay(new Date()) - startOfDay(at)) / 86400000);

@@ -2,7 +2,7 @@
 
 import { singletonView } from "./conditions.js";
 import { bidi, copyBlock, el, elementCache, errorText, isolate, mutedLine, nameList, sectionIntro, syncChildren } from "./dom.js";
-import { byText, formatTimestamp, plural } from "./format.js";
+import { byText, formatTimestamp, parseTime, plural } from "./format.js";
 import { listFilter } from "./search.js";
 import { allServices, downServiceNames, instanceState, isOffline, model } from "./state.js";
 
@@ -22,7 +22,8 @@ function describeInstance(instance) {
   if (state === "drained") return [bidi`Drained on ${board}`, drained && bidi`: ${drained}`];
   if (state === "healthy") return singleton ? bidi`Singleton, held by ${board}` : bidi`Healthy on ${board}`;
   if (isOffline(board)) return bidi`${board} is offline`;
-  return [bidi`Down on ${board}`, since && ` since ${formatTimestamp(new Date(since))}`, bidi`: ${error || "the health check failed"}`];
+  const downAt = parseTime(since);
+  return [bidi`Down on ${board}`, downAt && ` since ${formatTimestamp(downAt)}`, bidi`: ${error || "the health check failed"}`];
 }
 
 function instanceRow(instance) {

@@ -2,7 +2,7 @@
 
 import { classLabels } from "./classes.js";
 import { bidi } from "./dom.js";
-import { byText, capitalize } from "./format.js";
+import { byText, capitalize, parseTime } from "./format.js";
 
 export const model = {
   /** By member ID. */
@@ -115,7 +115,7 @@ function parseDevice(id, board, key, device) {
     room: room || capitalize(board),
     picture: picture || "",
     favourite: Boolean(favourite) && device.kind === "output",
-    since: device.since ? new Date(device.since) : null,
+    since: parseTime(device.since),
     isKnown: device.state !== "unknown",
     isOn: device.kind !== "sensor" && (device.state === "on" || (device.state.endsWith("%") && number > 0)),
     level: device.state === "on" ? 100 : number || 0,
