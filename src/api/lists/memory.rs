@@ -7,8 +7,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use futures_lite::future::or;
+use futures_lite::future::{or, yield_now};
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::budget::Budget;
 use solder_base::signal::{Signal, returning, within};
 use solder_http::{Closed, Exchange};
 
@@ -18,11 +19,14 @@ use super::List;
 /// 0.5 MB.
 pub(super) const HELD_BYTES_MAX: usize = 2 << 20;
 
-/// How long all readers of a list may pause. The Wi-Fi of a small board can stall for this long.
+/// The speed that the readers of a list must reach together.
+const BYTES_PER_SECOND_MIN: f64 = 256.0 * 1024.0;
+
+/// How far they may fall behind that speed. The Wi-Fi of a small board can stall for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the readers may take in total. Prometheus waits 10 seconds for the next list.
-const READ_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long they may take in total, because many slow readers can reach that speed together.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each eviction halves both timeouts, up to this many times, so that a queue of clients that never
 /// read is cleared quickly.
@@ -39,8 +43,10 @@ pub(super) struct ListMemory {
 pub(crate) struct SharedList {
     list: List,
     built_at: Cell<Instant>,
-    /// When any client last accepted a piece.
-    read_at: Cell<Instant>,
+    /// The time up to which the readers have kept the minimum speed.
+    kept_up_until: Cell<Instant>,
+    /// The readers queue here between pieces.
+    turn: Rc<Budget>,
     /// Nothing is ever sent. Closing the channel wakes all readers.
     eviction: (Sender<()>, Receiver<()>),
     freed: Rc<Signal>,
@@ -52,14 +58,15 @@ impl ListMemory {
         let now = Instant::now();
         if let Some(equal) = self.held().into_iter().find(|held| held.list == list) {
             equal.built_at.set(now);
-            equal.read_at.set(now);
+            equal.kept_up_until.set(now);
             return equal;
         }
 
         let shared = Rc::new(SharedList {
             list,
             built_at: Cell::new(now),
-            read_at: Cell::new(now),
+            kept_up_until: Cell::new(now),
+            turn: Budget::new(1),
             eviction: bounded(1),
             freed: self.freed.clone(),
         });
@@ -98,7 +105,7 @@ impl ListMemory {
 
     fn deadline(&self, list: &SharedList) -> Instant {
         let divisor = 2_u32.pow(self.halvings.get());
-        let stalled_at = list.read_at.get() + STALL_TIMEOUT / divisor;
+        let stalled_at = list.kept_up_until.get() + STALL_TIMEOUT / divisor;
         stalled_at.min(list.built_at.get() + READ_TIMEOUT / divisor)
     }
 
@@ -116,9 +123,18 @@ impl SharedList {
 
     /// Like [`List::send`], but fails if the list is evicted.
     pub(crate) async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        let on_progress = || self.read_at.set(Instant::now());
         let evicted = returning(self.eviction.1.recv(), Err(Closed));
-        or(Box::pin(self.list.send_with_progress(exchange, &on_progress)), evicted).await
+        or(Box::pin(self.list.send_pieces(exchange, Some(self))), evicted).await
+    }
+
+    /// Records a piece that a client has accepted, and waits for the client's next turn. Other tasks
+    /// then wait for one piece, and not for a piece to every reader.
+    pub(super) async fn finish_piece(&self, bytes: usize) {
+        let earned = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN);
+        self.kept_up_until.set(Instant::now().min(self.kept_up_until.get() + earned));
+
+        let _turn = self.turn.acquire(1).await;
+        yield_now().await;
     }
 }
 

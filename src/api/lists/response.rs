@@ -1,13 +1,12 @@
-//! A list as an HTTP response. A short list is sent with its length, and a long list in chunks.
+//! A list as an HTTP response, which is sent in pieces.
 
 use std::future;
 
-use futures_lite::future::yield_now;
 use serde::Serialize;
 use solder_http::{Closed, Exchange, ResponseHead};
 use solder_services::consul::{Boxed, Disconnected, Rows, Sink};
 
-use super::memory::HELD_BYTES_MAX;
+use super::memory::{HELD_BYTES_MAX, SharedList};
 use crate::codec::text::{NO_SNIFF, NO_STORE, json_head, json_text};
 
 /// The HTTP server counts a blocked piece as unsent data of its connection. All connections of a
@@ -65,13 +64,13 @@ impl List {
 
     /// Sends the list as the whole response. If a stream has already started, appends the body to it.
     pub(crate) async fn send(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        Box::pin(self.send_with_progress(exchange, &|| {})).await
+        Box::pin(self.send_pieces(exchange, None)).await
     }
 
-    pub(super) async fn send_with_progress(
+    pub(super) async fn send_pieces(
         &self,
         exchange: &mut Exchange<'_>,
-        on_progress: &dyn Fn(),
+        shared: Option<&SharedList>,
     ) -> Result<(), Closed> {
         let headers: Vec<_> =
             self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -81,7 +80,7 @@ impl List {
             headers: &headers,
         };
         let is_appended = exchange.has_responded();
-        let mut writer = PieceWriter { exchange, head, is_appended, on_progress };
+        let mut writer = PieceWriter { exchange, head, is_appended, shared };
 
         match &self.body {
             ListBody::Encoded(bytes) => {
@@ -89,7 +88,6 @@ impl List {
                 let last_piece = pieces.next_back().unwrap_or_default();
                 for piece in pieces {
                     writer.write(piece).await?;
-                    yield_now().await;
                 }
                 writer.finish(last_piece).await
             }
@@ -129,14 +127,16 @@ struct PieceWriter<'a, 'x> {
     head: ResponseHead<'a>,
     /// The response continues after the list.
     is_appended: bool,
-    on_progress: &'a dyn Fn(),
+    shared: Option<&'a SharedList>,
 }
 
 impl PieceWriter<'_, '_> {
     async fn write(&mut self, piece: &[u8]) -> Result<(), Closed> {
         self.exchange.ensure_started(self.head).await?;
         self.exchange.chunk(piece).await?;
-        (self.on_progress)();
+        if let Some(shared) = self.shared {
+            shared.finish_piece(piece.len()).await;
+        }
         Ok(())
     }
 
