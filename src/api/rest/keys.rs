@@ -174,10 +174,10 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Handle
 
         // Free the rows before waiting for a client that may be slow.
         drop(slice.rows);
-        flush_if_full(exchange, &mut out).await?;
         if slice.end.is_some() {
             return Ok(finish_listing(exchange, &out).await?);
         }
+        flush(exchange, &mut out).await?;
     }
 }
 
@@ -196,18 +196,19 @@ async fn write_large_row(
 
 /// Sends the buffer of a listing if it holds at least `SLICE_BYTES`.
 async fn flush_if_full(exchange: &mut Exchange<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
-    if out.len() < SLICE_BYTES {
-        return Ok(());
-    }
+    if out.len() < SLICE_BYTES { Ok(()) } else { flush(exchange, out).await }
+}
 
+/// Sends the buffer and frees it, because no share covers it during the wait for the next slice.
+async fn flush(exchange: &mut Exchange<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
     exchange.ensure_started(LISTING_HEAD).await?;
     exchange.chunk(out).await?;
-    out.clear();
+    *out = Vec::new();
     exchange.backpressure().wait().await;
     Ok(())
 }
 
-/// Sends the rest of a listing. A listing that has never filled the buffer is sent in one piece.
+/// Sends the rest of a listing. A short listing is sent in one piece.
 async fn finish_listing(exchange: &mut Exchange<'_>, rest: &[u8]) -> Result<(), Closed> {
     if !exchange.has_responded() {
         return exchange.reply(LISTING_HEAD, rest).await;
