@@ -352,7 +352,14 @@ impl Api {
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
         let cluster_metrics = overview::cluster_metrics(self, caller);
-        self.pacer.run(monitoring::metrics::handle(self, caller, cluster_metrics, exchange)).await
+        let page = Box::pin(monitoring::metrics::build(self, caller, cluster_metrics, exchange));
+
+        let build = async { Ok(page.await) };
+        let shared = self.share_list(lists::ListKind::Catalog, caller, exchange, build).await;
+        match shared {
+            Ok(list) => list.send(exchange).await,
+            Err(error) => send_error(exchange, &error).await,
+        }
     }
 
     /// Like [`Api::serve`], but ends the response early if the client loses its permission.

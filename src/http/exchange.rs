@@ -23,7 +23,7 @@ use super::{BodyError, Closed, ResponseHead, guard};
 enum ResponseState {
     /// Not started yet.
     NotStarted,
-    /// Being sent, in chunks or, for HTTP/1.0, up to the end of the connection.
+    /// Being sent, in chunks, with a known length or, for HTTP/1.0, up to the end of the connection.
     Streaming {
         is_chunked: bool,
     },
@@ -280,13 +280,30 @@ impl Exchange<'_> {
 
     /// Begins a chunked response.
     pub async fn start(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
-        assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
-
         // HTTP/1.0 has no chunks, so the end of the connection marks the end of the response.
         let is_chunked = !self.head.is_http_1_0;
         self.is_last |= !is_chunked;
         let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
+        self.start_with(head, framing).await
+    }
 
+    /// Like [`Exchange::start`], for a body whose chunks will add up to exactly `bytes`.
+    pub async fn start_sized(
+        &mut self,
+        head: ResponseHead<'_>,
+        bytes: usize,
+    ) -> Result<(), Closed> {
+        self.start_with(head, ResponseFraming::Length(bytes)).await
+    }
+
+    async fn start_with(
+        &mut self,
+        head: ResponseHead<'_>,
+        framing: ResponseFraming,
+    ) -> Result<(), Closed> {
+        assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
+
+        let is_chunked = framing == ResponseFraming::Chunked;
         let mut out = self.connection.shared.pool.take();
         self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Streaming { is_chunked };

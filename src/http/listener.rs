@@ -20,7 +20,7 @@ const BACKLOG: i32 = 1024;
 /// The most unsent data that the kernel buffers per client (`TCP_NOTSENT_LOWAT`). The default
 /// allows up to 4 MiB per client, which a small board cannot afford. Data in flight does not count,
 /// so throughput is unaffected.
-const UNSENT_BYTES_MAX: libc::c_int = 64 << 10;
+const UNSENT_BYTES_MAX: libc::c_int = 32 << 10;
 
 /// The server cannot listen on an address. The message is one line that includes the fix.
 #[derive(Debug, thiserror::Error)]

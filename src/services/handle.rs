@@ -107,6 +107,9 @@ pub enum ServiceError {
     Stopping,
 }
 
+/// Selects instances, so that the agent does not copy the others.
+pub(super) type InstanceFilter = Box<dyn Fn(&InstanceId) -> bool + Send>;
+
 /// An operation for the agent, with the channel for its result.
 pub(super) enum Operation {
     Request {
@@ -120,7 +123,7 @@ pub(super) enum Operation {
     SaveDeadlines(Sender<Result<(), ServiceError>>),
     RereadFile,
     Reconfigure(Box<ServiceSettings>, Sender<usize>),
-    List(Sender<Vec<(InstanceId, Instance)>>),
+    List(InstanceFilter, Sender<Vec<(InstanceId, Instance)>>),
     Find(String, Sender<Option<InstanceId>>),
     FindService(String, Sender<Option<Arc<Service>>>),
     FindCheck(String, Sender<Option<InstanceId>>),
@@ -170,8 +173,8 @@ impl ServicesHandle {
 
     /// Returns this board's instances as they are now, even if they are not published yet. All
     /// their checks are listed, with the latest output.
-    pub async fn local(&self) -> Vec<(InstanceId, Instance)> {
-        self.call(Operation::List).await.unwrap_or_default()
+    pub(super) async fn local(&self, is_wanted: InstanceFilter) -> Vec<(InstanceId, Instance)> {
+        self.call(|reply| Operation::List(is_wanted, reply)).await.unwrap_or_default()
     }
 
     /// Returns the instance that a request about `id` would affect.

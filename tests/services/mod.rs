@@ -8,6 +8,7 @@ mod consul;
 mod consul_checks;
 mod exposure;
 mod lease;
+mod lists;
 mod load;
 mod singletons;
 mod views;

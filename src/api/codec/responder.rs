@@ -159,7 +159,8 @@ impl<'w, 'x> Responder<'w, 'x> {
                 // before sending too.
                 exchange.backpressure().wait().await;
                 exchange.chunk(&self.out).await?;
-                self.out.clear();
+                // No share covers the buffer during the wait for the next slice.
+                self.out = Vec::new();
                 exchange.backpressure().wait().await;
             }
             UnaryTransport::Socket(socket) => {

@@ -84,6 +84,10 @@ impl List {
 
         match &self.body {
             ListBody::Encoded(bytes) => {
+                if bytes.len() > PIECE_BYTES && !is_appended {
+                    writer.exchange.start_sized(head, bytes.len()).await?;
+                }
+
                 let mut pieces = bytes.chunks(PIECE_BYTES);
                 let last_piece = pieces.next_back().unwrap_or_default();
                 for piece in pieces {

@@ -14,12 +14,13 @@ use solder_base::signal::within;
 use solder_base::types::{KeyRange, NodeId};
 use solder_client::rpc::RelayResponse;
 use solder_cluster::member::{MemberMetrics, PeerMetrics, Status};
-use solder_http::{Closed, Exchange, ResponseHead, Traffic};
+use solder_http::{Exchange, ResponseHead, Traffic};
 
 use crate::auth::Caller;
 use crate::calls::{CallCounters, MethodLabels, MethodStats};
 use crate::codec::prometheus::{MetricsWriter, escape, metrics};
 use crate::codec::{Code, status};
+use crate::lists::List;
 use crate::monitoring::Wear;
 use crate::monitoring::process::ProcessStats;
 use crate::{Api, SERVER_VERSION, devices};
@@ -36,13 +37,13 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 /// other metrics matter most when the store is stuck.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends this member's metrics, followed by those that `cluster_metrics` returns.
-pub(crate) async fn handle(
+/// Returns this member's metrics, followed by those that `cluster_metrics` returns.
+pub(crate) async fn build(
     api: &Api,
     caller: &Caller,
     cluster_metrics: impl Future<Output = MetricsWriter>,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), Closed> {
+    exchange: &Exchange<'_>,
+) -> List {
     // The first count scans the store slice by slice. Later counts reuse most of the result.
     let serializable = true;
     let counting = within(COUNT_TIMEOUT, api.count_keys(KeyRange::all(), serializable));
@@ -76,8 +77,7 @@ pub(crate) async fn handle(
 
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
     let head = ResponseHead { status: status::OK, content_type, headers: &[] };
-    let body = page.0 + &cluster_page.0;
-    exchange.reply(head, body.as_bytes()).await
+    List::new(head, page.0 + &cluster_page.0)
 }
 
 /// Tells whether a method has a series for every result, and a histogram.

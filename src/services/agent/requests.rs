@@ -51,8 +51,8 @@ impl ServiceAgent {
                 // A failure is reported as a condition.
                 let _ = self.reread_file().await;
             }
-            Operation::List(reply) => {
-                let _ = reply.try_send(self.list());
+            Operation::List(is_wanted, reply) => {
+                let _ = reply.try_send(self.list(&is_wanted));
             }
             Operation::Find(id, reply) => {
                 let _ = reply.try_send(self.owner(&id));
@@ -352,9 +352,10 @@ impl ServiceAgent {
         Ok(())
     }
 
-    fn list(&self) -> Vec<(InstanceId, Instance)> {
+    fn list(&self, is_wanted: &dyn Fn(&InstanceId) -> bool) -> Vec<(InstanceId, Instance)> {
         let locals = self.monitor.instances().values();
         locals
+            .filter(|local| is_wanted(&local.service.id))
             .map(|local| {
                 (local.service.id.clone(), self.publication.describe(local, Detail::Latest))
             })

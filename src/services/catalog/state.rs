@@ -116,9 +116,10 @@ impl CatalogState {
         }
 
         for (name, changed_at) in stale {
-            let entries = self.sources.entries(&name);
+            let mut entries = self.sources.entries(&name);
             let previous = self.services.get(&name).map_or(&[][..], |listing| &listing.entries);
             if entries != previous {
+                reuse_unchanged(&mut entries, previous);
                 let index = changed_at.max(self.index(Some(&name)).max(self.floor) + 1);
                 self.replace_service(name, Listing { entries, index });
                 last_change = last_change.max(Some(index));
@@ -204,5 +205,18 @@ impl CatalogState {
 
         let (found, name) = self.labels.range((label.to_owned(), String::new())..).next()?;
         (found == label).then(|| name.clone())
+    }
+}
+
+/// Keeps the previous copy of each unchanged entry, which a slow client may still hold.
+fn reuse_unchanged(entries: &mut [Rc<Entry>], previous: &[Rc<Entry>]) {
+    let by_id: BTreeMap<_, _> = previous.iter().map(|old| ((&old.board, &old.id), old)).collect();
+    for entry in entries {
+        let old = by_id.get(&(&entry.board, &entry.id)).map(|&old| old.clone());
+        if let Some(old) = old
+            && old == *entry
+        {
+            *entry = old;
+        }
     }
 }

@@ -81,17 +81,18 @@ impl Consul<'_> {
     ) -> Result<Response, ConsulError> {
         match &query {
             AgentQuery::Instances | AgentQuery::Checks => {
-                let (node, entries) = self.local(&|_| true).await?;
+                let (node, entries) = self.local(|_| true).await?;
                 let list = LocalList { query, node, entries, filter: parameters.selection.filter };
                 Ok(Response::new(Body::Streamed(Box::new(list))))
             }
             AgentQuery::Instance(id) => self.watch_instance(id, target, &parameters).await,
             AgentQuery::InstanceHealth(_) => {
-                let (node, entries) = self.local(&|id| Some(id) == target.as_ref()).await?;
+                let (node, entries) = self.local(move |id| Some(id) == target.as_ref()).await?;
                 Ok(report_health(&query, &node, &entries, &parameters))
             }
             AgentQuery::ServiceHealth(name) => {
-                let (node, entries) = self.local(&|id| id.service == *name).await?;
+                let name = name.clone();
+                let (node, entries) = self.local(move |id| id.service == name).await?;
                 Ok(report_health(&query, &node, &entries, &parameters))
             }
         }
@@ -100,19 +101,16 @@ impl Consul<'_> {
     /// Returns this board's node, and the wanted instances.
     async fn local(
         &self,
-        is_wanted: &dyn Fn(&InstanceId) -> bool,
+        is_wanted: impl Fn(&InstanceId) -> bool + Send + 'static,
     ) -> Result<(Node, Vec<Entry>), ConsulError> {
         let node = self.own_node().await?;
 
         let mut entries = Vec::new();
-        for (id, mut instance) in self.services.local().await {
-            if is_wanted(&id) {
-                // The catalog learns of a drain before the instance does.
-                instance.drained = node.drained_instances.get(&id.id).cloned();
-                instance.healthy =
-                    instance.checks.iter().all(|check| check.status != Status::Critical);
-                entries.push(unpublished_entry(id, instance, &node));
-            }
+        for (id, mut instance) in self.services.local(Box::new(is_wanted)).await {
+            // The catalog learns of a drain before the instance does.
+            instance.drained = node.drained_instances.get(&id.id).cloned();
+            instance.healthy = instance.checks.iter().all(|check| check.status != Status::Critical);
+            entries.push(unpublished_entry(id, instance, &node));
         }
         Ok((node, entries))
     }
@@ -131,7 +129,8 @@ impl Consul<'_> {
 
         loop {
             let index = self.catalog.list(&query).await?.index;
-            let (_, entries) = self.local(&|id| *id == wanted).await?;
+            let instance = wanted.clone();
+            let (_, entries) = self.local(move |id| *id == instance).await?;
             let mut row = ServiceRow::new(entries.first().ok_or_else(unknown)?);
             row.content_hash = format!("{:016x}", hash(&encode(&row)));
 
