@@ -113,6 +113,7 @@ impl Automation {
                 Rule { gates: vec![Test::Windows(windows.clone()).into()], ..Rule::default() }
             }
         };
+        rule.gates.reserve_exact(self.gates.len());
         rule.gates.extend_from_slice(&self.gates);
         Some(rule)
     }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::Receiver;
+use solder_base::budget::Budget;
 use solder_base::key_limits::KeyProblem;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::time_slice::TimeSlice;
@@ -57,6 +58,8 @@ pub(super) struct ViewState {
     subscribers: RefCell<Vec<Weak<PendingChanges>>>,
     /// Raised when a subscriber is added or dropped, or when the agent is set.
     wake: Signal,
+    /// Callers of `read_own` take turns, or the agent could build a registry for each at once.
+    own_turn: Rc<Budget>,
     /// The newest lease for commands to other boards.
     pub(super) command_lease: Cell<Option<CommandLease>>,
 }
@@ -120,6 +123,7 @@ impl View {
             registry: RefCell::default(),
             subscribers: RefCell::default(),
             wake: Signal::new(),
+            own_turn: Budget::new(1),
             command_lease: Cell::new(None),
         }))
     }
@@ -152,6 +156,7 @@ impl View {
     /// cluster.
     pub async fn read_own(&self) -> DeviceRegistry {
         let Some(agent) = self.agent() else { return DeviceRegistry::default() };
+        let _turn = self.0.own_turn.acquire(1).await;
         agent.call(|agent, now| agent.controller.own_registry(now)).await.unwrap_or_default()
     }
 

@@ -23,7 +23,7 @@ pub(super) const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct CommandTarget {
     pub(super) device: DeviceName,
-    /// Has the device's board, but may lack other boards.
+    /// Has only this device and its board, because a command keeps its target while it waits.
     pub(super) overview: Overview,
     /// The device's wires that those boards have, as pairs of output and input.
     wires: Vec<(DeviceName, DeviceName)>,
@@ -88,6 +88,13 @@ impl CommandTarget {
         let mut overview = registry.overview();
         hide_unreadable(api, readable, &mut overview);
         let device = resolve_name(name, &overview)?;
+
+        let full_name = device.to_string();
+        let overview = Overview {
+            devices: overview.devices.remove_entry(&full_name).into_iter().collect(),
+            boards: overview.boards.remove_entry(&device.board).into_iter().collect(),
+            ..Overview::default()
+        };
 
         let wires = registry.wires().filter(|(output, input)| [output, input].contains(&&device));
         Ok(CommandTarget { wires: wires.collect(), device, overview })

@@ -235,14 +235,15 @@ impl FeedSource {
         *previous = current;
     }
 
-    /// Encodes the changed boards and devices that the client may read.
-    fn items(&self, api: &Api, changed: &ChangeSet) -> Vec<Value> {
+    /// Encodes the changed boards and devices that the client may read, each as JSON text. A
+    /// `Value` would take many times as much memory.
+    fn items(&self, api: &Api, changed: &ChangeSet) -> Vec<String> {
         let Some(registry) = self.subscription.registry() else { return Vec::new() };
 
         let mut items = Vec::new();
         for board in &changed.boards {
             if self.readable.contains(api, board) {
-                items.push(simulated_lines(board, &registry));
+                items.push(simulated_lines(board, &registry).to_string());
             }
         }
         for device in &changed.devices {
@@ -252,13 +253,14 @@ impl FeedSource {
                     .limit_inputs
                     .as_ref()
                     .is_some_and(|inputs| inputs.check(device, status.state.as_ref()).is_ok());
-                items.push(json!(DeviceItem {
+                let item = DeviceItem {
                     rules: status.state.as_ref().map(RuleListing::new).unwrap_or_default(),
                     status,
                     is_old_board: !registry.supports(&device.board, Feature::Overrides),
                     is_switchable,
                     waiting: registry.waiting_command(device),
-                }));
+                };
+                items.push(json!(item).to_string());
             }
         }
         items
@@ -267,14 +269,16 @@ impl FeedSource {
 
 /// Splits `items` into events. There is always at least one event. With `is_full_list`, the first
 /// event replaces the web UI's list.
-fn split_into_events(items: &[Value], is_full_list: bool) -> Vec<SseEvent> {
+fn split_into_events(items: &[String], is_full_list: bool) -> Vec<SseEvent> {
     let mut events = Vec::new();
     let mut remaining = items;
     loop {
         let (batch, rest) = remaining.split_at(remaining.len().min(DEVICES_MAX));
         let replaces_list = is_full_list && events.is_empty();
-        let data = json!({ "all": replaces_list, "more": !rest.is_empty(), "items": batch });
-        events.push(("devices", data.to_string()));
+        let has_more = !rest.is_empty();
+        let batch = batch.join(",");
+        let data = format!(r#"{{"all":{replaces_list},"items":[{batch}],"more":{has_more}}}"#);
+        events.push(("devices", data));
 
         if rest.is_empty() {
             return events;

@@ -1,6 +1,7 @@
 //! What the automations and limits of the whole cluster need from this board's devices.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::controller::common::Urgency;
 use crate::{Automation, Comparison, DeviceName, Form, Gate, KeyPart, KeyRow, Limit};
@@ -19,8 +20,9 @@ struct Needs {
 
 #[derive(Default)]
 pub(crate) struct Consumers {
-    by_input: BTreeMap<DeviceName, BTreeMap<Consumer, Needs>>,
-    inputs: BTreeMap<Consumer, BTreeSet<DeviceName>>,
+    /// Has an entry for each condition of each rule, so the entries share their consumer.
+    by_input: BTreeMap<DeviceName, BTreeMap<Arc<Consumer>, Needs>>,
+    inputs: BTreeMap<Arc<Consumer>, Box<[DeviceName]>>,
 }
 
 impl Consumers {
@@ -35,7 +37,8 @@ impl Consumers {
         self.remove(&consumer);
         let Some(value) = row.live_value() else { return };
 
-        let (_, part) = &consumer;
+        let consumer = Arc::new(consumer);
+        let (_, part) = &*consumer;
         let (gates, has_gesture) = parse(part, &String::from_utf8_lossy(value));
         let devices = part.input().into_iter().chain(gates.iter().flat_map(Gate::devices));
         let inputs: BTreeSet<DeviceName> = devices.filter(|it| is_tracked(it)).cloned().collect();
@@ -46,7 +49,7 @@ impl Consumers {
             self.by_input.entry(input.clone()).or_default().insert(consumer.clone(), needs);
         }
         if !inputs.is_empty() {
-            self.inputs.insert(consumer, inputs);
+            self.inputs.insert(consumer, inputs.into_iter().collect());
         }
     }
 
@@ -61,7 +64,8 @@ impl Consumers {
     }
 
     fn of(&self, input: &DeviceName) -> impl Iterator<Item = (&Consumer, &Needs)> {
-        self.by_input.get(input).into_iter().flatten()
+        let consumers = self.by_input.get(input).into_iter().flatten();
+        consumers.map(|(consumer, needs)| (&**consumer, needs))
     }
 
     /// How urgent a change of a device is. It is urgent if an output of another board depends on

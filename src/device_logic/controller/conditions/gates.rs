@@ -56,7 +56,7 @@ impl Gates {
     /// Replaces the gates. An unchanged test keeps its state, and a new test on the same subject
     /// as an earlier test keeps its hysteresis.
     pub(crate) fn replace(&mut self, gates: &[Gate]) {
-        let previous = std::mem::take(&mut self.states);
+        let previous = std::mem::replace(&mut self.states, Vec::with_capacity(gates.len()));
         for gate in gates {
             let unchanged = previous.iter().find(|state| state.gate == *gate);
             if let Some(state) =
