@@ -28,6 +28,7 @@ use solder_device_logic::controller::{
 use solder_device_logic::{BoardList, EffectError, Failure, KeyRow, Level};
 use solder_programs::{Program, ProgramRunner};
 
+use super::capacity::{CapacityMonitor, DeviceCounts};
 use super::clock::{ClockMonitor, unix_time_of_zero};
 use super::command_result::{CommandError, CommandReply, Rejection, ReplyState, Uncertainty};
 use super::gateway::CommandSender;
@@ -69,6 +70,7 @@ pub async fn run(
     inbox: AgentInbox,
 ) {
     let mut agent = DeviceAgent::start(cluster, settings, data_dir, history).await;
+    agent.check_capacity();
     inbox.has_started.set(true);
 
     loop {
@@ -105,6 +107,7 @@ pub(super) struct DeviceAgent {
     pub(super) guard_file: GuardFile,
     pub(super) history: HistoryRecorder,
     pub(super) clock: ClockMonitor,
+    capacity: CapacityMonitor,
     pub(super) retiring: Retiring,
     /// The last seen value of `Cluster::is_current`: this board receives and applies the cluster's
     /// changes.
@@ -202,6 +205,7 @@ impl DeviceAgent {
         DeviceAgent {
             started: Instant::now(),
             clock: ClockMonitor::new(&settings),
+            capacity: CapacityMonitor::new(settings.capacity),
             controller: Controller::new(config, &rows, outputs.newest, &outputs.durable),
             configured: settings.devices.keys().cloned().collect(),
             devices: settings.devices,
@@ -525,10 +529,17 @@ impl DeviceAgent {
         }
     }
 
+    pub(super) fn check_capacity(&mut self) {
+        let used =
+            DeviceCounts { devices: self.configured.len(), rules: self.controller.rule_count() };
+        self.capacity.update(&self.cluster, used);
+    }
+
     fn rules_changed(&mut self) {
+        self.check_capacity();
         self.copy_rules();
         if let Some(watch) = &mut self.keys.watch {
-            watch.pause(self.controller.rule_rows().count());
+            watch.pause(self.controller.rule_count());
         }
     }
 

@@ -155,6 +155,7 @@ mod tests {
             chips: GpioBackend::Simulated(Vec::new()),
             allows_free_lines: false,
             report_bytes_per_day: 0,
+            capacity: crate::DeviceCounts::default(),
             devices: devices
                 .iter()
                 .map(|(name, device)| ((*name).to_owned(), device.clone()))

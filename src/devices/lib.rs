@@ -15,6 +15,7 @@
 
 mod abandoned;
 mod agent;
+mod capacity;
 mod check;
 mod cleanup;
 mod clock;
@@ -55,6 +56,7 @@ pub use solder_device_logic::{Bias, Command};
 
 pub use self::abandoned::find_abandoned_outputs;
 pub use self::agent::run;
+pub use self::capacity::DeviceCounts;
 pub use self::check::{HardwareProblem, check_hardware};
 pub use self::cleanup::delete_published_keys;
 pub use self::command_result::{

@@ -220,6 +220,7 @@ impl DeviceAgent {
         // Listing the lines is slow, and a redefined counter misses pulses until it is open again.
         self.run_controller();
         self.refresh_line_list();
+        self.check_capacity();
     }
 
     /// All old lines close before any new line opens, because devices may swap their lines.

@@ -8,6 +8,7 @@ use solder_device_logic::controller::{CounterSpec, DeviceSpec, Dimming, NumberSp
 use solder_device_logic::{Bias, LineMode, Location, OutputRules};
 use solder_programs::Program;
 
+use super::capacity::DeviceCounts;
 use super::hardware::SensorConfig;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub struct DeviceSettings {
     pub allows_free_lines: bool,
     /// The number of bytes per day that publishing this board's device states may write to the WAL.
     pub report_bytes_per_day: u64,
+    /// Above these counts, the board warns.
+    pub capacity: DeviceCounts,
     pub devices: BTreeMap<String, DeviceConfig>,
     /// The socket of the systemd unit that runs programs. `None`: they are children of this
     /// process.

@@ -155,6 +155,12 @@ impl Controller {
             .map(|(_, row)| row)
     }
 
+    /// The number of rules, wires and schedules of this board's devices.
+    pub fn rule_count(&self) -> usize {
+        let parts = self.devices.iter().flat_map(|(name, _)| self.keys.device(name).rows().keys());
+        parts.filter(|part| part.is_automation()).count()
+    }
+
     /// Returns a registry of only this board. It has the rules and limits that the controller has
     /// read, but no labels.
     pub fn own_registry(&self, now: Duration) -> DeviceRegistry {
