@@ -15,7 +15,7 @@ test_cargo=(cargo --config .ci/cargo.toml)
 dependencies_of() {
     case $1 in
         setup | lint) ;;
-        bad-links | proxies | prometheus | render | archive) echo release ;;
+        bad-links | full-board | proxies | prometheus | render | archive) echo release ;;
         clients | stress) echo release client-install ;;
         readme | test | seeds) echo test-build ;;
         arm-build) echo arm-toolchain ;;
@@ -174,6 +174,8 @@ part_stress() {
     step tests/clients/stress/run.sh "$release_binary" --board rpi-zero-w --memory 96
     step tests/clients/stress/run.sh "$(tests/tools/get-etcd)"
 }
+
+part_full_board() { step tests/system/full-board/run.sh "$release_binary"; }
 
 part_proxies() { step tests/system/proxies.sh "$release_binary"; }
 
