@@ -175,7 +175,7 @@ fn add_orphans(all: &mut ChangeSet, registry: &DeviceRegistry) {
 
 /// Returns the devices that the client may read. With `is_linearizable`, the result includes every
 /// acknowledged change, unless this board is cut off from the cluster.
-async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
+async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> ApiResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
 
     let view = view(api)?;

@@ -17,12 +17,11 @@
 //!
 //! Clients that cannot send a body can use `?command=on` instead.
 
-use serde::Serialize;
 use serde_json::json;
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
-use solder_device_logic::{Action, Feature, Level};
+use solder_device_logic::{Action, Feature, Level, Overview};
 use solder_devices::{Command, IfOffline, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
@@ -35,6 +34,7 @@ use crate::codec::query::{self, Query};
 use crate::codec::send_error;
 use crate::codec::text::{self, send_json};
 use crate::key_rules::COMMAND_BYTES_MAX;
+use crate::lists::{List, ListKind};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
@@ -64,17 +64,21 @@ pub(crate) async fn handle(
 /// Sends all devices and boards, or with `?local` only this board.
 async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["local"])?;
-    if !query.flag("local")? {
-        return api.pacer.run(list_all(api, caller, exchange)).await;
+    if query.flag("local")? {
+        api.send_list(ListKind::OwnDevices, caller, exchange, Box::pin(list_own(api, caller))).await
+    } else {
+        api.send_list(ListKind::Devices, caller, exchange, Box::pin(list_all(api, caller))).await
     }
+}
 
+async fn list_own(api: &Api, caller: &Caller) -> ApiResult<List> {
     let readable = ReadScope::for_caller(api, caller).await?;
     let mut overview = view(api)?.read_own().await.overview();
     hide_unreadable(api, &readable, &mut overview);
-    send_json(exchange, to_json(&overview)).await
+    Ok(List::json(&overview))
 }
 
-async fn list_all(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn list_all(api: &Api, caller: &Caller) -> ApiResult<List> {
     let is_linearizable = true;
     let mut overview = overview(api, caller, is_linearizable).await?;
 
@@ -82,7 +86,7 @@ async fn list_all(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Ha
     if let Some(this_board) = overview.boards.get_mut(&api.member.name()) {
         this_board.sensors = unblock(sensor_names).await;
     }
-    send_json(exchange, to_json(&overview)).await
+    Ok(List::json(&overview))
 }
 
 /// Sends one device. A device of this board lacks only its label while the store is unavailable.
@@ -90,27 +94,41 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     query::parse_strict(exchange.query(), &[])?;
     let name = decode_name(name)?;
 
-    let is_linearizable = true;
-    let read_all = Box::pin(api.pacer.run(overview(api, caller, is_linearizable)));
-    let overview = match CommandTarget::find_own(api, caller, &name).await? {
-        Some(own) => {
-            within(DETAILS_TIMEOUT, read_all).await.and_then(Result::ok).unwrap_or(own.overview)
-        }
-        None => read_all.await?,
-    };
+    let describe_own = Box::pin(describe_if_own(api, caller, &name));
+    let own = api.share_list(ListKind::OwnDevices, caller, exchange, describe_own).await?;
 
-    // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so
-    // has no state.
-    let device = resolve_name(&name, &overview)?;
-    let Some(state) = overview.devices.get(&device.to_string()) else {
-        let reason = format!("{device} is a free line, not a device");
-        return Err(ApiError::new(Code::NotFound, reason).into());
+    let describe_stored = Box::pin(async {
+        let is_linearizable = true;
+        describe(&name, &overview(api, caller, is_linearizable).await?)
+    });
+    let stored = Box::pin(api.share_list(ListKind::Devices, caller, exchange, describe_stored));
+    let response = if own.is_empty() {
+        stored.await?
+    } else {
+        within(DETAILS_TIMEOUT, stored).await.and_then(Result::ok).unwrap_or(own)
     };
-    send_json(exchange, to_json(state)).await
+    Ok(response.send(exchange).await?)
 }
 
-fn to_json(devices: &impl Serialize) -> String {
-    serde_json::to_string(devices).expect("device states can be serialized")
+/// Returns an empty list if the device is on another board.
+async fn describe_if_own(api: &Api, caller: &Caller, name: &str) -> ApiResult<List> {
+    match CommandTarget::find_own(api, caller, name).await? {
+        Some(own) => describe(name, &own.overview),
+        None => Ok(List::new(text::json_head(&[]), String::new())),
+    }
+}
+
+fn describe(name: &str, overview: &Overview) -> ApiResult<List> {
+    // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so
+    // has no state.
+    let device = resolve_name(name, overview)?;
+    let Some(state) = overview.devices.get(&device.to_string()) else {
+        return Err(ApiError::new(
+            Code::NotFound,
+            format!("{device} is a free line, not a device"),
+        ));
+    };
+    Ok(List::json(state))
 }
 
 /// Sends a command and waits for its result. A client that needs no credential may name itself with
