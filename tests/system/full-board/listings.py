@@ -22,7 +22,7 @@ BUSY_STATUSES = {429, 503}
 # These values select the largest responses.
 PLACEHOLDERS = {
     "{device}": "hall/output0",
-    "{field}": "name",
+    "{field}": "services",
     "{key}": "?prefix",
     "{name}": "web",
     "ID": "app0",
@@ -34,7 +34,7 @@ QUERIES = {
     "/devices": ["", "?local"],
     "/page/events": ["?show=boards,devices,services"],
     "/page/find": ["?text=rule"],
-    "/page/history": [f"?key={b'devices/hall'.hex()}"],
+    "/page/history": [f"?key={b'devices/hall'.hex()}&before=10"],
     "/page/key": [f"?key={b'devices/hall'.hex()}"],
     "/page/keys": [f"?below={b'services/'.hex()}"],
     "/page/past": ["?device=hall/pump"],
