@@ -1,11 +1,14 @@
 //! Resolves the GPIO settings, and checks this board's devices against each other.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use solder_base::input;
 use solder_device_logic::{Interlock, Level, Location};
-use solder_devices::{DeviceConfig, DeviceSettings, GpioBackend, HardwareKind, parse_line_name};
+use solder_devices::{
+    DeviceConfig, DeviceCounts, DeviceSettings, GpioBackend, HardwareKind, parse_line_name,
+};
 
 use crate::device_table::{self, DeviceTableError};
 use crate::error::{ConfigError, ValueError};
@@ -15,6 +18,9 @@ use crate::services::command_socket;
 
 /// The smallest daily budget for publishing device states: one WAL block.
 const REPORT_BYTES_MIN: i64 = 4096;
+
+/// The maximum is beyond any board, so it turns the warning off.
+const CAPACITY: RangeInclusive<i64> = 1..=1_000_000;
 
 type DevicesByName = BTreeMap<String, DeviceConfig>;
 
@@ -30,6 +36,10 @@ pub(crate) fn settings(
     let gpio_all = reader.parse_bool("gpio-all")?;
     let report_bytes_per_day =
         reader.bytes("device-report-bytes", REPORT_BYTES_MIN..=i64::MAX)? as u64;
+    let capacity = DeviceCounts {
+        devices: reader.number("device-capacity", CAPACITY)? as usize,
+        rules: reader.number("rule-capacity", CAPACITY)? as usize,
+    };
     let devices = devices(reader)?;
     let location = reader.optional("location", Location::parse)?;
     let trusts_clock = reader.parse_bool("trust-clock")?;
@@ -47,6 +57,7 @@ pub(crate) fn settings(
         chips,
         allows_free_lines,
         report_bytes_per_day,
+        capacity,
         devices,
         command_socket,
         location,

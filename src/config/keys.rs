@@ -258,6 +258,15 @@ pub const KEYS: &[Key] = &[
         .default("17179869184")
         .in_profiles()
         .help("Maximum address space for the database. 32-bit systems allow at most 1 GiB"),
+    // Profiles set the capacities, so builds without devices must accept them too.
+    Key::supported("Board", "device-capacity", "N")
+        .default("1000")
+        .in_profiles()
+        .help("Warn if this board has more devices than this"),
+    Key::supported("Board", "rule-capacity", "N")
+        .default("10000")
+        .in_profiles()
+        .help("Warn if this board has more rules, wires and schedules than this"),
     Key::supported("Board", "max-connections", "N")
         .default("16384")
         .in_profiles()

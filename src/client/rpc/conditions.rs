@@ -124,6 +124,7 @@ codes! {
         HTTPS_NOT_LISTENING = "https-not-listening",
         NO_PROFILE = "no-profile",
         OUTPUT_ABANDONED = "output-abandoned",
+        CAPACITY_EXCEEDED = "capacity-exceeded",
         CLOCK_NOT_SET = "clock-not-set",
         AUTOMATION_BROKEN = "automation-broken",
         LIMIT_UNKNOWN = "limit-unknown",

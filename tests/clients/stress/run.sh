@@ -13,6 +13,6 @@ source "$(dirname "$0")/../common.sh" # sets `clients` (tests/clients)
 python_venv stress aetcd==1.0.0 grpcio==1.86.1 protobuf==7.37.1 # sets `venv`
 etcd=$("$clients/../tools/get-etcd")
 if [ "$*" != --install ]; then
-    export GRPC_VERBOSITY=NONE GRPC_ENABLE_FORK_SUPPORT=0 PYTHONDONTWRITEBYTECODE=1
+    export GRPC_VERBOSITY=NONE GRPC_ENABLE_FORK_SUPPORT=0 PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$clients/../tools
     exec "$venv/bin/python" "$clients/stress/stress.py" "$(dirname "$etcd")" "$@"
 fi

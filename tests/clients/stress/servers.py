@@ -13,6 +13,8 @@ import time
 import urllib.request
 from typing import Any
 
+from memory_cgroup import MemoryCgroup
+
 
 class Processes:
     """Owns the members and the Go clients, and the memory cgroups of the members."""
@@ -20,7 +22,7 @@ class Processes:
     def __init__(self, folder: pathlib.Path) -> None:
         self.folder = folder
         self.running: dict[str, subprocess.Popen[bytes]] = {}
-        self.cgroups: list[pathlib.Path] = []
+        self.cgroups: list[MemoryCgroup] = []
         # Below the range that the kernel gives to clients.
         self.ports = iter(random.sample(range(10000, 30000), 200))
 
@@ -42,15 +44,11 @@ class Processes:
     def log(self, name: str) -> str:
         return (self.folder / f"{name}.log").read_text(errors="replace")
 
-    def limited(self, name: str, megabytes: int) -> list[str]:
-        """Returns the prefix for a command that runs in a new memory cgroup."""
-        root = pathlib.Path("/sys/fs/cgroup")
-        is_v1 = (root / "memory").is_dir()
-        cgroup = (root / "memory" if is_v1 else root) / f"solder-stress-{os.getpid()}-{name}"
-        cgroup.mkdir()
+    def limited(self, name: str, binary: str, megabytes: int) -> list[str]:
+        """Returns a command that runs the binary in a new memory cgroup."""
+        cgroup = MemoryCgroup(f"stress-{name}", megabytes)
         self.cgroups.append(cgroup)
-        (cgroup / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(megabytes << 20))
-        return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(cgroup)]
+        return cgroup.command(binary)
 
     def cluster(self, binary: str, flags: list[str], megabytes: int | None) -> list[str]:
         """Starts three members, and returns their client addresses."""
@@ -59,8 +57,8 @@ class Processes:
         for (name, peer), address in zip(peers.items(), addresses, strict=True):
             self.start(
                 name,
-                *(self.limited(name, megabytes) if megabytes else []),
-                *([binary] if os.path.basename(binary) == "etcd" else [binary, "serve"]),
+                *(self.limited(name, binary, megabytes) if megabytes else [binary]),
+                *([] if os.path.basename(binary) == "etcd" else ["serve"]),
                 f"--name={name}",
                 f"--data-dir={self.folder / name}",
                 f"--listen-client-urls=http://{address}",
@@ -102,4 +100,4 @@ class Processes:
             process.kill()
             process.wait()
         for cgroup in self.cgroups:
-            cgroup.rmdir()
+            cgroup.remove()

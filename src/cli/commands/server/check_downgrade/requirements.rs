@@ -84,7 +84,9 @@ pub(super) fn find(sources: &Sources, data_dir: &Path) -> io::Result<Vec<Require
         Requirement {
             version: Version::V0_4,
             problem: "reject these settings",
-            items: ["auto-repair", "catalog-bytes-max"].map(|key| sources.uses_of(key)).concat(),
+            items: ["auto-repair", "catalog-bytes-max", "device-capacity", "rule-capacity"]
+                .map(|key| sources.uses_of(key))
+                .concat(),
             fix: "Remove them.",
         },
         Requirement {
