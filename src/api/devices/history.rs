@@ -21,6 +21,7 @@ use super::{Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, bad
 use crate::board_calls::BoardCall;
 use crate::codec::query;
 use crate::codec::text::send_json;
+use crate::lists::{List, ListKind};
 use crate::peers;
 
 /// Longer than any board keeps its history.
@@ -47,17 +48,17 @@ pub(crate) async fn handle_history(
         }
     };
 
-    let history = if device.board == api.member.name() {
-        own_history(api, &device.name, hours).await?
-    } else if query.flag("here")? {
+    if device.board == api.member.name() {
+        let build = async { Ok(List::json(&own_history(api, &device.name, hours).await?)) };
+        return api.send_list(ListKind::Devices, caller, exchange, build).await;
+    }
+    if query.flag("here")? {
         // The request was forwarded here, but names another board, as it does just after a rename.
         // Forwarding it again could send it back to this board.
         let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
-    } else {
-        forward(api, &device, hours).await?
-    };
-    send_json(exchange, history).await
+    }
+    send_json(exchange, forward(api, &device, hours).await?).await
 }
 
 /// Returns the history of one of this board's devices.

@@ -42,13 +42,13 @@ pub(crate) enum ListKind {
     OwnDevices,
     /// The events that fill an open web UI.
     Events,
-    /// A search of the history, which can take seconds.
-    History,
+    /// A search of the keys or their history, which can take seconds.
+    Search,
 }
 
 /// The queues, indexed by [`ListKind`].
 #[derive(Default)]
-pub(crate) struct ListQueues([BuildQueue; ListKind::History as usize + 1]);
+pub(crate) struct ListQueues([BuildQueue; ListKind::Search as usize + 1]);
 
 /// Everything in a request that a list may depend on.
 #[derive(PartialEq)]
@@ -111,7 +111,7 @@ impl Api {
         match kind {
             ListKind::Catalog | ListKind::Devices | ListKind::Events => Some(&self.pacer),
             ListKind::Status => Some(&self.status_pacer),
-            ListKind::Service | ListKind::OwnDevices | ListKind::History => None,
+            ListKind::Service | ListKind::OwnDevices | ListKind::Search => None,
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let (prefix, readable) = open_folder(api, caller, &query).await?;
 
     let build = Box::pin(build_list(api, &prefix, &readable));
-    api.send_list(ListKind::History, caller, exchange, build).await
+    api.send_list(ListKind::Search, caller, exchange, build).await
 }
 
 async fn build_list(api: &Api, prefix: &[u8], readable: &[Bytes]) -> ApiResult<List> {

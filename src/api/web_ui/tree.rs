@@ -12,6 +12,7 @@ use solder_raft_store::store::RecordRef;
 use super::{
     Api, Caller, Exchange, HandlerResult, bad_request, key_param, open_folder, query, send_json,
 };
+use crate::lists::{List, ListKind};
 
 /// A screenful on a desktop.
 const ENTRIES_MAX: usize = 100;
@@ -218,17 +219,19 @@ pub(super) async fn search(
     let readable = api.readable_under(caller, b"").await?;
     let mut ranges = ranges_from(&readable, &key_param(&query, "from")?).into_iter();
 
-    let result = match ranges.next() {
-        Some(range) => find_keys(api, range, &needle).await?,
-        None => SearchResult::default(),
+    let build = async {
+        let result = match ranges.next() {
+            Some(range) => find_keys(api, range, &needle).await?,
+            None => SearchResult::default(),
+        };
+        let next = result.next.or_else(|| ranges.next().map(|range| range.key));
+        Ok(List::json(&json!({
+            "entries": result.matches,
+            "searched": result.scanned,
+            "next": next.map(hex),
+        })))
     };
-    let next = result.next.or_else(|| ranges.next().map(|range| range.key));
-    let response = json!({
-        "entries": result.matches,
-        "searched": result.scanned,
-        "next": next.map(hex),
-    });
-    send_json(exchange, response).await
+    api.send_list(ListKind::Search, caller, exchange, build).await
 }
 
 /// Scans `range` for keys that contain `needle`, which must be in lowercase.
