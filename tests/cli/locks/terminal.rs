@@ -57,3 +57,14 @@ fn a_pager_can_read_the_terminal_while_the_command_runs() {
     type_and_expect(&mut shell, line, "ready");
     type_and_expect(&mut shell, "q\n", "got q");
 }
+
+#[test]
+fn a_lost_lock_leaves_the_terminal_usable() {
+    let server = Server::new().started();
+    let mut shell = start_shell(&server, "stty -echo; PS1=ready exec bash --norc -i");
+
+    type_and_expect(&mut shell, "$LOCK ./script; stty -a\n", "ready");
+    server.cli().ok("del --prefix door/");
+
+    shell.wait_for_stdout(|screen| screen.contains("iexten echo "));
+}

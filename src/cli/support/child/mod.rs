@@ -19,6 +19,7 @@ mod channel;
 mod fork;
 mod signals;
 mod supervisor;
+mod terminal;
 mod tree;
 
 use std::cell::Cell;
@@ -39,6 +40,7 @@ use self::channel::{Channel, Deadlines, Event, Request};
 pub(crate) use self::fork::exit_with_parent;
 pub(crate) use self::signals::{exit_by_signal, stop_signals, wait_for_stop};
 pub(crate) use self::supervisor::STOP_TIME;
+use self::terminal::SavedTerminal;
 use self::tree::{Marker, ProcessTree};
 use crate::{CliError, ErrorCode, go};
 
@@ -53,6 +55,7 @@ pub(crate) struct Child<'a> {
     turn: Option<&'a Turn<'a>>,
     /// The processes that this process inherits if the supervisor is killed.
     orphans: ProcessTree,
+    terminal: Option<SavedTerminal>,
     last_signal: Cell<Option<Signal>>,
     was_aborted: Cell<bool>,
 }
@@ -76,6 +79,7 @@ pub(crate) fn spawn_error(command: &Command, error: &io::Error) -> CliError {
 impl<'a> Child<'a> {
     /// Starts `command`. If there is a `turn`, the caller must keep renewing its lease.
     pub(crate) fn spawn(command: &mut Command, turn: Option<&'a Turn<'a>>) -> io::Result<Self> {
+        let terminal = SavedTerminal::save();
         let can_adopt = tree::adopt_orphans(true);
         let marker = (!can_adopt).then(|| Marker::add_to(command));
 
@@ -88,6 +92,7 @@ impl<'a> Child<'a> {
             channel,
             turn,
             orphans: ProcessTree::new(marker).started_since(supervisor),
+            terminal,
             last_signal: Cell::new(None),
             was_aborted: Cell::new(false),
         })
@@ -135,6 +140,9 @@ impl<'a> Child<'a> {
         if signal.is_some() || self.was_aborted.get() || status.signal().is_some() {
             self.send(Request::StopDescendants { after_ctrl_c: signal == Some(Signal::Int) });
             self.receive().await?;
+            if let Some(terminal) = &self.terminal {
+                terminal.restore();
+            }
         }
         Ok(status)
     }
