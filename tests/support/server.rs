@@ -273,6 +273,10 @@ impl Server {
         words.extend(self.all_args());
 
         let mut command = program::command_from_words(&words);
+        // Outside a network of the test's own, announcements would reach the machine's LAN.
+        if self.namespace.is_none() {
+            command.env("SOLDER_NO_MDNS", "true");
+        }
         command.envs(self.env.iter().cloned());
         command
     }
