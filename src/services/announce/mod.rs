@@ -80,7 +80,8 @@ async fn update_records(
     let mut conflicts = NameConflicts::new(cluster, catalog);
 
     loop {
-        if let Some(usable) = healthy.update.take() {
+        if let Some(mut usable) = healthy.update.take() {
+            services.put_named_first(&mut usable.instances);
             let was_limited = services.is_limited;
             services = make_plan(cluster, usable);
 

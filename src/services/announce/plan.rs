@@ -53,6 +53,15 @@ impl AnnouncementPlan {
         self.listings.networks = networks;
     }
 
+    /// Orders the instances for the next plan, so that at the limit, a new service does not displace
+    /// a name that is in use.
+    pub(super) fn put_named_first(&self, instances: &mut [(InstanceId, Instance)]) {
+        if instances.len() > NAMES_MAX {
+            instances
+                .sort_by_cached_key(|(id, _)| !self.names.contains_key(&dns_label(&id.service)));
+        }
+    }
+
     pub(super) fn add(
         &mut self,
         id: &InstanceId,
@@ -266,5 +275,23 @@ mod tests {
 
             assert_eq!(listed.join(" "), expected, "{chosen:?}");
         }
+    }
+
+    #[test]
+    fn new_services_do_not_displace_a_name() {
+        let own_host = ServiceHost::this_board("1");
+        let named = |name: &str| (InstanceId::new(name, name), Instance::default());
+        let mut plan = AnnouncementPlan::default();
+
+        for count in [0, NAMES_MAX] {
+            let mut instances: Vec<_> = (0..count).map(|n| named(&format!("app{n}"))).collect();
+            instances.push(named("web"));
+            std::mem::take(&mut plan).put_named_first(&mut instances);
+
+            for (id, instance) in &instances {
+                plan.add(id, instance, "hall", &own_host);
+            }
+        }
+        assert!(plan.is_limited && plan.names.contains_key("web"));
     }
 }
