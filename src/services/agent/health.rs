@@ -129,15 +129,22 @@ impl CheckHealth {
         self.apply(check, now, status, output)
     }
 
-    /// Fails the check if its heartbeat is overdue. Returns whether the published state has
-    /// changed.
+    /// Fails the check if its heartbeat is overdue, or ends its probation. Returns whether the
+    /// published state has changed.
     pub(super) fn expire(&mut self, check: &Check, now: Duration) -> bool {
         if self.expires_at.take_if(|deadline| *deadline <= now).is_none() {
-            return false;
+            let has_recovered = self.recovers_at().is_some_and(|at| at <= now);
+            return has_recovered && self.apply(check, now, Status::Passing, "");
         }
 
         let error = CheckError::NoHeartbeat { interval: heartbeat_ttl(check) };
         self.apply(check, now, Status::Critical, &error.to_string())
+    }
+
+    /// When a heartbeat check's probation ends. Its next heartbeat may be hours later.
+    pub(super) fn recovers_at(&self) -> Option<Duration> {
+        let is_on_probation = self.is_critical() && self.expires_at.is_some();
+        self.passing_since.filter(|_| is_on_probation).map(|since| since + self.probation)
     }
 
     fn apply(&mut self, check: &Check, now: Duration, status: Status, output: &str) -> bool {
@@ -273,6 +280,20 @@ mod tests {
         assert!(!health.expire(&check, 36 * SECOND));
         assert!(health.expire(&check, 37 * SECOND));
         assert_eq!(health.first_output, "no heartbeat for 30s");
+    }
+
+    #[test]
+    fn probation_ends_without_another_heartbeat() {
+        let check = check("heartbeat", 3);
+        let mut health = CheckHealth::new(&check, Duration::ZERO);
+        for status in [Status::Critical, Status::Passing, Status::Critical, Status::Passing] {
+            health.record_report(&check, SECOND, status, "");
+        }
+
+        assert_eq!(health.recovers_at(), Some(SECOND + PROBATION_MIN));
+        assert!(!health.expire(&check, PROBATION_MIN));
+        assert!(health.expire(&check, SECOND + PROBATION_MIN));
+        assert_eq!((health.status, health.recovers_at()), (Some(Status::Passing), None));
     }
 
     #[test]

@@ -113,10 +113,11 @@ impl LocalInstance {
         self.checks().filter_map(|(check, health)| health.deregisters_at(check)).min()
     }
 
-    /// Returns when a heartbeat is overdue or the instance must be removed.
+    /// Returns when a heartbeat is overdue, a probation ends, or the instance must be removed.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let heartbeats = self.health.iter().filter_map(|health| health.expires_at);
-        heartbeats.chain(self.deregisters_at()).min()
+        let probations = self.health.iter().filter_map(CheckHealth::recovers_at);
+        heartbeats.chain(probations).chain(self.deregisters_at()).min()
     }
 
     /// Returns the instance with its health, but without this board's addresses or a drain.

@@ -58,7 +58,7 @@ pub(crate) enum ServiceCommand {
     Remove(InstanceArgs),
     /// Report that a service with a heartbeat check is healthy
     ///
-    /// After Solder restarts, the service counts as healthy until it misses its heartbeats.
+    /// A service that has failed repeatedly becomes healthy after up to a minute.
     Pass(InstanceArgs),
     /// Report that a service with a heartbeat check is unhealthy.
     Fail {
