@@ -178,6 +178,7 @@ fn services_from_the_config_change_and_services_added_by_command_stay() {
     };
 
     board.cli.ok("service add db --port 8002 --check off");
+    board.cli.ok("service add cache --port 8003 --check off");
     wait::until("both are published", || has_port("web", "8001") && has_port("db", "8002"));
 
     board.reload(&config("db"));
@@ -186,7 +187,10 @@ fn services_from_the_config_change_and_services_added_by_command_stay() {
     });
 
     board.reload(&config("web"));
-    wait::until("both are published again", || has_port("web", "8001") && has_port("db", "8002"));
+    wait::until("the replaced service is gone with its table", || {
+        has_port("web", "8001") && board.cluster.value(0, "services/db/m0").is_none()
+    });
+    assert!(has_port("cache", "8003"));
 }
 
 #[test]
