@@ -1,8 +1,9 @@
 //! Devices in the web UI: commands, the validation of automations, and the `devices` events of its
 //! event stream.
 
-use std::future;
+use std::{future, mem};
 
+use futures_lite::future::yield_now;
 use serde::Serialize;
 use serde_json::{Value, json};
 use solder_device_logic::{
@@ -197,8 +198,17 @@ impl DeviceFeed {
         let source = self.source.insert(FeedSource { subscription, readable, limit_inputs });
         source.update_limit_inputs(&mut all);
 
+        // Encoding all rules at once would delay commands.
+        let devices = mem::take(&mut all.devices);
+        let mut items = source.items(api, &all);
+        for device in devices {
+            let one = ChangeSet { devices: [device].into(), ..ChangeSet::default() };
+            items.extend(source.items(api, &one));
+            yield_now().await;
+        }
+
         let is_full_list = true;
-        Ok(split_into_events(&source.items(api, &all), is_full_list))
+        Ok(split_into_events(&items, is_full_list))
     }
 
     /// Waits for a change. Cancel-safe.
