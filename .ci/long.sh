@@ -3,6 +3,7 @@
 # shellcheck disable=SC2034,SC2154 # parts.sh and run share these variables
 
 long_parts=(
+    workflows licenses advisories minimum-rust
     tutorial backups recover upgrades ansible automations services singleton first-boot
     replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
     drivers boards thermostat zero
@@ -25,6 +26,43 @@ long_dependencies_of() {
         boards | thermostat | zero) echo arm-packages ;;
         *) echo setup ;;
     esac
+}
+
+# Static checks
+
+# use_conda_package NAME VERSION: installs a package from conda-forge, and puts it first in this part's PATH.
+use_conda_package() {
+    local directory=$cache_home/solder-conda/$1-$2
+    source tests/clients/common.sh
+    conda_install "$directory" "$1=$2"
+    PATH=$directory/bin:$PATH
+}
+
+check_dependencies() {
+    use_conda_package cargo-deny 0.19.0
+    step cargo-deny --locked --workspace check --config .ci/deny.toml "$1"
+}
+
+part_workflows() {
+    use_conda_package actionlint 1.7.12
+    step actionlint
+}
+
+part_licenses() { check_dependencies licenses; }
+
+# This part is never skipped, because a pass must mean that the current advisories were checked.
+part_advisories() {
+    [ "${CARGO_NET_OFFLINE:-}" != true ] ||
+        die "the advisories were not checked, because CARGO_NET_OFFLINE is set. Run this part with internet access."
+    check_dependencies advisories
+}
+
+part_minimum_rust() {
+    local version
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
+    use_conda_package rust "$version"
+    [[ $(rustc --version) == "rustc $version "* ]] || die "expected Rust $version, found $(rustc --version)"
+    step cargo check --locked --workspace --all-targets --target-dir target/minimum-rust
 }
 
 # The installed package, on Debian machines with systemd

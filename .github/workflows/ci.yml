@@ -1,13 +1,15 @@
-# Runs .ci/run on every pull request, and on every push to main.
+# Runs .ci/run on every pull request, on every push to main, and for release.yml.
 name: ci
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  # The workflow's name keeps a push from cancelling the tests of a release.
+  group: ci-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 jobs:
   ci:
@@ -16,7 +18,7 @@ jobs:
     # .ci/run installs Debian 12 packages as root, so it cannot run directly on the Ubuntu runner.
     # The tests create namespaces, loop devices and nested containers, which requires a privileged container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95.0-bookworm
       # --init reaps orphaned test servers. With the host's /dev, new loop devices appear in the container.
       options: --privileged --init --volume /dev:/dev
     steps:
@@ -26,6 +28,7 @@ jobs:
           fetch-depth: 0
       # The checkout belongs to the runner's user, and git refuses to read it as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/prepare-container
       # GitHub sets CI=true, so a missing prerequisite fails the run.
       - run: .ci/run
       - if: failure()

@@ -1,4 +1,4 @@
-# Runs the system tests that take too long for every change.
+# Runs the checks and system tests that take too long for every change.
 name: long
 on:
   schedule:
@@ -13,13 +13,14 @@ jobs:
     timeout-minutes: 300
     # ci.yml explains the container and the first two steps.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95.0-bookworm
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/prepare-container
       - run: .ci/run long
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -1,34 +1,91 @@
-# A tag such as v0.2.0 makes a release: packages for all boards, and a folder for apt at the project's Pages. See docs/internals/releasing.md.
+# Tests Solder and builds its packages. For a tag such as v0.4.0, it also publishes them. See docs/internals/releasing.md.
 name: release
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 permissions:
-  contents: write
-  pages: write
-  id-token: write
+  contents: read
 jobs:
-  release:
+  version:
     runs-on: ubuntu-24.04
-    environment: github-pages
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that the tag matches the version
+        if: github.ref_type == 'tag'
+        run: |
+          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml has version $version. Use the tag v$version."
+            exit 1
+          fi
+
+  test:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  packages:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      # Keep this equal to the version of the image in ci.yml and long.yml.
+      RUSTUP_TOOLCHAIN: 1.95.0
     steps:
       - uses: actions/checkout@v4
         with:
+          # The packages' version depends on the tags.
           fetch-depth: 0
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - run: sudo apt-get update && sudo apt-get install -y dpkg-dev python3-venv libc6-arm64-cross libc6-armhf-cross
-      - name: Take the key that signs the folder for apt
+      - run: packaging/build
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: target/debian/solder_*
+          if-no-files-found: error
+
+  publish:
+    if: github.ref_type == 'tag'
+    needs: [test, packages]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes solder_*
+
+  # Only this job needs Pages. It compiles nothing, so the dependencies' build scripts never see the signing key.
+  apt-repository:
+    if: vars.PUBLISH_APT_REPOSITORY == 'true'
+    needs: publish
+    runs-on: ubuntu-24.04
+    environment: github-pages
+    permissions:
+      contents: read
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: target/debian
+      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev
+      - name: Build the index, and sign it if there is a key
         env:
           KEY: ${{ secrets.SIGNING_KEY }}
         run: |
-          [ -z "$KEY" ] || {
+          if [ -n "$KEY" ]; then
             gpg --batch --import <<<"$KEY"
-            echo "SOLDER_SIGNING_KEY=$(gpg --list-secret-keys --with-colons | awk -F: '/^fpr/ { print $10; exit }')" >>"$GITHUB_ENV"
-          }
-      - run: packaging/build
-      - name: Publish the files
-        env:
-          GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --generate-notes target/debian/solder_*
+            fingerprint=$(gpg --list-secret-keys --with-colons | awk -F: '/^fpr/ { print $10; exit }')
+            export SOLDER_SIGNING_KEY=${fingerprint:?SIGNING_KEY contains no secret key}
+          fi
+          packaging/repository target/debian
       - uses: actions/upload-pages-artifact@v3
         with:
           path: target/debian
