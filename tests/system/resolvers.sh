@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Resolves a service through Unbound, BIND and systemd-resolved, configured as in docs/use/dns.md. Then connects to
-# the board over HTTPS with Python 3.13, which checks certificates strictly.
+# Resolves a service through Unbound, BIND and systemd-resolved, configured as in docs/use/dns.md. Repeats that with
+# dnsmasq and Unbound on another machine. Then connects to the board over HTTPS with Python 3.13, which checks
+# certificates strictly.
 #
 # Usage: tests/system/resolvers.sh BINARY
 #
@@ -19,7 +20,7 @@ resolved=$programs/resolved/lib/systemd/systemd-resolved
 
 install_what_is_missing() {
     mkdir -p "$programs"
-    apt_install unbound bind9 iproute2 curl systemd
+    apt_install unbound bind9 dnsmasq-base iproute2 curl systemd
     # Only unpack systemd-resolved. Installing it would take over this machine's own resolv.conf.
     if ! [ -x "$resolved" ]; then
         (cd "$programs" && apt-get download -q systemd-resolved && dpkg -x systemd-resolved_*.deb resolved)
@@ -68,13 +69,18 @@ retry_for() {
     done
 }
 
-# A network in which this board is alone, without a way out.
+# A network without a way out. It has this board, and another machine in the namespace `router`.
 isolate_network() {
     ip link set lo up
-    ip link add eth0 type veth peer name router
+    mkdir -p /run/netns
+    mount -t tmpfs none /run/netns
+    ip netns add router
+    ip link add eth0 type veth peer name eth0 netns router
     ip address add 10.0.0.5/24 dev eth0
     ip link set eth0 up
-    ip link set router up
+    ip -n router address add 10.0.0.1/24 dev eth0
+    ip -n router link set eth0 up
+    ip -n router link set lo up
     echo kitchen >/proc/sys/kernel/hostname
     echo 'nameserver 127.0.0.1' >"$work/resolv.conf"
     mount --bind "$work/resolv.conf" /etc/resolv.conf
@@ -87,7 +93,7 @@ start_solder_and_service() {
     mkdir "$work/pages"
     echo 'hello from kitchen' >"$work/pages/index.html"
     "${python:-python3}" -m http.server -d "$work/pages" 8080 >"$work/http.log" 2>&1 &
-    "$binary" serve --data-dir "$work/data" --dns 127.0.0.1:8600 --no-mdns >"$work/solder.log" 2>&1 &
+    "$binary" serve --data-dir "$work/data" --dns 0.0.0.0:8600 --no-mdns >"$work/solder.log" 2>&1 &
     retry_for 30 curl -sf http://127.0.0.1:2379/readyz || {
         cat "$work/solder.log"
         exit 1
@@ -95,12 +101,13 @@ start_solder_and_service() {
     "$binary" service add web --port 8080 --check tcp --tag v2 >/dev/null
 }
 
-# check_resolver RESOLVER: checks that curl reaches the service by both names, and that an unknown service does not resolve.
-# RESOLVER names the resolver that is running, for messages and its log file.
+# check_resolver RESOLVER [PREFIX..]: checks that curl reaches the service by both names, and that an unknown service
+# does not resolve. RESOLVER names the resolver that is running, for messages and its log file. PREFIX is a command that
+# runs the clients on another machine.
 check_resolver() {
     local name page
     for name in web.solder.internal v2.web.solder.internal; do
-        page="curl -sS -m 5 http://$name:8080/"
+        page="${*:2} curl -sS -m 5 http://$name:8080/"
         if retry_for 20 sh -c "$page | grep -q kitchen"; then
             say "$1: $name is found and answers"
         else
@@ -108,7 +115,7 @@ check_resolver() {
             tail -n 5 "$work/$1.log"
         fi
     done
-    if getent ahosts nothing.solder.internal >/dev/null; then fail "$1: it finds a service that there is not"; fi
+    if "${@:2}" getent ahosts nothing.solder.internal >/dev/null; then fail "$1: it finds a service that there is not"; fi
 }
 
 stop() {
@@ -116,10 +123,9 @@ stop() {
     wait "$1" || true
 }
 
-# The trust anchor is the DNS root's key, and enables DNSSEC validation. All other names also go to Solder, which
-# refuses them, so that the resolvers do not wait for the internet.
-test_unbound() {
-    cat >"$work/unbound.conf" <<END
+# The trust anchor is the DNS root's key, and enables DNSSEC validation.
+unbound_base_config() {
+    cat <<END
 server:
     interface: 127.0.0.1
     username: ""
@@ -128,6 +134,13 @@ server:
     pidfile: ""
     use-syslog: no
     trust-anchor: ". DS 20326 8 2 E06D44B80B8F1D39A95C0B0D7C65D08458E880409BBC683457104237C7F8EC8D"
+END
+}
+
+# All other names also go to Solder, which refuses them, so that the resolvers do not wait for the internet.
+test_unbound() {
+    cat >"$work/unbound.conf" <<END
+$(unbound_base_config)
     do-not-query-localhost: no
     domain-insecure: "solder.internal"
 forward-zone:
@@ -165,6 +178,40 @@ zone "solder.internal" {
 END
     named -g -c "$work/named.conf" >"$work/BIND.log" 2>&1 &
     check_resolver BIND
+    stop $!
+}
+
+# The resolvers on the other machine also forward to 10.0.0.4, which stands for a board that is offline. As on many
+# routers, they drop private addresses from the responses for other domains.
+test_remote_dnsmasq() {
+    cat >"$work/dnsmasq.conf" <<END
+no-resolv
+stop-dns-rebind
+server=/solder.internal/10.0.0.4#8600
+server=/solder.internal/10.0.0.5#8600
+rebind-domain-ok=/solder.internal/
+END
+    ip netns exec router dnsmasq --no-daemon --conf-file="$work/dnsmasq.conf" >"$work/remote-dnsmasq.log" 2>&1 &
+    check_resolver remote-dnsmasq ip netns exec router
+    stop $!
+}
+
+test_remote_unbound() {
+    cat >"$work/unbound.conf" <<END
+$(unbound_base_config)
+    private-address: 10.0.0.0/8
+    domain-insecure: "solder.internal"
+    private-domain: "solder.internal"
+forward-zone:
+    name: "solder.internal"
+    forward-addr: 10.0.0.4@8600
+    forward-addr: 10.0.0.5@8600
+forward-zone:
+    name: "."
+    forward-addr: 10.0.0.5@8600
+END
+    ip netns exec router unbound -d -c "$work/unbound.conf" >"$work/remote-Unbound.log" 2>&1 &
+    check_resolver remote-Unbound ip netns exec router
     stop $!
 }
 
@@ -225,6 +272,8 @@ isolate_network
 start_solder_and_service
 test_unbound
 test_bind
+test_remote_dnsmasq
+test_remote_unbound
 test_systemd_resolved
 if [ -z "$python" ]; then
     skip "the strict certificate check needs Python 3.13"
