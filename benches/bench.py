@@ -111,6 +111,7 @@ class Results:
 def memory(cluster: Cluster) -> Figures:
     return {
         "anonymous_mb": cluster.total(Process.anonymous_bytes) / 1e6,
+        "resident_mb": cluster.total(Process.resident_bytes) / 1e6,
         "proportional_mb": cluster.total(Process.proportional_bytes) / 1e6,
     }
 

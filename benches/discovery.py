@@ -272,24 +272,22 @@ def gap_removes_instance(cluster: Cluster, board: Board, observer: Board) -> boo
     return False
 
 
-def format_times(times: list[float]) -> str:
-    return f"{statistics.median(times):.1f} s, max {max(times):.1f} s"
-
-
-def format_removals(removals: list[float]) -> str:
-    return f"{sum(removals)} of {len(removals)}"
+def format_table(title: str, columns: dict[str, Column]) -> str:
+    """Returns an empty string if there are no rows. The last column is Solder's, and has every row."""
+    *_, last = columns.values()
+    rows = [[name, *(column.get(name, "") for column in columns.values())] for name in last]
+    return markdown_table([title, *columns], rows) if rows else ""
 
 
 @dataclass
 class Experiment:
-    """Repeated failures of a board with one role, in a cluster of its own. The result is one cell of the table."""
+    """Repeated failures of a board with one role, in a cluster of its own."""
 
     product: str
     title: str
     cluster: Cluster
     role: str
     fail: Callable[[Cluster, Board, Board], float] = detection_time
-    format: Callable[[list[float]], str] = format_times
 
     def run(self, rounds: int) -> list[float]:
         results = []
@@ -313,7 +311,7 @@ def plan_experiments(lan: Lan, solder: str, products: dict[str, NewCluster], par
             for role in ROLES:
                 title = f"Gaps of {GAP_S} s at a {role} that removed an instance"
                 cluster = new_cluster(lan.add_boards(4))
-                experiments.append(Experiment(product, title, cluster, role, gap_removes_instance, format_removals))
+                experiments.append(Experiment(product, title, cluster, role, gap_removes_instance))
 
     if "profiles" in parts:
         for profile in SLOW_PROFILES:
@@ -326,7 +324,7 @@ def plan_experiments(lan: Lan, solder: str, products: dict[str, NewCluster], par
 def measure(
     solder: str, consul: str | None, parts: Sequence[str], rounds: int = ROUNDS, rto_min_ms: int = 200
 ) -> tuple[str, bool]:
-    """Returns the table, and whether a gap removed one of Solder's instances."""
+    """Returns the tables, and whether a gap removed one of Solder's instances."""
     products: dict[str, NewCluster] = {"Consul": functools.partial(Consul, consul)} if consul else {}
     products["Solder"] = functools.partial(Solder, solder)
     columns: dict[str, Column] = {product: {} for product in products}
@@ -341,14 +339,18 @@ def measure(
         experiments = plan_experiments(lan, solder, products, parts)
         results = in_parallel(lambda experiment: experiment.run(rounds), experiments)
 
+    times: dict[str, Column] = {f"{product}, {name}": {} for name in ("median", "maximum") for product in products}
     has_removal = False
     for experiment, values in zip(experiments, results, strict=True):
-        columns[experiment.product][experiment.title] = experiment.format(values)
-        if experiment.product == "Solder" and experiment.fail is gap_removes_instance:
-            has_removal |= any(values)
+        if experiment.fail is gap_removes_instance:
+            columns[experiment.product][experiment.title] = f"{sum(values)} of {len(values)}"
+            has_removal |= experiment.product == "Solder" and any(values)
+        else:
+            times[f"{experiment.product}, median"][experiment.title] = f"{statistics.median(values):.1f} s"
+            times[f"{experiment.product}, maximum"][experiment.title] = f"{max(values):.1f} s"
 
-    rows = [[title, *(column.get(title, "") for column in columns.values())] for title in columns["Solder"]]
-    return markdown_table(["Measurement", *columns], rows), has_removal
+    tables = [format_table("Measurement", columns), format_table("Failure", times)]
+    return "\n\n".join(filter(None, tables)), has_removal
 
 
 def main() -> None:

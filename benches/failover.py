@@ -93,8 +93,8 @@ def measure(experiment: Experiment) -> list[float]:
     return times
 
 
-def format_times(times: list[float]) -> str:
-    return f"{statistics.median(times):.2f} s, max {max(times):.2f} s"
+def format_row(title: str, times_by_server: list[list[float]]) -> list[str]:
+    return [title, *(f"{summary(times):.2f} s" for summary in (statistics.median, max) for times in times_by_server)]
 
 
 def table(servers: Sequence[Server], rounds: int = ROUNDS) -> str:
@@ -105,10 +105,11 @@ def table(servers: Sequence[Server], rounds: int = ROUNDS) -> str:
             for server in servers
         ]
         # The clusters mostly wait for timers, so they can share the machine.
-        cells = [format_times(times) for times in in_parallel(measure, experiments)]
+        times = in_parallel(measure, experiments)
 
-    rows = [["Power cut", *cells[: len(servers)]], ["`kill -9`", *cells[len(servers) :]]]
-    return markdown_table(["Failure of the leader", *(server.label for server in servers)], rows)
+    head = [f"{server.label}, {summary}" for summary in ("median", "maximum") for server in servers]
+    rows = [format_row("Power cut", times[: len(servers)]), format_row("`kill -9`", times[len(servers) :])]
+    return markdown_table(["Failure of the leader", *head], rows)
 
 
 def main() -> None:

@@ -262,10 +262,10 @@ def latencies(probe: Callable[[int], None], seconds: float) -> list[float]:
     return [result.result() for result in results]
 
 
-def format_latencies(seconds: list[float]) -> str:
+def format_latencies(seconds: list[float]) -> list[str]:
     ordered = sorted(seconds)
     median, p99, longest = (1000 * ordered[math.ceil(share * len(ordered)) - 1] for share in (0.5, 0.99, 1))
-    return f"{median:.1f}, {p99:.0f}, {longest:.0f} ms"
+    return [f"{median:.1f} ms", f"{p99:.0f} ms", f"{longest:.0f} ms"]
 
 
 def put_all(member: Member, pairs: Sequence[tuple[str, str]]) -> None:
@@ -334,8 +334,8 @@ def slow_syncs(cluster: Cluster) -> int:
     return total
 
 
-def measure_load(cluster: Cluster, name: str, seconds: float) -> list[str]:
-    """Returns a row of the table."""
+def measure_load(cluster: Cluster, name: str, seconds: float) -> list[list[str]]:
+    """Returns a row for the table of loads, and then a row for each probe's table."""
     leader = cluster.leader()
     probes = Probes(cluster)
     state_before = [election_state(member) for member in cluster.members]
@@ -357,7 +357,9 @@ def measure_load(cluster: Cluster, name: str, seconds: float) -> list[str]:
 
     rate = f"{per_second:.{0 if per_second >= 100 else 1}f}/s" if LOADS[name].clients else ""
     new_slow_syncs = slow_syncs(cluster) - slow_syncs_before
-    return [LOADS[name].title, rate, f"{cores:.0%}", *map(format_latencies, results), str(new_slow_syncs)]
+    title = LOADS[name].title
+    probe_rows = [[title, *format_latencies(result)] for result in results]
+    return [[title, rate, f"{cores:.0%}", str(new_slow_syncs)], *probe_rows]
 
 
 def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SECONDS) -> str:
@@ -367,8 +369,12 @@ def table(solder: str, loads: Sequence[str] = tuple(LOADS), seconds: float = SEC
         copy_lamps(cluster)
         # Otherwise the kernel writes other programs' files during the first load.
         os.sync()
-        rows = [measure_load(cluster, name, seconds) for name in loads]
-    return markdown_table(["Load", "Rate", "Leader's CPU", *Probes.TITLES, "Syncs over 32 ms"], rows)
+        rows_by_load = [measure_load(cluster, name, seconds) for name in loads]
+
+    heads = [["Load", "Rate", "Leader's CPU", "Syncs over 32 ms"]]
+    heads += [[f"{title}, by load", "Median", "p99", "Maximum"] for title in Probes.TITLES]
+    rows_by_table = zip(*rows_by_load, strict=True)
+    return "\n\n".join(map(markdown_table, heads, rows_by_table))
 
 
 def main() -> None:

@@ -153,6 +153,9 @@ class Process(subprocess.Popen[bytes]):
     def anonymous_bytes(self) -> int:
         return 1024 * self._sum("status", "RssAnon")
 
+    def resident_bytes(self) -> int:
+        return 1024 * self._sum("status", "VmRSS")
+
     def proportional_bytes(self) -> int:
         return 1024 * self._sum("smaps_rollup", "Pss")
 

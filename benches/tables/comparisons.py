@@ -1,5 +1,8 @@
 """Tables that compare Solder with etcd or Consul."""
 
+from collections.abc import Collection
+from typing import NamedTuple
+
 import discovery
 import failover
 from bench import Benchmark, Results
@@ -11,8 +14,19 @@ ROUND_S = 1
 ETCD_GRPC = "etcd/grpc"
 SOLDER_HTTP = "Solder"
 SOLDER_GRPC = "Solder/grpc"
-LOAD_HEAD = ["Workload", "etcd, gRPC", "Solder, HTTP", "Solder, gRPC"]
+SERVER_TITLES = {ETCD_GRPC: "etcd, gRPC", SOLDER_HTTP: "Solder, HTTP", SOLDER_GRPC: "Solder, gRPC"}
 MEASUREMENT_HEAD = ["Measurement", "etcd", "Solder"]
+
+# The title and the cell format of each figure's table.
+FIGURES = {
+    "per_second": ("Requests per second", "{:.0f}"),
+    "cpu_us_per_request": ("CPU time per request", "{:.0f} µs"),
+    "p99_ms": ("p99 latency", "{:.1f} ms"),
+    "max_ms": ("Maximum latency", "{:.0f} ms"),
+    "device_bytes_per_request": ("Bytes written per request", "{:.0f}"),
+}
+LOAD_FIGURES = ["per_second", "cpu_us_per_request", "p99_ms"]
+CARD_FIGURES = ["per_second", "max_ms", "device_bytes_per_request"]
 
 WORKLOADS = {
     "put-c1": "Put, 1 client",
@@ -33,12 +47,24 @@ def etcd_and(solder: str) -> list[Server]:
     return [Server("etcd", etcd_binary()), Server("Solder", solder)]
 
 
-def load_row(title: str, results: Results, load: str) -> list[str]:
-    def cell(label: str) -> str:
-        figures = [results.median(load, label, name) for name in ("cpu_us_per_request", "per_second", "p99_ms")]
-        return "{:.0f} µs, {:.0f}/s, {:.1f} ms".format(*figures)
+class LoadRow(NamedTuple):
+    title: str
+    results: Results
+    load: str
 
-    return [title, *map(cell, (ETCD_GRPC, SOLDER_HTTP, SOLDER_GRPC))]
+
+def load_tables(loads: list[LoadRow], figures: list[str], labels: Collection[str] = tuple(SERVER_TITLES)) -> str:
+    """Returns a table for each figure, with a column for each server."""
+    tables = []
+    for figure in figures:
+        figure_title, cell = FIGURES[figure]
+        head = [figure_title, *(SERVER_TITLES[label] for label in labels)]
+        rows = [
+            [title, *(cell.format(results.median(load, label, figure)) for label in labels)]
+            for title, results, load in loads
+        ]
+        tables.append(markdown_table(head, rows))
+    return "\n\n".join(tables)
 
 
 def measurement_row(title: str, results: Results, scenario: str, figure: str, unit: str) -> list[str]:
@@ -50,10 +76,11 @@ def one(solder: str) -> str:
     scenarios = ["idle", "watch-memory", *WORKLOADS, "watch-fanout"]
     results = Benchmark(etcd_and(solder), scenarios, rounds=ROUNDS, seconds=ROUND_S, skip=["etcd"]).run()
 
-    loads = [load_row(title, results, load) for load, title in WORKLOADS.items()]
+    loads = [LoadRow(title, results, load) for load, title in WORKLOADS.items()]
     measurements = [
         measurement_row(title, results, scenario, figure, unit)
         for title, scenario, figure, unit in [
+            ("Total resident memory of an idle member", "idle", "resident_mb", "MB"),
             ("Anonymous memory of an idle member", "idle", "anonymous_mb", "MB"),
             ("Proportional memory of an idle member", "idle", "proportional_mb", "MB"),
             ("Anonymous memory after the workloads", "watch-fanout", "anonymous_mb", "MB"),
@@ -61,15 +88,15 @@ def one(solder: str) -> str:
             ("CPU time per delivered event, with 100 HTTP watchers", "watch-fanout", "cpu_us_per_request", "µs"),
         ]
     ]
-    return markdown_table(LOAD_HEAD, loads) + "\n\n" + markdown_table(MEASUREMENT_HEAD, measurements)
+    return load_tables(loads, LOAD_FIGURES) + "\n\n" + markdown_table(MEASUREMENT_HEAD, measurements)
 
 
 def several(solder: str) -> str:
     rows = []
     for nodes, loads in [(3, ["put-c1", "put-c16", "put-c64"]), (5, ["put-c16"])]:
         results = Benchmark(etcd_and(solder), loads, nodes=nodes, rounds=ROUNDS, seconds=ROUND_S, skip=["etcd"]).run()
-        rows += [load_row(f"{nodes} members, {WORKLOADS[load].lower()}", results, load) for load in loads]
-    return markdown_table(LOAD_HEAD, rows)
+        rows += [LoadRow(f"{nodes} members, {WORKLOADS[load].lower()}", results, load) for load in loads]
+    return load_tables(rows, LOAD_FIGURES)
 
 
 def leader_failure(solder: str) -> str:
@@ -89,16 +116,8 @@ def card(solder: str) -> str:
         benchmark = Benchmark(
             etcd_and(solder), [load], nodes=nodes, slow_card=True, seconds=seconds, skip=["etcd", SOLDER_GRPC]
         )
-        results = benchmark.run()
-
-        row = [f"{title}, {seconds} s"]
-        for label in (ETCD_GRPC, SOLDER_HTTP):
-            figures = [
-                results.median(load, label, name) for name in ("per_second", "max_ms", "device_bytes_per_request")
-            ]
-            row.append("{:.0f}/s, max {:.0f} ms, {:.0f} bytes".format(*figures))
-        rows.append(row)
-    return markdown_table(LOAD_HEAD[:3], rows)
+        rows.append(LoadRow(f"{title}, {seconds} s", benchmark.run(), load))
+    return load_tables(rows, CARD_FIGURES, [ETCD_GRPC, SOLDER_HTTP])
 
 
 def million(solder: str) -> str:
@@ -106,6 +125,7 @@ def million(solder: str) -> str:
     rows = [
         measurement_row("Time to write the keys, with 256 gRPC clients", results, "fill", "seconds", "s"),
         measurement_row("Disk space", results, "fill", "disk_mb", "MB"),
+        measurement_row("Total resident memory after writing", results, "fill", "resident_mb", "MB"),
         measurement_row("Anonymous memory after writing", results, "fill", "anonymous_mb", "MB"),
         measurement_row("Time from a restart to the first write", results, "restart", "ready_s", "s"),
         measurement_row("Anonymous memory after the restart", results, "restart", "anonymous_mb", "MB"),

@@ -43,23 +43,27 @@ def learners(solder: str) -> str:
     # Each board writes its commit index a minute after the last change. The test itself waits for ten seconds.
     rows = cluster_rows(solder, ["3+20", "3+100"], settling_s=0) + cluster_rows(solder, ["3+100+house"], settling_s=55)
 
+    busy_rows = []
+    memory_rows = []
+    idle_rows = []
+    for cluster, rate, leader_costs, total_cpu, propagation, idle_memory, _loaded_memory, *idle_costs in rows:
+        busy_rows.append([cluster, rate, *leader_costs.split(", "), total_cpu, propagation])
+        memory_rows.append([cluster, *(f"{size} MB" for size in idle_memory.removesuffix(" MB").split(", "))])
+        for board, costs in zip(["Leader", "Median learner", "Busiest learner"], idle_costs, strict=True):
+            idle_rows.append([cluster, board, *costs.split(", ")])
+
     busy_head = [
-        "Voters + learners",
         "Puts per second",
-        "Leader's CPU time, bytes and packets per put",
+        "Leader's CPU time per put",
+        "Leader's bytes per put",
+        "Leader's packets per put",
         "CPU time of all members per put",
         "Time until a change reaches every board",
     ]
-    idle_head = [
-        "Voters + learners",
-        "Anonymous memory of a voter and a learner",
-        "Idle leader",
-        "Median idle learner",
-        "Busiest idle learner",
-    ]
-    busy = markdown_table(busy_head, [row[:5] for row in rows])
-    idle = markdown_table(idle_head, [[row[0], row[5], *row[7:]] for row in rows])
-    return f"{busy}\n\n{idle}"
+    memory_head = ["Anonymous memory of a voter", "Anonymous memory of a learner"]
+    idle_head = ["Idle board", "Packets per minute", "Wake-ups per minute", "Share of one core", "Bytes written"]
+    tables = [(busy_head, busy_rows), (memory_head, memory_rows), (idle_head, idle_rows)]
+    return "\n\n".join(markdown_table(["Voters + learners", *head], body) for head, body in tables)
 
 
 def format_megabytes(kibibytes: str, decimals: int = 0) -> str:
@@ -101,14 +105,16 @@ def devices(solder: str) -> str:
     command = find(r"on another: median (\S+), p99 (\S+)", output)
     dns = find(r"a DNS response takes (\S+), p99 (\S+);", output)
     [cache] = find(r"1000 instances takes (\d+) KB", output)
-    rows = [
-        [
-            "Time from a command on one board to the output on another: median, p99",
-            ", ".join(map(format_duration, command)),
-        ],
-        ["DNS response time: median, p99", ", ".join(map(format_duration, dns))],
-        ["Memory for the cache of 1000 service instances", format_megabytes(cache, decimals=1)],
+    latency_rows = [
+        ["From a command on one board to the output on another", *map(format_duration, command)],
+        ["DNS response", *map(format_duration, dns)],
     ]
+    cache_row = ["Memory for the cache of 1000 service instances", format_megabytes(cache, decimals=1)]
 
     idle_head = ["Idle board", "Anonymous memory", "Wake-ups per minute", "Bytes written per minute"]
-    return markdown_table(idle_head, idle_rows) + "\n\n" + markdown_table(["Measurement", "Result"], rows)
+    tables = [
+        markdown_table(idle_head, idle_rows),
+        markdown_table(["Latency", "Median", "p99"], latency_rows),
+        markdown_table(["Measurement", "Result"], [cache_row]),
+    ]
+    return "\n\n".join(tables)
