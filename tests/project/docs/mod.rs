@@ -17,7 +17,8 @@ struct Page {
 }
 
 fn all_pages() -> Vec<Page> {
-    let mut paths = vec![repo_path("README.md"), repo_path("CONTRIBUTING.md")];
+    let mut paths =
+        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(repo_path).to_vec();
     paths.extend(files_with_extension("docs", "md"));
     paths.into_iter().map(|path| Page { text: read(&path), path }).collect()
 }
