@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use futures_lite::future::yield_now;
 use serde_json::json;
 use solder_base::types::Bytes;
 use solder_services::{Entry, Listing};
@@ -25,6 +26,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps a typical event below the connection's buffer size.
 const EVENT_ITEMS_MAX: usize = 100;
+
+/// Encoding all instances at once would delay device commands.
+const ITEMS_PER_POLL: usize = 25;
 
 pub(super) struct ServiceFeed {
     /// The keys that the client may read.
@@ -61,8 +65,10 @@ impl ServiceFeed {
         };
 
         let events = match previous {
-            Some(previous) => change_events(&differences(&previous.entries, &current.entries)),
-            None => initial_events(&differences(&[], &current.entries)),
+            Some(previous) => {
+                change_events(&differences(&previous.entries, &current.entries).await)
+            }
+            None => initial_events(&differences(&[], &current.entries).await),
         };
         self.sent = Some(current);
         self.next_update = Instant::now() + UPDATE_INTERVAL;
@@ -71,7 +77,7 @@ impl ServiceFeed {
 }
 
 /// Returns the JSON of each instance that was added, changed or removed.
-fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
+async fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
     let mut unmatched = BTreeMap::new();
     for entry in previous {
         unmatched.insert((&entry.id, &entry.board), entry);
@@ -84,6 +90,9 @@ fn differences(previous: &[Rc<Entry>], current: &[Rc<Entry>]) -> Vec<String> {
             .is_none_or(|before| !Rc::ptr_eq(before, entry) && before.instance != entry.instance)
         {
             items.push(json_text(&InstanceStatus::of(entry)));
+            if items.len().is_multiple_of(ITEMS_PER_POLL) {
+                yield_now().await;
+            }
         }
     }
 
