@@ -98,8 +98,8 @@ fn parses_the_rules_of_an_output() {
     );
 
     let expected = OutputRules {
-        longest_on: Some(Duration::from_mins(5)),
-        rest: Some(Duration::from_mins(20)),
+        longest_on: Some(Duration::from_secs(5 * 60)),
+        rest: Some(Duration::from_secs(20 * 60)),
         is_restored: false,
         follows_rules: true,
         failsafe: Some(Failsafe { level: Level::OFF, after: None }),

@@ -32,7 +32,7 @@ fn built_in_profiles_have_the_recorded_settings() {
                 resolve(&format!("--board {name}"), &host_with_word_bits(word_bits)).unwrap();
             summary += &format!("  {word_bits} bits: {}\n", summarize(&settings));
 
-            let hourly = AutoCompaction::Periodic(Duration::from_hours(1));
+            let hourly = AutoCompaction::Periodic(Duration::from_secs(3600));
             assert_eq!(settings.store.auto_compaction, Some(hourly), "{name}");
             let quota_bytes = settings.store.quota_bytes.unwrap();
             assert!(quota_bytes <= settings.resources.db_map_bytes_max / 2, "{name}");

@@ -133,7 +133,7 @@ fn a_discovery_service_has_its_own_defaults() {
     assert_eq!(settings.clients.listen_client, ["[::]:2379".parse().unwrap()]);
     assert_eq!(settings.clients.advertise_client_urls, ["http://[::]:2379"]);
     assert!(settings.peers.listen_peer.is_empty());
-    let hourly = AutoCompaction::Periodic(Duration::from_hours(1));
+    let hourly = AutoCompaction::Periodic(Duration::from_secs(3600));
     assert_eq!(settings.store.auto_compaction, Some(hourly));
 }
 
@@ -148,7 +148,7 @@ fn a_discovery_service_reads_the_same_flags_and_variables() {
     assert_eq!(settings.data_dir, Path::new("/srv/d"));
     assert_eq!(settings.clients.listen_client.len(), 1);
     assert_eq!(settings.clients.advertise_client_urls, ["http://127.0.0.1:1"]);
-    let two_hours = AutoCompaction::Periodic(Duration::from_hours(2));
+    let two_hours = AutoCompaction::Periodic(Duration::from_secs(2 * 3600));
     assert_eq!(settings.store.auto_compaction, Some(two_hours));
 
     let under_systemd = discovery_settings(&[], "STATE_DIRECTORY=/var/lib/x");

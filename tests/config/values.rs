@@ -100,7 +100,7 @@ fn advertised_peer_urls_default_to_the_initial_cluster() {
 
 #[test]
 fn parses_auto_compaction() {
-    let hours = |count| Some(AutoCompaction::Periodic(Duration::from_hours(count)));
+    let hours = |count: u64| Some(AutoCompaction::Periodic(Duration::from_secs(count * 3600)));
 
     for (args, expected) in [
         ("", None),

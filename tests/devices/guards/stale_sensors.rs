@@ -26,7 +26,7 @@ fn wait_until_expired(cluster: &Cluster, sensor: &str) {
 #[test]
 #[ignore = "slow"]
 fn a_sensor_file_expires_even_if_the_clock_is_behind() {
-    const DAY: Duration = Duration::from_hours(24);
+    const DAY: Duration = Duration::from_secs(24 * 3600);
     require::solder();
     let mut cluster = Cluster::with_voters(1);
     write_reading(&cluster, "past", SystemTime::now() - DAY);

@@ -55,8 +55,7 @@ fn describe_with_heartbeat(args: &ServiceArgs) -> CliResult<Description> {
     let given =
         [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
-        let message =
-            format_args!("the service is healthy as long as the command runs. Omit --{flag}");
+        let message = format!("the service is healthy as long as the command runs. Omit --{flag}");
         return Err(CliError::usage(message));
     }
 
