@@ -281,7 +281,7 @@ def format_table(title: str, columns: dict[str, Column]) -> str:
 
 @dataclass
 class Experiment:
-    """Repeated failures of a board with one role, in a cluster of its own."""
+    """Repeated failures of a board with one role, in a separate cluster."""
 
     product: str
     title: str

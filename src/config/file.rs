@@ -246,7 +246,7 @@ fn reject_duplicate_keys(entries: &[FileEntry]) -> Result<(), FileError> {
     Ok(())
 }
 
-/// Parses strict TOML into entries, all at once.
+/// Parses strict TOML into entries, as a single document.
 pub(crate) fn parse_document(file: &str) -> Result<Vec<FileEntry>, FileError> {
     let document = DeTable::parse(file).map_err(|error| syntax_error(file, &error))?;
 

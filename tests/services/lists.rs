@@ -1,4 +1,4 @@
-//! Long lists of services, with many clients at once and with clients that never read.
+//! Long lists of services, with many concurrent clients and with clients that never read.
 
 use serde_json::json;
 use test_support::http::{Connection, Response};

@@ -198,7 +198,7 @@ impl DeviceFeed {
         let source = self.source.insert(FeedSource { subscription, readable, limit_inputs });
         source.update_limit_inputs(&mut all);
 
-        // Encoding all rules at once would delay commands.
+        // Encoding all rules without yielding would delay commands.
         let devices = mem::take(&mut all.devices);
         let mut items = source.items(api, &all);
         for device in devices {

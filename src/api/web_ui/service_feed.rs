@@ -27,7 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Keeps a typical event below the connection's buffer size.
 const EVENT_ITEMS_MAX: usize = 100;
 
-/// Encoding all instances at once would delay device commands.
+/// Encoding all instances without yielding would delay device commands.
 const ITEMS_PER_POLL: usize = 25;
 
 pub(super) struct ServiceFeed {

@@ -1,4 +1,4 @@
-"""Finds the listing routes, and requests each from many clients at once.
+"""Finds the listing routes, and requests each from many concurrent clients.
 
 The routes come from the API's descriptions and from the web UI's router, so the test includes a new route
 automatically. If that route needs parameters, the test fails until this file provides them.

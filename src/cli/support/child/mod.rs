@@ -9,7 +9,7 @@
 //! any process group or session. It knows when the lease ends, and signals for solder's process
 //! group do not reach it. It can therefore stop the command even if solder is killed or suspended.
 //!
-//! The command needs no process group of its own, so the terminal and the user's shell treat it as
+//! The command needs no separate process group, so the terminal and the user's shell treat it as
 //! part of solder's job.
 //!
 //! If the command exits by itself, its descendants keep running, because it may have started a
@@ -60,7 +60,7 @@ pub(crate) struct Child<'a> {
     was_aborted: Cell<bool>,
 }
 
-/// How a command has ended. A command that was told to stop may have status 0 although it has not
+/// How a command has ended. A command that was stopped may have status 0 although it has not
 /// finished its work.
 pub(crate) struct ChildExit {
     pub(crate) status: ExitStatus,
