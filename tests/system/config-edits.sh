@@ -30,21 +30,9 @@ boards=("$cellar")
 config=/etc/solder/solder.toml
 drop_ins=/etc/systemd/system/solder.service.d
 
-# with_cgroup2 SCRIPT ARGUMENT...: runs a shell script on the host, with cgroup v2 mounted at /sys/fs/cgroup.
-with_cgroup2() {
-    unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
-}
+trap '"$host" rm $cellar' EXIT
 
-# The machine gets its own control group, so that its units are separate from those of other machines.
-boot() {
-    with_cgroup2 'echo $$ >"$(mktemp -d /sys/fs/cgroup/config-edits-XXXXXX)/cgroup.procs"; exec "$1" up "$2"' "$host" $cellar >/dev/null
-}
-
-clean_up() {
-    "$host" rm $cellar
-    with_cgroup2 'find /sys/fs/cgroup/config-edits-* -depth -type d -delete' || true
-}
-trap clean_up EXIT
+boot() { "$host" up $cellar >/dev/null; }
 
 # run SCRIPT: runs a shell script on the machine. The script must succeed.
 run() { on $cellar sh -ec "$1" || fail "$1"; }

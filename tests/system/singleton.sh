@@ -41,29 +41,17 @@ singleton=solder-singleton@$web_unit.service
 settings_file=/etc/solder/singleton/$web_unit
 work=$(mktemp -d)
 
-# with_cgroup2 SCRIPT ARGUMENT...: runs a shell script on the host, with cgroup v2 mounted and the arguments as $1, $2
-# and so on. Real boards use v2. In a container with v1, systemd can miss that a unit has no processes left.
-with_cgroup2() {
-    unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
-}
-
 clean_up() {
     local status=$? board
     for board in "${boards[@]}"; do
         [ "$status" = 0 ] || on "$board" journalctl -u 'solder-singleton@*' -o short-precise --no-pager -n 25 || true
     done
     "$host" rm "${boards[@]}" sgclient
-    with_cgroup2 'find /sys/fs/cgroup/singleton-sg* -depth -type d -delete' || true
     rm -rf "$work"
 }
 trap clean_up EXIT
 
-# boot MACHINE: a shell moves itself into a new control group, and then runs `$host up MACHINE`. Without a group for
-# each machine, units with the same name would share one.
-boot() {
-    with_cgroup2 'group=$(mktemp -d "/sys/fs/cgroup/singleton-$2-XXXXXX")
-        echo $$ >"$group/cgroup.procs"; exec "$1" up "$2"' "$host" "$1" >/dev/null
-}
+boot() { "$host" up "$1" >/dev/null; }
 
 # write_file MACHINE PATH: copies standard input to a file on the machine.
 write_file() { install -D -m 644 /dev/stdin "$machines_dir/$1$2"; }

@@ -10,7 +10,6 @@ import fcntl
 import os
 import struct
 import subprocess
-import tempfile
 from pathlib import Path
 
 DEBIAN_HOST = Path(__file__).resolve().parents[2] / "tools/debian-host"
@@ -58,15 +57,8 @@ class Lab:
         (directory / "base").mkdir()
         (directory / "base/.ready").touch()
 
-        # Keep the machines' names and control groups apart from those of other tests.
-        run("mount", "--mkdir", "-t", "tmpfs", "none", "/run/systemd/nspawn")
-        if not Path("/sys/fs/cgroup/cgroup.procs").exists():
-            run("mount", "-t", "cgroup2", "none", "/sys/fs/cgroup")
-        self.cgroup = tempfile.mkdtemp(prefix="maintenance-", dir="/sys/fs/cgroup")
-
     def close(self) -> None:
         run(DEBIAN_HOST, "rm", "--all")
-        attempt("find", self.cgroup, "-depth", "-type", "d", "-delete")
 
 
 class Machine:
@@ -128,9 +120,7 @@ class Machine:
             self.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {hostname or self.name}\n")
             self.write("/etc/resolv.conf", "")
 
-        cgroup = tempfile.mkdtemp(dir=self.lab.cgroup)
-        # Boot in a new control group, so that units with the same name on different machines do not share one.
-        run("sh", "-ec", 'echo $$ >"$0/cgroup.procs"; exec "$@"', cgroup, DEBIAN_HOST, "up", self.name)
+        run(DEBIAN_HOST, "up", self.name)
 
     def cut_power(self) -> None:
         """Kills every process, and discards whatever has not been synced to the card."""
