@@ -107,12 +107,19 @@ cut_power_at() {
     say "$1 was killed at $2"
 }
 
+# set_links up|down MACHINE...
+set_links() {
+    local machine
+    for machine in "${@:2}"; do
+        "$host" link "$machine" "$1"
+    done
+}
+
 # assert_no_own_cluster MACHINE: a board that cannot join must not start a cluster of its own.
 assert_no_own_cluster() { [ ! -e "$machines_dir/$1/var/lib/solder/member.toml" ] || fail "$1 has created a cluster of its own"; }
 
 # fbshed boots normally, with a config file. fbhall loses power during the installation and during the import. fbattic
-# boots while fbhub is unreachable.
-# All three must end up as members.
+# boots while no member is reachable. All three must end up as members.
 test_cloud_init() {
     local machine
     printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines_dir/fbhub/root/shed.toml"
@@ -136,11 +143,11 @@ test_cloud_init() {
     wait_until_joined fbhall hall
 
     boards=(fbattic)
-    "$host" link fbhub down
+    set_links down fbhub fbshed fbhall
     boot fbattic
     wait_for_status_file fbattic 'It keeps trying'
     assert_no_own_cluster fbattic
-    "$host" link fbhub up
+    set_links up fbhub fbshed fbhall
     wait_until_joined fbattic attic
     power_cycle fbattic
     soon welcome fbattic solder get greeting
