@@ -86,7 +86,10 @@ fn discovery_file(host: &HostInfo, name: &str) -> Result<Option<String>, ValueEr
     let content =
         fs::read(&path).map_err(|source| ValueError::ReadUrlFile { path: path.clone(), source })?;
     let url = input::decode_text(&content)
-        .map_err(|source| ValueError::DecodeUrlFile { path, source })?;
+        .map_err(|source| ValueError::DecodeUrlFile { path: path.clone(), source })?;
+    if input::clean_url(&url).is_empty() {
+        return Err(ValueError::EmptyUrlFile { path });
+    }
     Ok(Some(url))
 }
 

@@ -4,9 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::Dialect;
 use crate::member::DEFAULT_NAME;
 use crate::reader::SettingsReader;
+use crate::{Dialect, HostInfo, Key};
 
 /// Finds an existing store to use instead of an empty `data_dir`: a path with a literal `~` or
 /// quotation marks, or a container's `NAME.solder` outside `STATE_DIRECTORY`. If there is one, adds
@@ -63,6 +63,19 @@ fn legacy_candidates(reader: &SettingsReader<'_>, name: &str) -> Vec<String> {
         vec![raw.default_data_dir(name), raw.default_data_dir(&name_as_written)]
     } else {
         vec![raw.default_data_dir(DEFAULT_NAME)]
+    }
+}
+
+/// Versions before 0.4.0 could take YAML's `null` or `~` for text. Returns true if a member may
+/// depend on that.
+pub(crate) fn is_literal_null(key: &Key, text: &str, host: &HostInfo) -> bool {
+    let has_store = |path: &str| host.resolve_path(path).is_ok_and(|path| has_data(&path));
+    match key.name {
+        "data-dir" => has_store(text),
+        "name" => has_store(&format!("{text}.solder")) || has_store(&format!("{text}.etcd")),
+        // All versions must derive the same IDs from the token.
+        "initial-cluster-token" => true,
+        _ => false,
     }
 }
 

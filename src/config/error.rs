@@ -219,6 +219,8 @@ pub enum ValueError {
     ReadUrlFile { path: PathBuf, source: io::Error },
     #[error("{}: {source}", path.display())]
     DecodeUrlFile { path: PathBuf, source: TextError },
+    #[error("{} is empty. Save the URL from `solder invite` in that file", path.display())]
+    EmptyUrlFile { path: PathBuf },
     #[error("the maximum is 30 days")]
     ReplaceAfterTooLong,
     #[error("at least one URL is required")]

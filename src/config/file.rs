@@ -146,6 +146,8 @@ pub(crate) struct FileEntry {
     /// Replaces `text` for an array or a table in a service, whose items may contain commas.
     #[debug(skip)]
     pub(crate) collection: Option<Collection>,
+    /// `text` is a null of YAML, in a line that was repaired.
+    pub(crate) is_null: bool,
     pub(crate) line: usize,
 }
 
@@ -171,6 +173,7 @@ impl FileEntry {
             key: String::new(),
             text: String::new(),
             collection: None,
+            is_null: false,
             line,
         }
     }
@@ -328,7 +331,7 @@ fn parse_entry(
     let text =
         if collection.is_none() { value_text(value).map_err(invalid)? } else { String::new() };
 
-    Ok(FileEntry { table, key, text, collection, line })
+    Ok(FileEntry { table, key, text, collection, is_null: false, line })
 }
 
 /// Converts a TOML value to the text that the equivalent flag would take.
@@ -391,7 +394,7 @@ mod tests {
     }
 
     fn describe(entry: &FileEntry) -> String {
-        let FileEntry { table, key, text, collection, line } = entry;
+        let FileEntry { table, key, text, collection, line, .. } = entry;
         let text = if collection.is_some() { &entry.to_toml().to_string() } else { text };
         match table {
             Some(table) => format!("{line}:{}.{key}={text}", table.name),

@@ -12,7 +12,7 @@ use crate::file::{FileEntry, FileError};
 use crate::pieces::parse_toml;
 use crate::{Handling, Key, repair, yaml};
 
-/// The keys of config files and profiles for which even `null` or `&x` is a usable value.
+/// The keys of config files and profiles for which even `&x` is a usable value.
 const FREE_TEXT_KEYS: [&str; 7] = [
     "name",
     "data-dir",
@@ -54,11 +54,18 @@ fn parse_repaired(file: &str) -> Result<Vec<FileEntry>, FileError> {
 
     let lines: Vec<&str> = file.lines().collect();
     for entry in &mut entries {
-        if lines.get(entry.line - 1).is_some_and(|line| is_yaml_setting(line)) {
+        if let Some(line) = lines.get(entry.line - 1).filter(|line| is_yaml_setting(line)) {
+            entry.is_null = is_unquoted_null(line, &entry.text);
             yaml::mark_nanoseconds(entry);
         }
     }
     Ok(entries)
+}
+
+/// `text` is the value in `line`, without any quotation marks.
+fn is_unquoted_null(line: &str, text: &str) -> bool {
+    let (_, value) = line.split_once(':').unwrap_or_default();
+    yaml::NULL_WORDS.contains(&text) && value.trim_start().starts_with(text)
 }
 
 /// Returns true if a repaired line has an unknown key, or YAML syntax in place of a valid value.

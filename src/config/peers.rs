@@ -11,7 +11,7 @@ use solder_peer::Tls;
 
 use crate::error::{ConfigError, ConflictError, ValueError};
 use crate::reader::{SettingsReader, url_strings};
-use crate::{PeerSettings, tls};
+use crate::{Dialect, PeerSettings, tls};
 
 /// etcd's defaults, used with --initial-cluster.
 const DEFAULT_LISTEN_PEER: &str = "http://127.0.0.1:2380";
@@ -40,8 +40,13 @@ pub(crate) fn settings(
     }
     if discovery.is_none() && peer_tls.is_none() {
         reject_https(&url_strings(&listen_peer))?;
-        for urls in initial_cluster.values() {
-            reject_https(urls)?;
+
+        // A board that starts alone gets its keys with its first invitation.
+        let may_invite = reader.raw.dialect == Dialect::Solder && initial_cluster.len() == 1;
+        if !may_invite {
+            for urls in initial_cluster.values() {
+                reject_https(urls)?;
+            }
         }
     }
 

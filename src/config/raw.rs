@@ -11,7 +11,7 @@ use crate::file::{FileEntry, FileError, LineError, Section, TableKind};
 use crate::sources::ConfigFile;
 use crate::suggest::Hint;
 use crate::{
-    Dialect, Flags, HostInfo, KEYS, Key, Origin, Profile, definitions, drop_ins, variables,
+    Dialect, Flags, HostInfo, KEYS, Key, Origin, Profile, compat, definitions, drop_ins, variables,
 };
 
 /// The defaults that differ for a standalone discovery service. It serves other boards, has no
@@ -71,7 +71,7 @@ impl RawSettings {
         for file in files {
             let entries = file.entries()?;
             defined.extend(definitions::list(&file.path, &entries));
-            raw.add_file(&file.path, entries)
+            raw.add_file(&file.path, entries, host)
                 .map_err(|source| ConfigError::File { path: file.path.clone(), source })?;
         }
         definitions::reject_duplicates(&defined)?;
@@ -118,11 +118,16 @@ impl RawSettings {
         overrides
     }
 
-    fn add_file(&mut self, path: &Path, entries: Vec<FileEntry>) -> Result<(), FileError> {
+    fn add_file(
+        &mut self,
+        path: &Path,
+        entries: Vec<FileEntry>,
+        host: &HostInfo,
+    ) -> Result<(), FileError> {
         let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
             entries.into_iter().partition(|entry| entry.table.is_some());
 
-        for FileEntry { key: name, text, line, .. } in settings {
+        for FileEntry { key: name, text, is_null, line, .. } in settings {
             let Some(key) = Key::find(&name) else {
                 let hint = Hint::similar(&name, KEYS.iter().flat_map(Key::names));
                 return Err(LineError::UnknownKey { key: name, hint }.at(line));
@@ -131,7 +136,8 @@ impl RawSettings {
                 return Err(LineError::NestedConfigFile.at(line));
             }
 
-            if is_unset(key, &text, self.dialect) {
+            let has_no_value = is_null && !compat::is_literal_null(key, &text, host);
+            if has_no_value || is_unset(key, &text, self.dialect) {
                 continue;
             }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use solder_base::logging::hide_secrets;
 use solder_base::secret::SecretUrl;
+use solder_cluster::board::distinct;
 use toml::Value;
 
 use crate::Settings;
@@ -30,18 +31,18 @@ pub(crate) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
     hide_secrets(text.trim_start())
 }
 
-/// Writes the top-level settings, with a heading wherever the group changes.
+/// Writes the top-level settings, with one heading for each group.
 fn write_settings(text: &mut String, report: &SettingsReport) {
-    let mut group = "";
-    for key in KEYS {
-        let Some(spec) = key.spec() else { continue };
-        let Some(ReportEntry { value, origin }) = report.get(key.name) else { continue };
+    let settings =
+        KEYS.iter().filter_map(|key| Some((key.spec()?.group, key.name, report.get(key.name)?)));
 
-        if group != spec.group {
-            group = spec.group;
-            let _ = writeln!(text, "\n# {group}");
+    for heading in distinct(settings.clone().map(|(group, ..)| group)) {
+        let _ = writeln!(text, "\n# {heading}");
+        for (group, name, ReportEntry { value, origin }) in settings.clone() {
+            if group == heading {
+                write_setting(text, name, value, origin);
+            }
         }
-        write_setting(text, key.name, value, origin);
     }
 }
 

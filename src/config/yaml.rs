@@ -94,7 +94,7 @@ fn section_entries(name: &str, pairs: Vec<Pair>, line: usize) -> Result<Vec<File
 }
 
 fn entry(key: String, text: String, line: usize) -> FileEntry {
-    let mut entry = FileEntry { table: None, key, text, collection: None, line };
+    let mut entry = FileEntry { table: None, key, text, collection: None, is_null: false, line };
     mark_nanoseconds(&mut entry);
     entry
 }

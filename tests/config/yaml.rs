@@ -84,6 +84,27 @@ fn only_large_durations_in_yaml_are_nanoseconds() {
     );
 }
 
+#[test]
+fn null_is_no_name_and_no_directory() {
+    assert_same_as_flags("name: null\ndata-dir: null # the default", "");
+    assert_same_as_flags("data-dir: ~", "");
+    assert_same_as_flags("data-dir: 'null'", "--data-dir null");
+    assert_same_as_flags("data-dir = null", "--data-dir null");
+}
+
+#[test]
+fn an_existing_store_named_null_stays_in_use() {
+    for (line, store) in [("data-dir: null", "null"), ("name: null", "null.solder")] {
+        let file = ConfigFile::new(line);
+        let data_dir = file.dir.path().join(store);
+        std::fs::create_dir_all(data_dir.join("db")).unwrap();
+        let mut host = super::fake_host();
+        host.current_dir = file.dir.path().to_owned();
+
+        assert_eq!(super::resolve(&file.flag(), &host).unwrap().data_dir, data_dir);
+    }
+}
+
 /// Older versions accepted `key: value` lines, with rules that differ from YAML.
 #[test]
 fn files_of_older_versions_keep_their_meaning() {

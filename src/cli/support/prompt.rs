@@ -14,7 +14,7 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use solder_base::input::{self, LineReader};
 use solder_cluster::auth::Credential;
 
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, ErrorCode};
 
 /// Longer than any typed reply, and than any URL with its line breaks.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -57,7 +57,13 @@ pub(crate) fn secret_url(
         Some(text) if text != "-" => text,
         _ => read_url(prompt, is_complete)?,
     };
-    Ok(input::clean_url(&text))
+
+    let url = input::clean_url(&text);
+    if url.is_empty() {
+        let message = format!("the input is empty. Expected: {prompt}");
+        return Err(CliError::other(message).with_code(ErrorCode::InvalidInput));
+    }
+    Ok(url)
 }
 
 /// Reads the URL from standard input. At a terminal, stops early once `is_complete` reports a

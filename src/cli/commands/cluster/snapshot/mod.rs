@@ -205,14 +205,18 @@ fn restore_settings(args: &SnapshotRestoreArgs) -> Result<Settings, ConfigError>
         ]))
     };
 
-    match load(None) {
-        // HTTPS peer URLs need a certificate only when the server starts. This setting stands in
-        // for it, and leaves no trace in the data directory.
-        Err(ConfigError::Conflict(ConflictError::PeerTlsRequired { .. })) => {
-            load(Some("true".to_owned()))
+    let loaded = load(None);
+    let lacks_certificate = match &loaded {
+        Ok(Settings { peers, cluster, .. }) => {
+            let has_https = peers.advertise_peer_urls.iter().any(|url| url.starts_with("https:"));
+            has_https && peers.peer_tls.is_none() && cluster.discovery.is_none()
         }
-        loaded => loaded,
-    }
+        Err(error) => matches!(error, ConfigError::Conflict(ConflictError::PeerTlsRequired { .. })),
+    };
+
+    // HTTPS peer URLs need a certificate only when the server starts. This setting stands in for
+    // it, and leaves no trace in the data directory.
+    if lacks_certificate { load(Some("true".to_owned())) } else { loaded }
 }
 
 fn restore(args: &SnapshotRestoreArgs, session: &Session) -> CliResult {
