@@ -115,6 +115,18 @@ pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
         || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
+/// Returns true if a flag or environment variable gives the server its own data directory, config
+/// file or client address, or if the settings are etcd's.
+pub fn is_separate_server(flags: &Flags, host: &HostInfo) -> bool {
+    const OWN_KEYS: [&str; 3] = ["data-dir", "config-file", "listen-client-urls"];
+    const OWN_DIRECTORIES: [&str; 2] = ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"];
+
+    let overrides = RawSettings::from_flags_and_env(flags, host);
+    flags.dialect == Dialect::Etcd
+        || OWN_KEYS.iter().any(|key| overrides.contains_key(key))
+        || OWN_DIRECTORIES.iter().any(|variable| host.systemd_directory(variable).is_some())
+}
+
 /// The output of `solder check-config`: a config file with all settings, each with its source.
 pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, ConfigError> {
     check_with_settings(flags, host).map(|(_, text)| text)

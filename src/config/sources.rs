@@ -158,6 +158,11 @@ impl Sources {
         self.files.iter().find(|file| file.path == path).map(|file| file.content.as_slice())
     }
 
+    pub fn largest_file(&self) -> Option<&Path> {
+        let files = self.files.iter().chain(self.started_files.iter().flatten());
+        files.max_by_key(|file| file.content.len()).map(|file| file.path.as_path())
+    }
+
     /// Replaces, adds or removes a file in memory, so that an edit can be validated before it is
     /// written. An added file comes last.
     pub fn set_content(&mut self, path: &Path, content: Option<&[u8]>) {

@@ -307,12 +307,33 @@ test_downgrade() {
     expect_pump_uses new
 }
 
+test_mistakes() {
+    say '== a drop-in that is too large'
+    run "{ head -c 6M /dev/zero | tr '\\0' '#'; echo; } >$conf_d/large.toml; chmod 644 $conf_d/large.toml"
+    expect_error "largest file is $conf_d/large.toml" 'solder reload'
+    run "rm $conf_d/large.toml"
+
+    say "== an alert program that the server's sandbox would hide"
+    write_lines $conf_d/alert.toml 'on-alert = "/home/notify"'
+    reload
+    soon 'cannot run /home/notify' $shed solder status
+    run "rm $conf_d/alert.toml"
+    reload
+
+    say '== a second server needs its own directory or binary, and then finds the port in use'
+    expect_error 'second, empty store' 'solder serve'
+    expect_error 2379 'solder serve --data-dir /root/second'
+    run 'cp /usr/bin/solder /root/build'
+    expect_error 2379 '/root/build serve'
+}
+
 set_up
 switch_on heater
 # Save the heater's list of levels. The reloads below never change the heater, so the list must stay the same.
 run "cp $relays/heater /root/heater"
 test_valid_reloads
 test_invalid_reloads
+test_mistakes
 test_programs
 test_killed_reload_command retiring old
 test_killed_reload_command before-commit old

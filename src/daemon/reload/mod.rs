@@ -30,7 +30,7 @@ use solder_config::{Settings, Sources};
 pub(super) use self::components::{Components, CurrentSettings};
 pub(super) use self::error::ReloadError;
 use self::error::fallback_condition;
-pub use self::protocol::{REQUEST_FILE, Request, Response, SOCKET};
+pub use self::protocol::{REQUEST_BYTES_MAX, REQUEST_FILE, Request, Response, SOCKET};
 use self::protocol::{RootConnection, RootListener};
 use super::service_status::ServiceStatus;
 use super::signals::Hangups;

@@ -33,7 +33,7 @@ pub const SOCKET: &str = "/run/solder/reload";
 pub const REQUEST_FILE: &str = "/run/solder/reload-requested";
 
 /// Enough for 4 MiB of config files, whose bytes are encoded as JSON numbers.
-const REQUEST_BYTES_MAX: u64 = 16 << 20;
+pub const REQUEST_BYTES_MAX: u64 = 16 << 20;
 
 /// Accepting fails repeatedly while the process has no free file descriptor.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);

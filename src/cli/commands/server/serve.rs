@@ -1,12 +1,14 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
 use solder_base::logging::hide_secrets;
+use solder_cluster::board;
 use solder_config::{HostInfo, Settings, Sources};
 use solder_daemon::reload::Hooks;
 
 use super::crash;
 use crate::support::systemd::config_copy::{self, ConfigCopy};
-use crate::{CliError, CliResult};
+use crate::support::systemd::exec_start;
+use crate::{CliError, CliResult, ErrorCode};
 
 /// The environment variable that gives a demo member the PID of the demo process. The member exits
 /// with that process.
@@ -44,6 +46,7 @@ fn prepare(
         _ => Sources::read(flags, &HostInfo::detect()?, None)?,
     };
     let settings = sources.settings()?;
+    reject_second_store(flags, &settings)?;
 
     if let Some(copy) = copy
         && let Some(path) = sources.conflict_with(&copy.sources)
@@ -65,6 +68,26 @@ fn prepare(
         );
     }
     Ok((settings, sources))
+}
+
+/// An empty store at the service's address would look as if the board had lost its data. Another
+/// binary, such as a developer's build, is not meant to be the service.
+fn reject_second_store(flags: &solder_config::Flags, settings: &Settings) -> CliResult {
+    if board::has_data(&settings.data_dir)
+        || solder_config::is_separate_server(flags, &HostInfo::detect()?)
+        || config_copy::own_invocation().is_some()
+        || !exec_start::runs_this_binary()
+    {
+        return Ok(());
+    }
+
+    let is_joining = settings.cluster.discovery.is_some();
+    let command = if is_joining { "solder join" } else { "systemctl start solder" };
+    Err(CliError::other(format!(
+        "Solder is installed as a service, so this command would create a second, empty store\n\
+         Run `sudo {command}` instead. To start a separate server, pass --data-dir"
+    ))
+    .with_code(ErrorCode::Rejected))
 }
 
 fn reload_hooks() -> Hooks {

@@ -30,6 +30,18 @@ pub(crate) fn flags() -> Option<Flags> {
     Some(Flags::from_pairs(flags.into_iter().map(|(name, value)| (name, Some(value)))))
 }
 
+/// Returns true if the service exists, and starts the same binary that this process runs.
+pub(crate) fn runs_this_binary() -> bool {
+    let property = systemctl(&["show", "--property=ExecStart", UNIT]).unwrap_or_default();
+    let Some((_, rest)) = property.split_once("{ path=") else { return false };
+    let (path, _) = rest.split_once(" ; ").unwrap_or_default();
+
+    match (Path::new(path).canonicalize(), env::current_exe()) {
+        (Ok(installed), Ok(own)) => installed == own,
+        _ => false,
+    }
+}
+
 /// Parses `ExecStart={ path=... ; argv[]=/usr/bin/solder serve --name x ; ignore_errors=...`.
 /// systemd prints the arguments without quotes, so a value extends to the next flag.
 fn parse(

@@ -1,15 +1,16 @@
 //! Root's connection to the server's reload socket. Each message is one line of JSON.
 
-use std::io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Cursor, ErrorKind, Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rustix::net::sockopt::socket_peercred;
-use solder_daemon::reload::{Request, Response, SOCKET};
+use solder_config::Sources;
+use solder_daemon::reload::{REQUEST_BYTES_MAX, Request, Response, SOCKET};
 
 /// A server that has just started may not listen yet.
 const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -27,6 +28,11 @@ pub(super) enum ConnectionError {
     NotListening(io::Error),
     #[error("{SOCKET} is not the server's socket. Run `sudo systemctl restart solder` instead")]
     WrongPeer,
+    #[error(
+        "the config files are too large to reload, so nothing was applied. Reduce their total size \
+         to 4 MiB\nThe largest file is {largest}"
+    )]
+    TooLarge { largest: PathBuf },
     #[error("the server has stopped during the reload. See `systemctl status solder`")]
     Closed,
     #[error("the server did not finish the reload in time. See `solder status`")]
@@ -66,8 +72,7 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self, request: &Request) -> Result<(), ConnectionError> {
-        let mut line = serde_json::to_vec(request).map_err(io::Error::from)?;
-        line.push(b'\n');
+        let line = encode(request)?;
 
         self.stream.get_ref().set_write_timeout(Some(self.remaining_time()?))?;
         Ok(self.stream.get_mut().write_all(&line)?)
@@ -92,6 +97,28 @@ impl Connection {
     fn remaining_time(&self) -> Result<Duration, ConnectionError> {
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         if remaining.is_zero() { Err(ConnectionError::TimedOut) } else { Ok(remaining) }
+    }
+}
+
+/// Fails if the line would exceed the server's limit, at which the server closes the connection.
+fn encode(request: &Request) -> Result<Vec<u8>, ConnectionError> {
+    let mut line = vec![0; REQUEST_BYTES_MAX as usize];
+    let mut writer = Cursor::new(line.as_mut_slice());
+    let written = serde_json::to_writer(&mut writer, request).map_err(io::Error::from);
+
+    match written.and_then(|()| writer.write_all(b"\n")) {
+        Ok(()) => {
+            let length = writer.position() as usize;
+            line.truncate(length);
+            Ok(line)
+        }
+        Err(error) if error.kind() == ErrorKind::WriteZero => {
+            let largest = request.sources.as_ref().and_then(Sources::largest_file);
+            Err(ConnectionError::TooLarge {
+                largest: largest.map(PathBuf::from).unwrap_or_default(),
+            })
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
