@@ -5,6 +5,7 @@ pub(crate) mod argument_file;
 pub(crate) mod backoff;
 pub(crate) mod board_order;
 pub(crate) mod child;
+pub(crate) mod console;
 pub(crate) mod data_dir;
 pub(crate) mod error;
 pub(crate) mod error_code;

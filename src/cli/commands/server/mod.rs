@@ -8,4 +8,5 @@ pub(crate) mod crash;
 pub(crate) mod reload;
 pub(crate) mod serve;
 mod start_config;
+pub(crate) mod upgrade_lock;
 pub(crate) mod wal;
