@@ -220,7 +220,14 @@ if [ -n "$old_package" ]; then
     expect_refused 'dpkg -i'
     run 'mv /run/solder-config.json /root'
     expect_refused 'dpkg -i'
-    run 'mv /root/solder-config.json /run; solder gpio limit cellar/heater --remove'
+    run 'mv /root/solder-config.json /run'
+
+    say '== an old binary that is copied into place does not start either'
+    run "systemctl stop solder; cp /root/valid.toml $config; dpkg-deb -x /root/old.deb /root/old"
+    run 'mv /usr/bin/solder /root/new; cp /root/old/usr/bin/solder /usr/bin; ! systemctl start solder'
+    soon check-downgrade $cellar journalctl -u solder
+    run 'systemctl stop solder; mv /root/new /usr/bin/solder; systemctl start solder'
+    run 'solder gpio limit cellar/heater --remove'
 
     say '== combined rules prevent a downgrade, whether or not the service runs'
     run 'solder gpio combine cellar/heater all'
