@@ -41,7 +41,13 @@ fn purge_deletes_a_plain_directory_and_its_backups() {
 
 #[test]
 fn purge_deletes_only_solders_files_behind_a_link() {
-    let parent = temp_dir_with(&["usb/db", "usb/tls", "usb/photos", "usb.old-2026-12-24/db"]);
+    let parent = temp_dir_with(&[
+        "usb/db",
+        "usb/tls",
+        "usb/fixtures/client",
+        "usb/photos",
+        "usb.old-2026-12-24/db",
+    ]);
     symlink("usb", parent.path().join("solder")).unwrap();
 
     purge(parent.path());
@@ -52,12 +58,11 @@ fn purge_deletes_only_solders_files_behind_a_link() {
 
 #[test]
 #[ignore = "needs root"]
-fn purge_empties_a_mount_point() {
+fn purge_deletes_only_solders_files_on_a_mount_point() {
     let parent = temp_dir_with(&["solder/db", "solder/solder.old-2026-12-24/db"]);
     let _partition = BindMount::partition(&parent.path().join("solder"));
 
     purge(parent.path());
 
-    // Unlike the target of a link, the data directory itself is emptied even of `notes.txt`.
-    assert_eq!(file_names(&parent.path().join("solder")), ["lost+found"]);
+    assert_eq!(file_names(&parent.path().join("solder")), ["lost+found", "notes.txt"]);
 }
