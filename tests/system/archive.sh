@@ -169,6 +169,8 @@ print(*json.load(open(blob(manifest["config"])))["config"]["Env"], sep="\n")
 PYTHON
     )
     check 'the image runs' "$("$binary" version)" "$(in_container version 2>&1)"
+    check 'the image runs as etcd' 'etcd Version' \
+        "$(env -i "${image_env[@]}" "$(command -v chroot)" "$work/container" etcd --version | grep -o '^etcd Version')"
     check 'a container with arguments stores its data in the volume' /data "$(container_setting data-dir --name a)"
     check 'a container with arguments listens on loopback only' http://127.0.0.1:2379 "$(container_setting listen-client-urls --name a)"
     # Outside a container, the member `a` stores its data in ./a.solder by default.
@@ -176,10 +178,24 @@ PYTHON
     check 'a container keeps using an existing store' /a.solder "$(container_setting data-dir --name a)"
 }
 
+# Prints each relative link of the installed manual that leads nowhere.
+broken_links() {
+    grep -roP --include='*.md' '\]\(\K[^():#\s]+(?=[#)])' "$root/usr/share/doc/solder" | while IFS=: read -r page target; do
+        [ -e "${page%/*}/$target" ] || echo "$page: $target"
+    done
+}
+
+test_documents() {
+    check 'the links of the manual work' '' "$(broken_links)"
+    check 'each crate has a license text' '' \
+        "$(zcat "$root/usr/share/doc/solder/licenses.gz" | awk '/^== / { if (crate) print crate; crate = $2; next } NF { crate = "" }')"
+}
+
 # test_udev_rules needs the rules and the user `solder` that test_archive installs.
 build_packages
 create_root
 test_archive
+test_documents
 test_udev_rules
 test_image
 [ "$failures" = 0 ]
