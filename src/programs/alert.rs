@@ -12,6 +12,9 @@ use super::{Program, ProgramError};
 /// has no slash.
 pub const NAME: &str = "alert/send";
 
+/// Like [`NAME`], but the program's file is only checked.
+pub const CHECK_NAME: &str = "alert/check";
+
 /// The prefix of the keys that boards use to elect the sender of alerts.
 pub const ALERTS: &str = "solder/alerts/";
 

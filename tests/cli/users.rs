@@ -168,7 +168,24 @@ fn write_access_to_the_data_directory_can_reset_the_root_password() {
     server.wait_for_log(LOG_MARKER);
 }
 
-/// A token in the data directory's file `console` authorizes only a reset of root's password.
+#[test]
+fn write_access_to_the_data_directory_can_take_the_upgrade_lock() {
+    let server = start_with_auth();
+    let holders = || login(&server, "root:r").ok("get --prefix --keys-only solder/upgrade/");
+
+    let other_dir = TempDir::new().unwrap();
+    server.cli().env("SOLDER_DATA_DIR", other_dir.path()).fails("upgrade-lock");
+    assert_eq!(holders(), "");
+
+    let cli = server.cli().env("SOLDER_DATA_DIR", server.data_dir());
+    let lease = cli.ok("upgrade-lock");
+    login(&server, "root:r").fails("lock --wait 100ms solder/upgrade true");
+
+    cli.ok(["upgrade-lock", "--release", lease.trim()]);
+    login(&server, "root:r").ok("lock solder/upgrade true");
+}
+
+/// A token in the data directory's file `console` gives no access to keys.
 #[test]
 #[ignore = "slow"]
 fn the_console_token_does_not_authorize_other_requests() {

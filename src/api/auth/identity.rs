@@ -23,7 +23,10 @@ use std::cell::RefCell;
 
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
-use solder_client::rpc::{AuthUserChangePasswordRequest, AuthenticateRequest};
+use solder_client::rpc::{
+    AuthUserChangePasswordRequest, AuthenticateRequest, LeaseGrantRequest, LeaseRevokeRequest,
+    LockRequest,
+};
 use solder_cluster::access::{CONSOLE, Login};
 use solder_cluster::auth::{Credential, is_basic, parse_basic, parse_bearer};
 use solder_http::{Closed, Exchange, Requester};
@@ -135,7 +138,7 @@ impl Api {
     ///
     /// 1. A valid access token.
     /// 2. Without a credential header: the web UI's login cookie, or else the client certificate.
-    /// 3. A header that starts with `CONSOLE`: a password reset, see `console_login`.
+    /// 3. A header that starts with `CONSOLE`: root on this board, see `console_login`.
     /// 4. A user's name and password, or a login token.
     pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
         let header = route_authorization(route, requester);
@@ -188,20 +191,24 @@ impl Api {
         self.certificate_login(requester)
     }
 
-    /// Recovers from a lost root password. A local client that proves it can write this board's
-    /// data directory may set a new password, and do nothing else.
+    /// A local client that proves it can write this board's data directory may replace a lost
+    /// password, and hold a lock during an upgrade.
     async fn console_login(
         &self,
         route: &Route,
         proof: &[u8],
         requester: &Requester<'_>,
     ) -> Caller {
-        let sets_password = match route {
-            Route::Call(endpoint) => endpoint.handles::<AuthUserChangePasswordRequest>(),
-            _ => false,
+        let Route::Call(endpoint) = route else {
+            return unauthenticated(AuthError::InvalidToken.into());
         };
+        let sets_password = endpoint.handles::<AuthUserChangePasswordRequest>();
+        let is_allowed = sets_password
+            || endpoint.handles::<LeaseGrantRequest>()
+            || endpoint.handles::<LockRequest>()
+            || endpoint.handles::<LeaseRevokeRequest>();
         let is_local = requester.peer().is_loopback() && !requester.is_forwarded();
-        if !sets_password || !is_local {
+        if !is_allowed || !is_local {
             return unauthenticated(AuthError::InvalidToken.into());
         }
 
@@ -210,7 +217,11 @@ impl Api {
             return unauthenticated(AuthError::InvalidToken.into());
         }
 
-        log::warn!("a local client with write access to the data directory is setting a password");
+        if sets_password {
+            log::warn!(
+                "a local client with write access to the data directory is setting a password"
+            );
+        }
         let auth_revision = self.member.auth().users().revision;
         logged_in(Login { user: ROOT.to_owned(), auth_revision })
     }

@@ -2,18 +2,22 @@
 //! is missing or fails.
 
 use std::io::ErrorKind;
+use std::time::{Duration, Instant};
 
 use solder_base::blocking::unblock;
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::ALERT_FAILED;
 use solder_cluster::member::Cluster;
-use solder_programs::alert::Alert;
-use solder_programs::{Program, ProgramFileError, ProgramRunner};
+use solder_programs::alert::{self, Alert};
+use solder_programs::{Program, ProgramError, ProgramFileError, ProgramRunner};
 
 use super::tracker::Transition;
 
 /// The directories that `ProtectHome` and `PrivateTmp` in `solder.service` hide from the server.
 const HIDDEN_DIRS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+
+/// Starting a systemd unit costs much more than looking at a file.
+const UNIT_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct AlertProgram {
     cluster: Cluster,
@@ -21,17 +25,19 @@ pub(super) struct AlertProgram {
     runner: ProgramRunner,
     /// The last check found the program missing or not executable.
     has_file_error: bool,
+    checked_in_unit_at: Option<Instant>,
 }
 
 impl AlertProgram {
     pub(super) fn new(cluster: Cluster, program: Program, runner: ProgramRunner) -> AlertProgram {
-        AlertProgram { cluster, program, runner, has_file_error: false }
+        AlertProgram { cluster, program, runner, has_file_error: false, checked_in_unit_at: None }
     }
 
     /// Switches to another program. The failures of the old program no longer matter.
     pub(super) fn replace(&mut self, program: Program) {
         self.program = program;
         self.has_file_error = false;
+        self.checked_in_unit_at = None;
         self.cluster.clear(ALERT_FAILED);
     }
 
@@ -42,7 +48,15 @@ impl AlertProgram {
 
         // A separate systemd unit can run programs that the server cannot see.
         let runs_in_unit = self.runner.0.is_some();
-        let error = result.err().filter(|error| !(runs_in_unit && may_be_hidden(error)));
+        let error = match result {
+            Err(error) if runs_in_unit && may_be_hidden(&error) => {
+                if self.checked_in_unit_at.is_some_and(|at| at.elapsed() < UNIT_CHECK_INTERVAL) {
+                    return;
+                }
+                self.check_in_unit().await
+            }
+            result => result.err().map(|error| error.to_string()),
+        };
 
         if let Some(error) = &error {
             let fix = "install the program, or correct `on-alert` in the board's config file";
@@ -55,6 +69,17 @@ impl AlertProgram {
             self.cluster.clear(ALERT_FAILED);
         }
         self.has_file_error = error.is_some();
+    }
+
+    /// Returns what the unit finds wrong with the file. Other failures say nothing about the file.
+    async fn check_in_unit(&mut self) -> Option<String> {
+        self.checked_in_unit_at = Some(Instant::now());
+
+        let check = self.runner.clone().run(alert::CHECK_NAME.into(), self.program.clone(), None);
+        match check.await {
+            Err(ProgramError::UnitCannotStart { message }) => Some(message),
+            _ => None,
+        }
     }
 
     /// Runs the program for one alert, and returns whether it succeeded.

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde::{Serialize, Serializer, ser};
 use serde_json::Value;
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::client::{Client, ClientError, ErrorKind, Options};
+use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
     AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
@@ -14,11 +14,10 @@ use solder_client::rpc::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, AuthenticateRequest, Permission,
     PermissionType, ResponseHeader, UserAddOptions,
 };
-use solder_cluster::access::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::error::needs_login;
 use crate::support::if_needed::IfNeeded;
-use crate::support::{prompt, systemd};
+use crate::support::{console, prompt};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, values};
 
 #[derive(Subcommand)]
@@ -293,22 +292,6 @@ async fn switch_auth(enabled: bool, session: &Session) -> CliResult<bool> {
     Ok(changed)
 }
 
-/// Changes a password without a login, which root on a board may do (see `prove_console`). Returns
-/// `None` if this user cannot write to the server's data directory. Write access to that directory
-/// is the proof.
-async fn change_via_console(
-    request: &AuthUserChangePasswordRequest,
-    client: &Client,
-) -> Option<Result<AuthChangeResponse, ClientError>> {
-    let data_dir = systemd::settings::data_dir().ok()?;
-    let authorization = Some(format!("{CONSOLE} {}", prove_console(&data_dir).ok()?));
-    let client = Client::new(Options { authorization, ..client.options().clone() });
-
-    let response = client.user_change_password(request).await;
-    withdraw_console(&data_dir);
-    Some(response)
-}
-
 pub(crate) async fn user(args: IfNeeded<UserCommand>, session: &Session) -> CliResult {
     let IfNeeded { command, if_needed } = args;
     let client = &session.client;
@@ -420,7 +403,7 @@ async fn change_password(
     let is_anonymous = session.client.options().authorization.is_none();
     let response = match session.client.user_change_password(&request).await {
         Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
-            match change_via_console(&request, &session.client).await {
+            match console::call(&session.client, &request).await {
                 Some(response) => response?,
                 None => return Err(error.into()),
             }

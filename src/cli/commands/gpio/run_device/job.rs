@@ -3,7 +3,7 @@
 use solder_config::ProgramSettings;
 use solder_device_logic::parse_level;
 use solder_devices::{HardwareKind, SensorSource};
-use solder_programs::{Program, alert};
+use solder_programs::{Program, ProgramError, alert};
 
 use crate::{CliError, CliResult, ErrorCode};
 
@@ -24,6 +24,8 @@ enum Input {
     Level(String),
     /// An alert as JSON.
     Alert(String),
+    /// The program does not run. Only its file is checked.
+    FileCheck,
 }
 
 impl Job {
@@ -35,6 +37,8 @@ impl Job {
     ) -> CliResult<Job> {
         if name == alert::NAME {
             alert_job(settings, argument)
+        } else if name == alert::CHECK_NAME {
+            Ok(Job { input: Input::FileCheck, ..alert_job(settings, None)? })
         } else if let Some(service) = name.strip_prefix(SERVICE_PREFIX) {
             // A request is split at its first space, but an ID may have spaces.
             let id = format!("{service} {}", argument.unwrap_or_default());
@@ -45,12 +49,16 @@ impl Job {
     }
 
     /// Runs the program as a child of this process, and returns its output.
-    pub(super) fn run(&self) -> Result<String, solder_programs::ProgramError> {
+    pub(super) fn run(&self) -> Result<String, ProgramError> {
         match &self.input {
             Input::Nothing => smol::block_on(solder_programs::run(&self.program, None)),
             Input::HealthCheck => smol::block_on(solder_programs::run_check(&self.program)),
             Input::Level(level) => smol::block_on(solder_programs::run(&self.program, Some(level))),
             Input::Alert(json) => smol::block_on(alert::run(&self.program, json)),
+            Input::FileCheck => match self.program.check() {
+                Ok(()) => Ok(String::new()),
+                Err(error) => Err(ProgramError::UnitCannotStart { message: error.to_string() }),
+            },
         }
     }
 }
