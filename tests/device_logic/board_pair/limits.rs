@@ -49,6 +49,22 @@ fn failed_program_trips_a_limit() {
 }
 
 #[test]
+fn change_smaller_than_min_change_reaches_the_older_forms_of_rules() {
+    for (key, rule) in [
+        ("shed/heater/wire/hall/floor", "below 27.5 until 28"),
+        ("shed/heater/schedule", "11:00 to 13:00 while hall/floor below 27.5 until 28"),
+    ] {
+        let mut pair = setup_heater_with_limit(SHED, "hall/pump on");
+        pair.put(key, rule);
+
+        for (reading, is_on) in [(27.0, true), (28.0, false), (27.4, true)] {
+            pair.set_reading("floor", reading);
+            assert_eq!(pair.is_on_after("heater", secs(10)), is_on, "{rule} at {reading}");
+        }
+    }
+}
+
+#[test]
 fn change_smaller_than_min_change_trips_a_limit() {
     for board in [HALL, SHED] {
         // The condition is true from below 28 degrees until the floor reaches 30 degrees.

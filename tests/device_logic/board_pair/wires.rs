@@ -7,6 +7,8 @@
 //! fake hardware and virtual time. `put` writes a key below `devices/`, and `on_count` is how often
 //! an output has gone on.
 
+use solder_device_logic::Level;
+
 use super::{BoardPair, HALL, INPUT, SHED, plain_output};
 use crate::time::secs;
 
@@ -79,4 +81,27 @@ fn oscillating_wires_are_throttled() {
     // The loop keeps running, but at less than two cycles a second.
     let cycles = pair.on_count("relay");
     assert!((20..=110).contains(&cycles), "{cycles} cycles");
+}
+
+#[test]
+fn pausing_a_follow_wire_switches_its_output_off() {
+    let key = "shed/relay/wire/shed/button";
+    for is_board_down in [false, true] {
+        let mut pair = setup();
+        pair.put(key, "follow");
+        pair.set_input(SHED, "button", Level::ON);
+        assert!(pair.is_on_after("relay", secs(60)));
+
+        if is_board_down {
+            pair.stop(SHED);
+        }
+        pair.put(key, "paused follow");
+        if is_board_down {
+            pair.start(SHED);
+        }
+        assert!(!pair.is_on("relay"), "down: {is_board_down}");
+
+        pair.put(key, "follow");
+        assert!(pair.is_on("relay"), "down: {is_board_down}");
+    }
 }

@@ -79,8 +79,7 @@ impl Consumers {
         self.of(input).any(|(_, needs)| needs.gestures)
     }
 
-    /// Tells whether the difference between two values of a sensor may matter to a limit or a named
-    /// rule.
+    /// Tells whether the difference between two values of a sensor may matter to a limit or a rule.
     pub(crate) fn crosses_bound(&self, sensor: &DeviceName, old: f64, new: f64) -> bool {
         self.of(sensor).flat_map(|(_, needs)| &needs.bounds).any(|bound| {
             let bound = bound.unwrap_or(old);
@@ -112,18 +111,17 @@ fn parse(part: &KeyPart, value: &str) -> (Vec<Gate>, bool) {
     let Ok(automation) = Automation::parse(part, value) else { return (Vec::new(), false) };
     let has_gesture =
         matches!(automation.form, Form::Wire(wire) if wire.gesture.counter_index().is_some());
-    (automation.gates, has_gesture && !automation.is_paused)
+    let gates = automation.to_rule(part).map_or(automation.gates, |rule| rule.gates);
+    (gates, has_gesture && !automation.is_paused)
 }
 
-/// Returns the values with which a limit or a named rule compares a sensor.
+/// Returns the values with which a limit or an automation compares a sensor.
 fn bounds_of(sensor: &DeviceName, part: &KeyPart, gates: &[Gate]) -> Vec<Option<f64>> {
     let mut bounds = Vec::new();
     let comparisons = gates.iter().filter(|gate| gate.reads(sensor)).filter_map(Gate::comparison);
     for fixed in comparisons.map(Comparison::fixed_bounds) {
         match (part, fixed) {
-            (KeyPart::Limit | KeyPart::Rule(_), Some((start, end))) => {
-                bounds.extend([Some(start), Some(end)])
-            }
+            (_, Some((start, end))) => bounds.extend([Some(start), Some(end)]),
             (KeyPart::Limit, None) => bounds.push(None),
             _ => {}
         }

@@ -38,7 +38,7 @@ pub struct SensorSpec {
     pub interval: Duration,
     /// How long one read may take.
     pub time_limit: Duration,
-    /// Smaller changes are not published, unless a limit or a named rule depends on them.
+    /// Smaller changes are not published, unless a limit or a rule depends on them.
     pub min_change: f64,
     /// How often a failed read is repeated before the sensor counts as failed.
     pub retries: u32,

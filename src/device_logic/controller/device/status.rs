@@ -211,7 +211,7 @@ impl Device {
     }
 
     /// A throttled sensor always has a newer value than its report. As with the setting `change`,
-    /// that is acceptable unless the difference matters to a limit or a named rule.
+    /// that is acceptable unless the difference matters to a limit or a rule.
     fn is_close_enough(&self, report: &Report, consumers: &Consumers, link: &ClusterLink) -> bool {
         let Some(Reading::Number(value)) = self.reading() else { return false };
         let Reading::Number(published) = Reading::from_report(report) else { return false };

@@ -9,11 +9,12 @@ use crate::controller::saved::SavedState;
 use crate::{Combine, DeviceName, KeyPart};
 
 impl Output {
-    /// Tells whether the level stays if the rule that has set it is withdrawn. That suits only a
-    /// wall switch on an ordinary lamp.
+    /// Tells whether the level stays if the rule that has set it is removed. That suits only a
+    /// wall switch on an ordinary lamp. A paused wire leaves nothing behind.
     pub(super) fn level_outlasts_source(&self) -> bool {
         let wire = self.rules.source_rule().and_then(RunningAutomation::plain_follow_wire);
         wire.is_some_and(|runner| runner.if_unknown().is_none())
+            && !self.rules.source().is_some_and(|part| self.rules.is_paused_wire(part))
             && self.rules.is_latest()
             && !self.settings.has_safety_settings()
             && !self.limit.exists()

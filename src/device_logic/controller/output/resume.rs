@@ -120,7 +120,10 @@ impl Output {
     /// Restores what the rules wanted together, and a plain override at `saved_level`.
     fn restore_result(&mut self, saved: &SavedRules, saved_level: Level) {
         let is_restored = self.rules.restore_result(saved);
-        if !is_restored && saved.source.is_some() && !saved.outlasts_source && !saved.overridden {
+        let source = saved.source.as_deref().map(KeyPart::from_automation_id);
+        let ends_with_source =
+            source.is_some_and(|part| !saved.outlasts_source || self.rules.is_paused_wire(&part));
+        if !is_restored && ends_with_source && !saved.overridden {
             // The rule was withdrawn in the meantime.
             self.manual.fall_back_to_level(Level::OFF);
         }

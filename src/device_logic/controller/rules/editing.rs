@@ -37,7 +37,12 @@ impl RuleSet {
 
         self.combine = combine;
         self.has_inactive = has_inactive;
+        self.paused_wires = stored.paused_wires();
         self.min_off = stored.longest_min_off();
+    }
+
+    pub(crate) fn is_paused_wire(&self, part: &KeyPart) -> bool {
+        self.paused_wires.contains(part)
     }
 
     pub(crate) fn take_edits(&mut self) -> Edits {

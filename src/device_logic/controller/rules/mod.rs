@@ -40,6 +40,7 @@ pub(crate) struct RuleSet {
     members: BTreeMap<KeyPart, RunningAutomation>,
     /// A rule is paused or invalid. Under `all`, it counts as "off".
     has_inactive: bool,
+    paused_wires: Vec<KeyPart>,
     /// The longest `min-off` of the thresholds, even of those that are paused.
     min_off: Duration,
     /// The rule whose "off" waits for the output's `min-on`, and the demand that lasts until then.

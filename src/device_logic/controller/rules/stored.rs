@@ -13,7 +13,7 @@ pub(super) type Definitions = BTreeMap<KeyPart, Automation>;
 #[derive(Default)]
 pub(crate) struct StoredAutomations {
     active: Definitions,
-    paused: Vec<Automation>,
+    paused: Definitions,
     ignored: Vec<IgnoredAutomation>,
 }
 
@@ -26,7 +26,9 @@ impl StoredAutomations {
             match Automation::parse(part, &String::from_utf8_lossy(&row.value)) {
                 Err(error) => ignore(IgnoreReason::Invalid(error)),
                 Ok(_) if !is_output => ignore(IgnoreReason::NotAnOutput),
-                Ok(automation) if automation.is_paused => parsed.paused.push(automation),
+                Ok(automation) if automation.is_paused => {
+                    parsed.paused.insert(part.clone(), automation);
+                }
                 Ok(automation) if dims(&automation) && !may_dim => {
                     ignore(IgnoreReason::NotDimmable);
                 }
@@ -39,7 +41,7 @@ impl StoredAutomations {
     }
 
     pub(super) fn has_inactive_rule(&self) -> bool {
-        !self.ignored.is_empty() || self.paused.iter().any(|paused| !paused.is_button())
+        !self.ignored.is_empty() || self.paused.values().any(|paused| !paused.is_button())
     }
 
     pub(super) fn longest_min_off(&self) -> Duration {
@@ -47,11 +49,15 @@ impl StoredAutomations {
             Form::Threshold(threshold) => threshold.min_off,
             _ => Duration::ZERO,
         };
-        self.active.values().chain(&self.paused).map(min_off).max().unwrap_or_default()
+        self.active.values().chain(self.paused.values()).map(min_off).max().unwrap_or_default()
     }
 
     pub(crate) fn active(&self) -> &Definitions {
         &self.active
+    }
+
+    pub(super) fn paused_wires(&self) -> Vec<KeyPart> {
+        self.paused.keys().filter(|part| part.input().is_some()).cloned().collect()
     }
 
     pub(crate) fn into_ignored(self) -> Vec<IgnoredAutomation> {

@@ -75,7 +75,7 @@ pub struct SavedRules {
     /// The `KeyPart::automation_id` of the rule that this level came from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The level stays if that rule is withdrawn.
+    /// The level stays if that rule is removed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outlasts_source: bool,
     /// The output's saved level comes from a command, and lasts until the rules change.
