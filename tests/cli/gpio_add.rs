@@ -94,6 +94,30 @@ fn the_advice_after_a_removal_keeps_other_conditions() {
     assert_eq!(lamp["schedule"], "01:00 to 02:00 while kitchen/wet on");
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_rules_of_a_removed_output_do_not_switch_its_successor() {
+    let service = start_with_devices("[devices.away]\nvirtual = true\n");
+    let cli = service.cli();
+    cli.ok(ADD_LAMP);
+    cli.ok("gpio rule kitchen/lamp home --while 'kitchen/away off'");
+    cli.ok("gpio limit kitchen/lamp --while 'kitchen/away off'");
+
+    golden::assert_message("remove", &cli.run("gpio remove lamp").stderr);
+    assert_eq!(cli.json("gpio remove lamp")["changed"], false);
+
+    // Repeating the command pauses what an interrupted command has left.
+    cli.ok("put devices/kitchen/lamp/wire/kitchen/away toggle");
+    assert_eq!(cli.json("gpio remove lamp")["changed"], true);
+
+    golden::assert_message("add", &cli.run("gpio add lamp --line GPIO22 --output").stderr);
+    let lamp = cli.json("gpio get kitchen/lamp");
+    assert_fields(&lamp, &json!({"state": "off", "limit": "while kitchen/away off"}));
+
+    cli.ok("gpio rule kitchen/lamp home --resume");
+    cli.wait_for("gpio get kitchen/lamp", |state| state == "on\n");
+}
+
 /// The board has no `trust-clock`, so its verdict depends on the machine.
 #[test]
 #[ignore = "slow"]

@@ -24,7 +24,8 @@ initial = 25
 "#;
 
 fn start_larger_board() -> DeviceServer {
-    let board = DeviceServer::start("house", &format!("{CONFIG}{MORE_DEVICES}"), NOON);
+    let config = format!("location = '52.52, 13.40'{CONFIG}{MORE_DEVICES}");
+    let board = DeviceServer::start("house", &config, NOON);
     board.wait_for_state("house/temp", "22");
     board.wait_for_state("house/roof", "22");
     board
@@ -76,6 +77,7 @@ fn points_out_doubtful_conditions() {
         "rule heater has-gap --while 'temp below house/target - 1'",
         "rule pump long --while '23:50 to 00:20'",
         "rule pump short --while '23:50 to 00:10'",
+        "rule pump night --while 'sunset to sunrise'",
         "schedule pump --from 06:00 --for 1h",
         "limit lamp --while 'fan off for 5m'",
     ] {

@@ -153,3 +153,11 @@ fn wait_for_note(board: &DeviceServer, output: &str, input: &str) -> String {
         note.ok_or(why)
     })
 }
+
+#[test]
+fn a_second_rule_explains_the_default_mode() {
+    let board = start_board();
+    board.cli.ok("gpio wire window lamp");
+
+    assert_prints(&board, "gpio schedule lamp --from 01:00 --to 02:00");
+}

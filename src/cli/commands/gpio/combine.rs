@@ -120,7 +120,7 @@ fn state_after(key: &OutputKey, value: Option<&str>, overview: &Overview) -> Opt
     Some(state)
 }
 
-fn supports_named_rules(output: &DeviceName, overview: &Overview) -> bool {
+pub(super) fn supports_named_rules(output: &DeviceName, overview: &Overview) -> bool {
     overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::NamedRules))
 }
 
@@ -178,6 +178,24 @@ pub(super) fn ask(output: &DeviceName, overview: &Overview) -> CliResult<Option<
     match Combine::parse(&reply) {
         Ok(mode) => Ok(Some(mode)),
         Err(error) => Err(CliError::usage(format!("{error}. Nothing was changed"))),
+    }
+}
+
+/// Explains `latest` if the new rule in `key` makes the output depend on that default. Without a
+/// threshold it is often what the user wants, so there is no prompt.
+pub(super) fn note_default_mode(key: &OutputKey, value: &str, overview: &Overview) {
+    let output = &key.output;
+    let Some(state) = state_after(key, Some(value), overview) else { return };
+
+    let depends_on_default = state.combine.is_none() && state.conflicting_mode().is_some();
+    if depends_on_default && !state.momentary && overview.check_combine(output).is_ok() {
+        errln!(
+            "Note: {output} has several rules, and {}. To keep it {}, run `solder gpio combine {} \
+             any`.",
+            meaning(Combine::Latest),
+            meaning(Combine::Any),
+            quote(output)
+        );
     }
 }
 

@@ -186,9 +186,15 @@ pub(super) async fn write(
 
     if needs_combine {
         combine::warn(output, overview);
+    } else if !needs_mode && key.value.is_none() && !automation.is_button() {
+        combine::note_default_mode(key, &text, overview);
     }
     if automation.is_paused && !automation.is_button() {
         combine::explain_withdrawal(key, Some(&text), overview);
+        // Before version 0.4, pausing a wire has the same effect as removing it.
+        if !combine::supports_named_rules(output, overview) {
+            warn_if_level_remains(key, overview);
+        }
     }
     if let (Some(invalid), Err(_)) = (&key.value, stored(key)) {
         errln!("Warning: this replaces {invalid:?}, which was invalid.");

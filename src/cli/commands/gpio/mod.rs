@@ -80,6 +80,10 @@ pub(crate) enum GpioCommand {
     ///
     /// Deletes the device's file in /etc/solder/conf.d, and reloads the service. An output first
     /// goes to its safe level. Run this command with sudo, on the board that has the device.
+    ///
+    /// If the service is running, the command pauses the rules and wires that switch the device, so
+    /// that they cannot switch the next device with its name. Its limit stays, and so do the rules
+    /// that read it.
     Remove {
         /// The device's name, for example lamp.
         name: String,
@@ -100,7 +104,8 @@ pub(crate) enum GpioCommand {
     Rename(define::rename::RenameArgs),
     /// Print a device's state
     ///
-    /// The command fails if the current state is unknown.
+    /// The command fails if the current state is unknown. With -w json, it succeeds, and `value`
+    /// is null.
     Get {
         /// The device, as BOARD/NAME, for example kitchen/lamp.
         device: String,
@@ -213,7 +218,7 @@ pub(crate) enum GpioCommand {
     /// limit. A condition or an unknown sensor switches the output off without waiting for
     /// --min-on.
     ///
-    /// Pausing or removing a follow wire leaves the level alone. That does not apply if the
+    /// Unlike pausing, removing a follow wire leaves the level alone. That does not apply if the
     /// wire has --if-unknown or --while, or if the output has safety settings, a limit, or the mode
     /// 'any' or 'all'.
     ///

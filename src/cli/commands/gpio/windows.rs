@@ -5,7 +5,9 @@ use std::time::Duration;
 use async_io::Timer;
 use solder_base::input::write_duration;
 use solder_base::signal::within;
-use solder_device_logic::{Automation, Form, Gate, Health, Overview, TimeOfDay, Window};
+use solder_device_logic::{
+    Automation, DeviceName, Form, Gate, Health, Overview, TimeOfDay, Window,
+};
 
 use super::output_key::OutputKey;
 use super::{edit, output_state, requests};
@@ -23,19 +25,15 @@ pub(super) async fn warn(
     overview: &Overview,
     session: &Session,
 ) {
-    let Some(window) = decisive_window(automation).filter(|_| !automation.is_paused) else {
+    let windows = windows_of(automation);
+    if windows.is_empty() || automation.is_paused {
         return;
-    };
+    }
     let output = &key.output;
 
     let longest_on = output_state(output, overview).ok().and_then(|state| state.longest_on_ms);
-    if let Some(longest_on) = longest_on.map(Duration::from_millis)
-        && length(window).is_some_and(|length| length > longest_on)
-    {
-        errln!(
-            "Warning: {output} goes off after {} (longest-on), and the window {window} is longer.",
-            write_duration(longest_on)
-        );
+    if let Some(longest_on) = longest_on.map(Duration::from_millis) {
+        warn_if_cut_short(output, &automation.form, &windows, longest_on);
     }
 
     if within(CLOCK_TIMEOUT, needs_clock(key, session)).await == Some(true) {
@@ -48,17 +46,45 @@ pub(super) async fn warn(
     }
 }
 
-/// The window that bounds the time for which the output is on. A schedule needs any of its
-/// windows, and a rule needs all.
-fn decisive_window(automation: &Automation) -> Option<&Window> {
+fn windows_of(automation: &Automation) -> Vec<&Window> {
     match &automation.form {
-        Form::Schedule(windows) => windows.iter().max_by_key(|window| length(window)),
-        Form::Named(_) => {
-            let windows = automation.gates.iter().filter_map(Gate::windows).flatten();
-            windows.min_by_key(|window| length(window))
-        }
-        Form::Wire(_) | Form::Threshold(_) => None,
+        Form::Schedule(windows) => windows.iter().collect(),
+        Form::Named(_) => automation.gates.iter().filter_map(Gate::windows).flatten().collect(),
+        Form::Wire(_) | Form::Threshold(_) => Vec::new(),
     }
+}
+
+/// Whether a window is longer than `longest-on`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Overrun {
+    Never,
+    DependsOnSeason,
+    Always,
+}
+
+fn warn_if_cut_short(output: &DeviceName, form: &Form, windows: &[&Window], longest_on: Duration) {
+    let overrun = |window: &Window| match length(window) {
+        Some(length) if length > longest_on => Overrun::Always,
+        Some(_) => Overrun::Never,
+        None => Overrun::DependsOnSeason,
+    };
+
+    // A schedule needs any of its windows, and a rule needs all.
+    let decisive = match form {
+        Form::Schedule(_) => windows.iter().max_by_key(|window| overrun(window)),
+        _ => windows.iter().min_by_key(|window| overrun(window)),
+    };
+    let Some(window) = decisive else { return };
+
+    let verb = match overrun(window) {
+        Overrun::Never => return,
+        Overrun::DependsOnSeason => "may be",
+        Overrun::Always => "is",
+    };
+    errln!(
+        "Warning: {output} goes off after {} (longest-on), and the window {window} {verb} longer.",
+        write_duration(longest_on)
+    );
 }
 
 /// Returns `None` if the length changes with the seasons.

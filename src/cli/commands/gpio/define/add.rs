@@ -6,7 +6,7 @@ use async_io::Timer;
 use clap::Args;
 use serde::Serialize;
 use solder_config::{ConfigError, Settings};
-use solder_device_logic::DeviceState;
+use solder_device_logic::{DeviceName, DeviceState};
 use solder_devices::{
     DeviceConfig, DeviceSettings, HardwareError, HardwareKind, HardwareProblem, check_hardware,
     parse_line_name,
@@ -16,7 +16,7 @@ use super::device_flags::{DeviceFlags, format_flags};
 use super::error::DefineError;
 use super::files::{DeviceFile, ServiceFiles};
 use super::local_server::LocalServer;
-use super::{parse_name, quote};
+use super::{leftovers, parse_name, quote};
 use crate::commands::gpio::{numeric_value, with_unit};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Progress, Report, Session};
 
@@ -139,6 +139,9 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     }
 
     session.printer().print_change(&report, changed)?;
+    if report.running && old_table.is_empty() {
+        leftovers::print_inherited(&DeviceName::new(&server.board, &file.name), &server).await;
+    }
     if let Some(reason) = report.failure() {
         errln!(
             "Warning: {} is defined, but does not work: {reason}\nCorrect the problem, or remove \

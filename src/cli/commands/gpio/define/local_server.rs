@@ -1,4 +1,4 @@
-//! Reads device states from this board's service.
+//! Sends requests to this board's service.
 //!
 //! The files that these commands change are always on this board. So this module also
 //! rejects a command whose endpoints or device name refer to another board.
@@ -10,15 +10,16 @@ use solder_base::signal::within;
 use solder_base::system::act_as_owner;
 use solder_base::system::is_own_address;
 use solder_base::types::KeyRange;
-use solder_client::client::{Client, Endpoint, Options};
+use solder_client::client::{Client, Endpoint, Options, equal};
+use solder_client::rpc::{CompareOperand, CompareTarget, TxnRequest};
 use solder_cluster::board::record::BoardName;
 use solder_config::Settings;
 use solder_device_logic::{BoardList, Overview};
 
 use super::error::DefineError;
-use super::stored_keys::StoredKeys;
+use super::stored_keys::{StoredKey, StoredKeys};
 use crate::support::systemd::Unit;
-use crate::{CliResult, Session, store};
+use crate::{CliError, CliResult, Session, store};
 
 /// Long enough for an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,6 +76,22 @@ impl LocalServer {
 
     pub(super) async fn stored_keys(&self) -> CliResult<StoredKeys> {
         Ok(StoredKeys::from_server(&self.client).await?)
+    }
+
+    /// Fails if the key has changed since it was read.
+    pub(super) async fn replace_value(&self, stored: &StoredKey, value: &str) -> CliResult {
+        let key = stored.output.key(&stored.part);
+        let old_value = CompareOperand::Value(stored.value.as_str().into());
+        let request = TxnRequest {
+            compare: vec![equal(&key, CompareTarget::Value, old_value)],
+            success: vec![store::put(key, value, 0)],
+            failure: Vec::new(),
+        };
+
+        if !self.client.txn(&request).await?.succeeded {
+            return Err(CliError::other(format!("another client has changed {}", stored.key())));
+        }
+        Ok(())
     }
 
     /// Lists the devices that the server runs, whatever its store says.

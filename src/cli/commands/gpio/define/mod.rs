@@ -14,6 +14,7 @@ mod cleanup;
 mod device_flags;
 mod error;
 mod files;
+mod leftovers;
 mod local_server;
 pub(super) mod remove;
 pub(super) mod rename;

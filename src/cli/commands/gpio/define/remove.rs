@@ -1,11 +1,11 @@
-//! `gpio remove`: deletes a device's file on this board, and lists the rules that outlive it.
+//! `gpio remove`: deletes a device's file on this board, and pauses its rules.
 
 use serde::Serialize;
 use solder_device_logic::DeviceName;
 
 use super::files::ServiceFiles;
 use super::local_server::LocalServer;
-use super::{cleanup, parse_name};
+use super::{leftovers, parse_name};
 use crate::{CliResult, Format, Output, Report, Session};
 
 #[derive(Serialize)]
@@ -66,12 +66,13 @@ pub(crate) async fn run(name: &str, session: &Session) -> CliResult {
     session.printer().print_change(&report, true)?;
 
     if running && removed {
-        print_remaining_rules(&device, &server).await;
+        leftovers::pause_and_list(&device, &server).await;
     }
     Ok(())
 }
 
-/// Handles a device without a file. An earlier command may have been interrupted before its reload.
+/// Handles a device without a file. An earlier command may have been interrupted before its reload,
+/// or before it had paused the rules.
 async fn finish_removal(
     files: &ServiceFiles,
     board: Option<&str>,
@@ -90,19 +91,13 @@ async fn finish_removal(
     if before != Some(false) {
         files.reload()?;
     }
-    let changed = before == Some(true) && runs_device().await != Some(true);
+
+    let after = if before == Some(false) { before } else { runs_device().await };
+    let mut changed = before == Some(true) && after != Some(true);
+    if running && after == Some(false) {
+        changed |= leftovers::pause_and_list(&DeviceName::new(&server.board, name), &server).await;
+    }
 
     let report = RemoveReport { device, path: None, running, removed: true, defined_in: None };
     session.printer().print_change(&report, changed)
-}
-
-async fn print_remaining_rules(device: &DeviceName, server: &LocalServer) {
-    match server.stored_keys().await.map(|stored| cleanup::script(device, &stored)) {
-        Ok(Some(script)) => errln!(
-            "Rules or limits still refer to {device}, and apply to the next device with that \
-             name. If it is safe to do without them, remove only those references:\n{script}"
-        ),
-        Ok(None) => {}
-        Err(error) => errln!("Warning: cannot check for rules that refer to {device}: {error}"),
-    }
 }
