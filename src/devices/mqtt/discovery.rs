@@ -20,10 +20,13 @@ use super::topics::{Topic, TopicPart, Topics};
 /// The topic filter for all device configs, including those of other programs.
 pub(super) const CONFIG_FILTER: &str = "homeassistant/device/+/config";
 
-/// Templates that turn the payload `unknown` into Home Assistant's missing value.
+/// The template that turns the payload `unknown` into Home Assistant's missing value.
 const STATE_TEMPLATE: &str = "{{ None if value == 'unknown' else value }}";
+
+/// A light's brightness has no missing value, but Home Assistant ignores an empty level. The
+/// payload is empty when the device is removed.
 const ROUNDED_LEVEL_TEMPLATE: &str =
-    "{{ None if value == 'unknown' else value | float | round | int }}";
+    "{{ '' if value in ['unknown', ''] else value | float | round | int }}";
 
 /// The template that turns a level into a command such as `40%`.
 const LEVEL_COMMAND_TEMPLATE: &str = "{{ value }}%";

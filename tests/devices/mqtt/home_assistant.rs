@@ -94,4 +94,13 @@ fn home_assistant_gets_device_classes_and_an_area() {
         assert_eq!(component["device_class"].as_str(), device_class, "{name}");
         assert_eq!(component["state_class"].as_str(), state_class, "{name}");
     }
+
+    // Home Assistant converts a brightness to a number unless it is empty. Its templates are Jinja,
+    // like those of `solder render`.
+    let template = config["components"]["lamp"]["brightness_value_template"].as_str().unwrap();
+    let path = board.server.path("brightness.j2");
+    for (payload, expected) in [("39.6", "[40]"), ("unknown", "[]"), ("", "[]")] {
+        std::fs::write(&path, format!("{{% set value = '{payload}' %}}[{template}]")).unwrap();
+        assert_eq!(board.cli.ok(["render", path.to_str().unwrap(), "-"]), expected);
+    }
 }
