@@ -4,6 +4,7 @@
 #[cfg(feature = "gpio")]
 mod devices;
 mod failures;
+mod pasted;
 mod round_trip;
 mod validation;
 

@@ -21,6 +21,7 @@
 //! checksum, which would prevent editing and merging. With `-w json`, the file is one object with
 //! the same fields except `end`.
 
+mod pasted;
 mod read;
 mod write;
 

@@ -10,7 +10,7 @@ use solder_base::input::{TextError, decode_text};
 use solder_base::types::Bytes;
 use toml::Spanned;
 
-use super::{FORMAT, TextOrBase64, decode_base64};
+use super::{FORMAT, TextOrBase64, decode_base64, pasted};
 
 /// The start of a snapshot file.
 const SNAPSHOT_MAGIC: &[u8] = b"SolderSn";
@@ -79,7 +79,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<ParsedFile, ParseError> {
         return Err(ParseError::Snapshot);
     }
 
-    let text = decode_text(bytes)?;
+    let text = pasted::clean(&decode_text(bytes)?);
     match text.trim_start().chars().next() {
         None => Err(ParseError::Empty),
         Some('{') => parse_json(&text),

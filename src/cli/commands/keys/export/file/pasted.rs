@@ -1,0 +1,60 @@
+//! Cleans up an export file that was copied from a web page or a chat program. Keys and values are
+//! in quotes, and never change. Every line keeps its number.
+
+/// Markdown fences and comments, which last until the end of their line.
+const LINE_MARKERS: [&str; 4] = ["```", "~~~", "#", "//"];
+
+/// The delimiters of strings in TOML, longest first. They include JSON's delimiter.
+const QUOTES: [&str; 4] = ["\"\"\"", "'''", "\"", "'"];
+
+/// Replaces fences, comments and special spaces with plain spaces.
+pub(super) fn clean(text: &str) -> String {
+    let mut cleaned = String::with_capacity(text.len());
+    let mut rest = text;
+
+    while let Some(first) = rest.chars().next() {
+        if let Some(len) = noise_len(rest) {
+            cleaned.extend(rest[..len].chars().map(|char| if char == '\n' { char } else { ' ' }));
+            rest = &rest[len..];
+        } else {
+            let len = string_len(rest).unwrap_or(first.len_utf8());
+            cleaned.push_str(&rest[..len]);
+            rest = &rest[len..];
+        }
+    }
+    cleaned
+}
+
+/// Returns the length of the fence, comment or space with which `text` starts.
+fn noise_len(text: &str) -> Option<usize> {
+    if LINE_MARKERS.iter().any(|marker| text.starts_with(marker)) {
+        return Some(text.find('\n').unwrap_or(text.len()));
+    }
+    if let Some(comment) = text.strip_prefix("/*") {
+        let after = comment.split_once("*/").map_or("", |(_, after)| after);
+        return Some(text.len() - after.len());
+    }
+
+    let first = text.chars().next()?;
+    let has_zero_width = matches!(first, '\u{200b}' | '\u{feff}');
+    (first.is_whitespace() || has_zero_width).then_some(first.len_utf8())
+}
+
+/// Returns the length of the string with which `text` starts, including its quotes.
+fn string_len(text: &str) -> Option<usize> {
+    let quote = QUOTES.iter().find(|quote| text.starts_with(**quote))?.as_bytes();
+    let bytes = text.as_bytes();
+
+    let mut offset = quote.len();
+    while offset < bytes.len() {
+        let rest = &bytes[offset..];
+        if rest.starts_with(quote) {
+            // The content of a multi-line string may itself end with quotes.
+            return Some(offset + rest.iter().take_while(|byte| **byte == quote[0]).count());
+        }
+
+        let is_escape = rest[0] == b'\\' && quote[0] == b'"';
+        offset += if is_escape { 2 } else { 1 };
+    }
+    Some(text.len())
+}
