@@ -7,7 +7,8 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
+use rustix::io::Errno;
 use test_support::golden::assert_message;
 use test_support::{assert_contains, require, wait};
 
@@ -262,4 +263,40 @@ fn waits_more_than_two_seconds_between_reloads() {
     let second = wait_for_reload_time(&fixture, "1");
 
     assert!(second - first > 2.0, "reloads at {first} and {second}");
+}
+
+#[test]
+fn the_file_keeps_its_acl_and_attributes_and_inherits_no_acl() {
+    const ACL_NAME: &str = "system.posix_acl_access";
+    /// A version, and then user::rw-, user:root:r--, group::---, mask::r-- and other::---.
+    const ACL: &[u8] = b"\x02\0\0\0\
+        \x01\0\x06\0\xff\xff\xff\xff\
+        \x02\0\x04\0\0\0\0\0\
+        \x04\0\0\0\xff\xff\xff\xff\
+        \x10\0\x04\0\xff\xff\xff\xff\
+        \x20\0\0\0\xff\xff\xff\xff";
+
+    let fixture = fixture_with_linked_output();
+    let file = fixture.path("real");
+    let read = |name: &str| {
+        let mut value = [0; 64];
+        getxattr(&file, name, &mut value[..]).map(|len| value[..len].to_vec())
+    };
+    for (name, value) in [(ACL_NAME, ACL), ("user.origin", b"hall")] {
+        match setxattr(&file, name, value, XattrFlags::empty()) {
+            Err(Errno::NOTSUP) => return eprintln!("skipped: the file system lacks {name}"),
+            result => result.unwrap(),
+        }
+    }
+
+    fixture.cli().ok("render in.j2 out --once");
+    assert_eq!(fixture.read_file_or_empty("real"), "new");
+    assert_eq!(read(ACL_NAME).unwrap(), ACL);
+    assert_eq!(read("user.origin").unwrap(), b"hall");
+
+    removexattr(&file, ACL_NAME).unwrap();
+    setxattr(fixture.path("."), "system.posix_acl_default", ACL, XattrFlags::empty()).unwrap();
+    fixture.write_file("in.j2", "newer");
+    fixture.cli().ok("render in.j2 out --once");
+    assert_eq!(read(ACL_NAME), Err(Errno::NODATA));
 }

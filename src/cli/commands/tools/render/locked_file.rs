@@ -27,6 +27,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
+use super::attributes;
+
 /// The kernel's limit on a chain of symlinks.
 const SYMLINKS_MAX: usize = 40;
 
@@ -115,8 +117,8 @@ impl LockedFile {
         system::rename_durably(&self.new, &self.old)
     }
 
-    /// Writes `text` durably to the `new` path, with the owner and permissions of the output file
-    /// if that exists.
+    /// Writes `text` durably to the `new` path, with the owner, permissions and attributes of the
+    /// output file if that exists.
     fn write_new(&self, text: &[u8]) -> io::Result<()> {
         // The text stays private until it has the permissions of the file that it replaces.
         let metadata = fs::metadata(&self.file).ok();
@@ -126,9 +128,11 @@ impl LockedFile {
 
         if let Some(metadata) = metadata {
             let owner_changed = fchown(&new, Some(metadata.uid()), Some(metadata.gid()));
-            // A file that is overwritten keeps its owner anyway.
+            let attributes_copied = attributes::copy_all(&self.file, &new);
+            // A file that is overwritten keeps both anyway.
             if !self.in_place {
                 owner_changed?;
+                attributes_copied?;
             }
             new.set_permissions(metadata.permissions())?;
         }

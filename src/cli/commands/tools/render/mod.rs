@@ -8,6 +8,7 @@
 //!    commands with `shell`. If a command fails, the old file is restored.
 //! 4. `render_loop` starts again when the template or a key that it has read changes.
 
+mod attributes;
 mod file;
 mod filters;
 mod functions;
