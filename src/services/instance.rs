@@ -113,7 +113,7 @@ pub(super) const VALUE_BYTES_MAX: usize = 4096;
 pub(super) const OUTPUT_BYTES_MAX: usize = 512;
 
 /// The metadata key whose value lists the keys to publish in TXT records.
-const TXT_KEYS_KEY: &str = "dns-txt";
+pub(super) const TXT_KEYS_KEY: &str = "dns-txt";
 
 pub(super) const DEFAULT_WEIGHT: u16 = 1;
 

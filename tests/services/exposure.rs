@@ -83,3 +83,29 @@ fn dns_has_only_the_chosen_metadata() {
         });
     }
 }
+
+#[test]
+fn a_typo_in_dns_txt_gets_a_warning() {
+    let server = Server::new().args("--no-mdns").started();
+    let cli = server.cli().current_dir(server.dir());
+
+    for (choice, warning) in [
+        ("dns-txt=pth", Some("dns-txt lists \"pth\"")),
+        ("DNS_TXT=path", Some("Rename it to dns-txt")),
+        ("dns-txt=Path", None),
+    ] {
+        let meta = format!("path=/shop,{choice}");
+        std::fs::write(server.path("shop.toml"), format!("[service.shop]\nmeta = '{meta}'"))
+            .unwrap();
+
+        let added = cli.run(format!("service add shop --meta {meta}")).stderr;
+        let checked = cli.run("check-config --config-file shop.toml").stdout;
+        match warning {
+            Some(warning) => {
+                assert_contains(&added, warning);
+                assert_contains(&checked, warning);
+            }
+            None => assert_eq!(added, ""),
+        }
+    }
+}

@@ -78,6 +78,17 @@ fn a_standby_is_drained_and_undrained_by_any_of_its_names() {
 }
 
 #[test]
+fn draining_a_standby_names_the_holder() {
+    let server = start_standby();
+    put(&server, "/kv/singleton/My_Web.service/1", "shed");
+    report_holder(&server, "shed");
+
+    let printed = server.cli().ok("service drain my-web");
+
+    assert_contains(&printed, "the singleton My_Web stays on shed. hall is a standby");
+}
+
+#[test]
 fn a_drained_holder_without_a_standby_keeps_serving() {
     let server = start_holder();
     let cli = server.cli();

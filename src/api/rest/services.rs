@@ -187,6 +187,12 @@ pub(super) async fn change(
         }
     }
 
+    if let ServiceRequest::Add(definition) = &request
+        && let Some(warning) = definition.txt_warning()
+    {
+        response += &format!("\nWarning: {warning}");
+    }
+
     agent.send(&id, request).await.map_err(|error| match error {
         ServiceError::NotFound { .. } => missing(error),
         _ => bad_request(error),

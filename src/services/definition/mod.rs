@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use solder_base::input;
 use solder_base::secret::{Secret, SecretUrl};
 
 pub use self::consul::{ConsulSettings, TaggedAddress};
@@ -29,6 +30,7 @@ pub use self::fields::KEYS;
 pub(super) use self::fields::parse_port;
 pub use self::service::Service;
 pub(super) use self::service::{Check, Origin};
+use super::instance::TXT_KEYS_KEY;
 use super::{InstanceId, Status, validate_id, validate_name};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -129,6 +131,23 @@ impl Definition {
         Service::requested(self.clone()).map(drop)
     }
 
+    /// Describes a probable typo in `dns-txt`, which would silently keep metadata out of DNS.
+    pub fn txt_warning(&self) -> Option<String> {
+        let Some(chosen) = self.meta.get(TXT_KEYS_KEY) else {
+            let key = self.meta.keys().find(|key| resembles_txt_key(key))?;
+            return Some(format!(
+                "the metadata key {key:?} publishes nothing in DNS. Rename it to {TXT_KEYS_KEY}"
+            ));
+        };
+
+        let exists = |word: &str| self.meta.keys().any(|key| key.eq_ignore_ascii_case(word));
+        let missing = input::split_words(chosen).find(|word| !exists(word))?;
+        Some(format!(
+            "{TXT_KEYS_KEY} lists {missing:?}, but the metadata has no such key. Correct the name, \
+             or add the key"
+        ))
+    }
+
     pub fn instance_id(&self) -> Result<InstanceId, DefinitionError> {
         let service = validate_name(&self.name)?;
         let id = match &self.id {
@@ -177,6 +196,11 @@ impl Definition {
         ];
         settings.into_iter().filter_map(|(name, is_given)| is_given.then_some(name)).collect()
     }
+}
+
+fn resembles_txt_key(key: &str) -> bool {
+    let letters = key.to_ascii_lowercase().replace(['-', '_', '.', ' '], "");
+    matches!(letters.as_str(), "dnstxt" | "dnstext")
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -108,6 +108,9 @@ struct DrainReport<'a> {
     /// The server's response.
     #[serde(skip)]
     text: String,
+    /// A line for each selected singleton that another board holds.
+    #[serde(skip)]
+    standby_notes: Vec<String>,
 }
 
 impl<'a> DrainReport<'a> {
@@ -137,6 +140,7 @@ impl<'a> DrainReport<'a> {
             instances: entries.collect(),
             singletons: Vec::new(),
             text: String::new(),
+            standby_notes: Vec::new(),
         }
     }
 
@@ -165,6 +169,9 @@ impl<'a> DrainReport<'a> {
 impl Report for DrainReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
         output.line(&self.text);
+        for note in &self.standby_notes {
+            output.single_line(note);
+        }
         for singleton in self.singletons.iter().filter(|singleton| singleton.moved) {
             output.single_line(singleton.describe(self.board));
         }
@@ -187,14 +194,17 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
 
     let target = find_target(args, &board, session).await?;
     let before = visible_drains(&server, &board, &target, session).await;
-    let held = match action {
-        DrainAction::Start { .. } => held_singletons(&board, &target, session).await,
+    let selected = match action {
+        DrainAction::Start { .. } => selected_singletons(&board, &target, session).await,
         DrainAction::End => Vec::new(),
     };
     let text = send(&server, &board, &target, action).await?;
+    let standby_notes =
+        selected.iter().filter_map(|state| singletons::describe_standby(state, &board)).collect();
 
     // The change is recorded, so nothing that follows may fail the command.
-    let moves = held.into_iter().map(|state| SingletonMove::wait(state, &board, session));
+    let held = selected.into_iter().filter(|state| state.is_held_by(&board));
+    let moves = held.map(|state| SingletonMove::wait(state, &board, session));
     let singletons = join_all(moves).await;
 
     let mut listed = BTreeMap::new();
@@ -202,8 +212,12 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
     let outcome = within(CONFIRMATION_TIMEOUT, waiting).await;
 
     let after = visible_drains(&server, &board, &target, session).await;
-    let mut report =
-        DrainReport { singletons, text, ..DrainReport::new(&board, &target, action, &listed) };
+    let mut report = DrainReport {
+        singletons,
+        text,
+        standby_notes,
+        ..DrainReport::new(&board, &target, action, &listed)
+    };
     let mut warnings = report.singleton_warnings();
     warnings.extend(owner_warning(&board, outcome));
     report.confirmed = warnings.is_empty();
@@ -227,8 +241,8 @@ fn owner_warning(board: &str, outcome: Option<CliResult>) -> Option<String> {
     }
 }
 
-/// Returns the selected singletons that `board` holds, or none if the client may not read them.
-async fn held_singletons(
+/// Returns the selected singletons, or none if the client may not read them.
+async fn selected_singletons(
     board: &str,
     target: &DrainTarget,
     session: &Session,
@@ -245,8 +259,6 @@ async fn held_singletons(
             );
         }
     }
-
-    selected.retain(|singleton| singleton.is_held_by(board));
     selected
 }
 

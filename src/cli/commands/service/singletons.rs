@@ -75,6 +75,20 @@ impl SingletonMove {
     }
 }
 
+/// Explains the drain of `board` if it is a standby, because nothing moves then.
+pub(super) fn describe_standby(state: &SingletonState, board: &str) -> Option<String> {
+    let holder = state.holder.as_deref()?;
+    if holder == board || !state.boards.contains_key(board) {
+        return None;
+    }
+
+    Some(format!(
+        "the singleton {} stays on {holder}. {board} is a standby, and now takes over only if no \
+         other board can",
+        state.keys().name()
+    ))
+}
+
 fn must_stay(state: &SingletonState, board: &str) -> bool {
     state.drained.contains(board) && !state.is_moving
 }
