@@ -275,3 +275,14 @@ fn every_job_is_completed_while_workers_are_killed_at_random() {
         assert_only_killed_workers_repeat_job(&log, job, &killed_pids);
     }
 }
+
+#[test]
+fn retry_explains_that_a_paused_job_returns_automatically() {
+    let server = Server::new().started();
+    let cli = server.cli();
+    cli.ok("put queues/q/jobs/1 bad");
+    cli.fails("queue take q --pause=1h -- false");
+
+    assert_message("one job", &cli.fails("queue retry q 1"));
+    assert_message("all jobs", &cli.run("queue retry q").stderr);
+}

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use test_support::golden::assert_message;
-use test_support::{Cli, Cluster, Server, assert_contains};
+use test_support::{Cli, Cluster, Server, assert_contains, wait};
 
 use super::{HeldLock, assert_clean_exit, wait_for_contenders};
 use crate::cli::helpers::{EXIT_BAD_ARGUMENTS, first_lines, solder_as_etcdctl, solder_path};
@@ -264,4 +264,20 @@ fn a_waiter_fails_over_from_a_paused_member() {
 
     cluster.resume(follower);
     assert!(waiter.terminate().is_success());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_signal_ends_a_release_that_no_board_responds_to() {
+    let server = Server::new().started();
+    let mut holder = server.cli().spawn("lock door --ttl 1h");
+    holder.wait_for_stdout(|stdout| stdout.contains("door/"));
+    drop(server);
+
+    // The first signal starts the release.
+    wait::until("the holder has exited", || {
+        holder.signal(Signal::TERM);
+        !holder.is_running()
+    });
+    assert_contains(&holder.wait().stderr, "cannot release");
 }

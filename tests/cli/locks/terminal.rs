@@ -53,9 +53,12 @@ fn a_pager_can_read_the_terminal_while_the_command_runs() {
     let server = Server::new().started();
     let mut shell = start_shell(&server, "exec yes ready");
 
-    let line = "$LOCK ./script | { head -1; read key </dev/tty; echo got $key; }\n";
+    let line = "$LOCK ./script | { head -1; read key </dev/tty; echo got $key; }; echo status $?\n";
     type_and_expect(&mut shell, line, "ready");
     type_and_expect(&mut shell, "q\n", "got q");
+
+    // Without the server, `solder lock` would try to release the lock for an hour.
+    shell.wait_for_stdout(|screen| screen.contains("status 0"));
 }
 
 #[test]

@@ -46,8 +46,8 @@ pub(crate) enum QueueCommand {
     ///
     /// If the worker is stopped or the command cannot start, the job returns to the queue
     /// immediately, and the try does not count. If the worker loses its connection, the command
-    /// gets SIGTERM before the job returns. If the worker is killed, the command is killed too, but
-    /// the command's own children are not.
+    /// gets SIGTERM before the job returns. If the worker is killed, the command and its
+    /// descendants are stopped too.
     Take(take::TakeArgs),
     /// List all queues, or the jobs in one queue.
     #[command(visible_alias = "ls")]
@@ -123,19 +123,40 @@ impl Report for JobsRetried<'_> {
 
 async fn retry(queue: &Queue<'_>, id: Option<String>, printer: Printer) -> CliResult {
     let name = &queue.name;
-    let count = requeue_failed(queue, id.as_deref()).await?;
+    let RetryCounts { retried, paused } = requeue_failed(queue, id.as_deref()).await?;
 
-    match (count, id) {
+    match (retried, id) {
+        (0, Some(id)) if paused > 0 => Err(CliError::other(format!(
+            "{id} is paused after a failed try, and has tries left. It returns to {name} \
+             automatically when its pause ends"
+        ))
+        .with_code(ErrorCode::NotFound)),
         (0, Some(id)) => Err(CliError::other(format!(
             "{id} is not a failed job of {name}. Run `solder queue list {name}` to see the jobs"
         ))
         .with_code(ErrorCode::NotFound)),
-        _ => printer.print(&JobsRetried { queue: name, retried: count }),
+        _ => {
+            printer.print(&JobsRetried { queue: name, retried })?;
+            if paused > 0 {
+                errln!(
+                    "Note: {name} has paused jobs, which have tries left. They return \
+                     automatically when their pause ends."
+                );
+            }
+            Ok(())
+        }
     }
 }
 
-/// Puts the failed job `id`, or all failed jobs, back into the queue. Returns how many.
-async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<usize> {
+#[derive(Default)]
+struct RetryCounts {
+    retried: usize,
+    /// The jobs that were left alone, because they wait for their retry delay.
+    paused: usize,
+}
+
+/// Puts the failed job `id`, or all failed jobs, back into the queue.
+async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<RetryCounts> {
     let cursor = |kind| {
         let range = match id {
             Some(id) => KeyRange::single(queue.key(kind, id.as_bytes())),
@@ -143,21 +164,23 @@ async fn requeue_failed(queue: &Queue<'_>, id: Option<&str>) -> CliResult<usize>
         };
         store::RangeCursor::new(queue.client, store::range_at(range, 0))
     };
-    let mut count = 0;
+    let mut counts = RetryCounts::default();
 
     let mut failed = cursor(KeyKind::Failed);
     while let Some(kv) = failed.next().await? {
         if queue.retry(kv).await? {
-            count += 1;
+            counts.retried += 1;
         }
     }
 
     // A failed job that was too large to move is only marked, in its `taken` key.
     let mut taken = cursor(KeyKind::Taken);
     while let Some(kv) = taken.next().await? {
-        if queue.retry_unmovable(kv).await? {
-            count += 1;
+        if kv.value.is_empty() {
+            counts.paused += 1;
+        } else if queue.retry_unmovable(kv).await? {
+            counts.retried += 1;
         }
     }
-    Ok(count)
+    Ok(counts)
 }

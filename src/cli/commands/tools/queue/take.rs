@@ -29,6 +29,7 @@ use super::job::JobReport;
 use super::job::{Job, NextJob};
 use super::keys::{KeyKind, QUEUES, Queue, QueueName, WORKER_LOST};
 use crate::child::Child;
+use crate::commands::keys::lock;
 use crate::support::backoff::RECONNECT;
 use crate::{CliError, CliResult, ErrorCode, Session, child, go, store, values};
 
@@ -198,12 +199,15 @@ impl Worker<'_> {
         let result = or(lease.keep_alive(), work).await;
 
         if !lease.is_lost.get()
-            && let Err(error) = turn.end().await
+            && let Err(error) = lock::release(&turn, &self.signals).await
         {
             errln!(
                 "Warning: cannot revoke this worker's lease: {error}. \
                  Other workers may have to wait until it expires"
             );
+            if self.args.forever && error.code() == ErrorCode::Interrupted {
+                return Err(WorkerError::Stopped);
+            }
         }
         result
     }
