@@ -137,7 +137,9 @@ fn check_networks(reader: &mut SettingsReader<'_>) -> Result<Vec<IpNetwork>, Con
     networks.map_err(|error| reader.error(key, ValueError::Network(error)))
 }
 
-fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Arc<Service>>, ConfigError> {
+fn services(
+    reader: &mut SettingsReader<'_>,
+) -> Result<BTreeMap<String, Arc<Service>>, ConfigError> {
     let mut services = BTreeMap::new();
     for section in reader.raw.sections(TableKind::Service) {
         let service = parse_service(&section)?;
@@ -146,6 +148,9 @@ fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Arc<Service>
         // `[service.web]` and `[service.Web]` name the same instance.
         if services.contains_key(&id) {
             return Err(section.error(TableError::DuplicateService { name: id }));
+        }
+        if let Some(warning) = service.definition().txt_warning() {
+            reader.warnings.push(format!("service {id}: {warning}"));
         }
         services.insert(id, Arc::new(service));
     }
