@@ -39,7 +39,12 @@ pub struct SingletonState {
     pub unit: String,
     /// `None` if no board holds the lock, or if the holder is too old to report its name.
     pub holder: Option<String>,
+    /// The unit is known to run.
     pub is_running: bool,
+    /// This board does not receive the cluster's changes, so `holder` is only the last known holder.
+    /// The unit may have stopped, or may run on a board that still has a quorum.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unknown: bool,
     /// The members that can run the unit, each with its last error or an empty string.
     pub boards: BTreeMap<String, String>,
     /// The boards on which the singleton is drained, alone or with the whole board.
@@ -56,6 +61,17 @@ pub struct SingletonState {
 impl SingletonState {
     pub fn keys(&self) -> SingletonKeys<'_> {
         SingletonKeys { unit: &self.unit }
+    }
+
+    /// The state in the words of `solder status`.
+    pub fn describe(&self) -> String {
+        match &self.holder {
+            Some(holder) if self.is_unknown => format!("unknown, last held by {holder}"),
+            Some(holder) if self.is_running => format!("running on {holder}"),
+            None if self.is_unknown => "unknown".to_owned(),
+            None if self.is_running => "running".to_owned(),
+            _ => "not running".to_owned(),
+        }
     }
 
     pub fn is_held_by(&self, board: &str) -> bool {
@@ -128,7 +144,16 @@ pub async fn singletons(cluster: &Cluster) -> Result<Vec<SingletonState>, Error>
     }
 
     let drains = read_drains(cluster).await?;
-    Ok(summarize(units, &members, &drains))
+    let mut states = summarize(units, &members, &drains);
+
+    // The holder's keys do not expire in a copy of the store that receives no changes.
+    if !cluster.is_current() {
+        for state in &mut states {
+            state.is_running = false;
+            state.is_unknown = true;
+        }
+    }
+    Ok(states)
 }
 
 /// Lists the singletons that `board` can run.
@@ -275,6 +300,7 @@ impl Reports {
             unit: unit.to_owned(),
             holder,
             is_running,
+            is_unknown: false,
             drained: self.boards.keys().filter(|board| is_drained(board)).cloned().collect(),
             has_standby: standbys().next().is_some(),
             is_moving,

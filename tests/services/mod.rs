@@ -11,4 +11,5 @@ mod lease;
 mod lists;
 mod load;
 mod singletons;
+mod status;
 mod views;

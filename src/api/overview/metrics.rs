@@ -40,7 +40,7 @@ const BOARD_STATES: &[&str] = &["offline", "warning", "unknown", "good"];
 const DEVICE_STATES: &[&str] =
     &["offline", "failed", "limit-ignored", "kept-off", "throttled", "good"];
 const SERVICE_STATES: &[&str] = &["unhealthy", "offline", "drained", "healthy"];
-const SINGLETON_STATES: &[&str] = &["stopped", "running"];
+const SINGLETON_STATES: &[&str] = &["stopped", "unknown", "running"];
 
 /// Returns the metrics of the whole cluster, as far as `caller` may see them in `solder status`.
 pub(crate) async fn cluster_metrics(api: &Api, caller: &Caller) -> MetricsWriter {
@@ -186,13 +186,19 @@ fn write_services(page: &mut MetricsWriter, instances: &[InstanceStatus], boards
 fn write_singletons(page: &mut MetricsWriter, singletons: &[SingletonState]) {
     let mut tally = Tally::new("state", SINGLETON_STATES);
     for singleton in singletons {
-        let state = if singleton.is_running { "running" } else { "stopped" };
+        let state = if singleton.is_unknown {
+            "unknown"
+        } else if singleton.is_running {
+            "running"
+        } else {
+            "stopped"
+        };
         let holder = singleton.holder.as_deref().unwrap_or_default();
         tally.add(state, &[("board", holder), ("unit", &singleton.unit)]);
     }
 
     metrics! { page,
-        gauges "solder_cluster_singleton_state" = tally.series(), "1 for each singleton, with the board that holds it. The state is 'running' or 'stopped'.";
+        gauges "solder_cluster_singleton_state" = tally.series(), "1 for each singleton, with the board that holds it. The state is 'running', 'stopped', or 'unknown' on a board that is cut off from the cluster.";
         gauges "solder_cluster_singletons" = tally.counts(), "The number of singletons in each state.";
     }
 }

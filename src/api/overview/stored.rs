@@ -98,7 +98,8 @@ async fn read_instances(
 ) -> Result<(Vec<InstanceStatus>, Vec<KeyProblem>), Error> {
     let (all, problems) = api.catalog.list_with_problems(may_probe).await?;
     let entries = keep_under(all, prefixes).entries;
-    let instances = map_in_slices(&entries, |entry| InstanceStatus::of(entry)).await;
+    let instances =
+        map_in_slices(&entries, |entry| InstanceStatus::probed(entry, &api.catalog)).await;
     Ok((instances, problems))
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{SERVICE_DOWN, SERVICE_DRAINED, SINGLETON_DOWN};
 use solder_services::views::listing::client_address;
-use solder_services::{Drain, Entry, InstanceId, SingletonState};
+use solder_services::{Catalog, Drain, Entry, InstanceId, SingletonState};
 
 use super::board::{BoardStatus, is_board_offline};
 use crate::codec::text::shell_word;
@@ -38,6 +38,9 @@ pub struct InstanceDetails {
     pub is_web: bool,
     pub drained: Option<String>,
     pub singleton: bool,
+    /// The instance has responded to a probe, so clients get it even if its board is offline.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub responds: bool,
 }
 
 pub enum InstanceState<'a> {
@@ -63,8 +66,18 @@ impl InstanceStatus {
             is_web: instance.web,
             drained: instance.drained.clone(),
             singleton: instance.singleton,
+            responds: false,
         };
         InstanceStatus { details: Some(details), ..InstanceStatus::removed(entry) }
+    }
+
+    /// Like `of`, with the result of the catalog's latest probe.
+    pub(crate) fn probed(entry: &Entry, catalog: &Catalog) -> InstanceStatus {
+        let mut status = InstanceStatus::of(entry);
+        if let Some(details) = &mut status.details {
+            details.responds = catalog.has_responded(entry);
+        }
+        status
     }
 
     pub(crate) fn removed(entry: &Entry) -> InstanceStatus {
@@ -79,6 +92,8 @@ impl InstanceStatus {
     pub fn state(&self, boards: &[BoardStatus]) -> InstanceState<'_> {
         match &self.details {
             Some(InstanceDetails { drained: Some(reason), .. }) => InstanceState::Drained(reason),
+            // A singleton's floating IP also responds after it has moved to another board.
+            Some(details) if details.responds && !details.singleton => InstanceState::Healthy,
             _ if is_board_offline(boards, &self.board) => InstanceState::Offline,
             Some(details) if !details.healthy => InstanceState::Unhealthy(&details.error),
             _ => InstanceState::Healthy,
@@ -192,12 +207,19 @@ fn drained_holder(singleton: &SingletonState) -> Option<Condition> {
     Some(condition.about(singleton.unit.clone()))
 }
 
-/// Reports the singletons that are enabled on some board, but run nowhere.
+/// Reports the singletons that are enabled on some board, but are not known to run.
 pub(crate) fn down_singletons(singletons: &[SingletonState]) -> Vec<Condition> {
     singletons.iter().filter_map(singleton_condition).collect()
 }
 
 fn singleton_condition(singleton: &SingletonState) -> Option<Condition> {
+    if singleton.is_unknown {
+        let details = "may run on no board. A singleton stops without a quorum, and this board is \
+                       cut off from the cluster";
+        let fix = "restore the quorum, or run `solder status` on another board";
+        return Some(SINGLETON_DOWN.with(details, fix).about(singleton.unit.clone()));
+    }
+
     let last_errors = &singleton.boards;
     if singleton.is_running || singleton.is_moving || last_errors.is_empty() {
         return None;

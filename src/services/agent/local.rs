@@ -110,7 +110,15 @@ impl LocalInstance {
     }
 
     pub(super) fn deregisters_at(&self) -> Option<Duration> {
-        self.checks().filter_map(|(check, health)| health.deregisters_at(check)).min()
+        let deadlines = self.checks().filter_map(|(check, health)| health.deregisters_at(check));
+        deadlines.chain(self.abandoned_at()).min()
+    }
+
+    /// A temporary instance ends with its heartbeats, because a killed process cannot remove it.
+    /// Checks from Consul's API follow Consul's rules instead.
+    fn abandoned_at(&self) -> Option<Duration> {
+        let (_, health) = self.checks().find(|(check, _)| check.initial.is_none())?;
+        health.expires_at.filter(|_| self.service.is_temporary)
     }
 
     /// Returns when a heartbeat is overdue, a probation ends, or the instance must be removed.

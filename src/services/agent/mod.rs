@@ -92,7 +92,9 @@ impl ServiceAgent {
     async fn serve(&mut self, requests: ServiceRequests) {
         loop {
             for id in self.monitor.expire() {
-                log::warn!("removing the service {id}, because it has been unhealthy for too long");
+                log::warn!(
+                    "removing the service {id}, because its check has not passed for too long"
+                );
                 if self.reread_file().await.is_ok() {
                     self.persistence.remove(&id);
                 }

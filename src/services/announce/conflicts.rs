@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::signal::join_all;
 use solder_base::system::is_own_address;
+use solder_client::rpc::conditions::LOCAL_NAME_TAKEN;
 use solder_cluster::board::mdns_source_addresses;
 use solder_cluster::member::Cluster;
 
@@ -21,6 +22,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The maximum number of concurrent lookups. Each needs its own socket.
 const LOOKUPS_MAX: usize = 16;
+
+/// The most names in a condition, which must stay readable.
+const REPORTED_MAX: usize = 5;
 
 pub(super) struct NameConflicts<'a> {
     cluster: &'a Cluster,
@@ -38,12 +42,12 @@ enum NameState {
     },
 }
 
+/// The machine that has a name, as messages describe it.
 #[derive(PartialEq, Eq)]
 enum NameOwner {
-    Board(String),
-    /// The machine that runs the service, such as a NAS.
-    ServiceMachine(IpAddr),
-    OtherMachine(IpAddr),
+    /// The machine that runs the service, such as a NAS. Clients still reach the service.
+    ServiceMachine(String),
+    OtherMachine(String),
 }
 
 impl<'a> NameConflicts<'a> {
@@ -54,6 +58,27 @@ impl<'a> NameConflicts<'a> {
     /// Forgets the results for all other names.
     pub(super) fn track(&mut self, names: &LocalNames) {
         self.states.retain(|label, _| names.contains_key(label));
+    }
+
+    /// Updates the condition for the names that lead clients to the wrong machine.
+    pub(super) fn report(&self) {
+        let mut taken = Vec::new();
+        for (label, state) in &self.states {
+            if let NameState::Taken { owner: NameOwner::OtherMachine(machine), .. } = state {
+                taken.push(format!("{label}.local belongs to {machine}"));
+            }
+        }
+        if taken.is_empty() {
+            return self.cluster.clear(LOCAL_NAME_TAKEN);
+        }
+
+        if taken.len() > REPORTED_MAX {
+            let omitted = taken.split_off(REPORTED_MAX).len();
+            taken.push(format!("and {omitted} more"));
+        }
+        let details = format!("a service's name leads to another machine: {}", taken.join(", "));
+        let fix = "rename the service or the other machine";
+        self.cluster.report(LOCAL_NAME_TAKEN.with(details, fix));
     }
 
     pub(super) fn is_free(&self, label: &str) -> bool {
@@ -99,7 +124,7 @@ impl<'a> NameConflicts<'a> {
     async fn find_owner(&self, label: &str, name: &LocalName) -> Option<NameOwner> {
         let mut boards = self.cluster.named_members().into_values();
         if let Some(board) = boards.find(|board| dns_label(board) == label) {
-            return Some(NameOwner::Board(board));
+            return Some(self.board_as_owner(&board, name).await);
         }
 
         let host = format!("{label}.local");
@@ -118,13 +143,34 @@ impl<'a> NameConflicts<'a> {
 
         for sender in answers.iter().map(|answer| answer.sender) {
             if !is_board(sender) && name.addresses.contains(&Some(sender)) {
-                return Some(NameOwner::ServiceMachine(sender));
+                return Some(NameOwner::ServiceMachine(sender.to_string()));
             }
         }
 
         let known = self.instance_addresses(&name.service).await;
         let foreign = answers.iter().find(|answer| !known.contains(&answer.address))?;
-        Some(NameOwner::OtherMachine(foreign.address))
+        Some(NameOwner::OtherMachine(foreign.address.to_string()))
+    }
+
+    /// Finds out whether the board that has a service's name is also the service's machine.
+    async fn board_as_owner(&self, board: &str, name: &LocalName) -> NameOwner {
+        let runs_service = if board == self.cluster.name() {
+            name.addresses.iter().any(|address| address.is_none_or(is_own_address))
+        } else {
+            let (boards, _) = self.catalog.boards().await.unwrap_or_default();
+            let mut addresses = boards
+                .iter()
+                .filter(|known| known.name == board)
+                .flat_map(|known| &known.addresses);
+            addresses.any(|&address| name.addresses.contains(&Some(address)))
+        };
+
+        let machine = format!("the board {board}");
+        if runs_service {
+            NameOwner::ServiceMachine(machine)
+        } else {
+            NameOwner::OtherMachine(machine)
+        }
     }
 
     /// Returns the addresses of all instances of a service, or none if the store cannot be read.
@@ -142,21 +188,14 @@ impl<'a> NameConflicts<'a> {
             return;
         }
 
-        let warn = |machine: String| {
-            log::warn!(
+        match owner {
+            NameOwner::ServiceMachine(machine) => {
+                log::info!("{label}.local already resolves to {machine}");
+            }
+            NameOwner::OtherMachine(machine) => log::warn!(
                 "cannot publish {label}.local for the service {service}: {machine} already has \
                  this name. Boards can still find the service as {label}.solder.internal"
-            );
-        };
-        match owner {
-            NameOwner::Board(board) if *board == self.cluster.name() => {
-                log::info!("{label}.local already resolves to this board");
-            }
-            NameOwner::ServiceMachine(address) => {
-                log::info!("{label}.local already resolves to {address}");
-            }
-            NameOwner::Board(board) => warn(format!("the board {board}")),
-            NameOwner::OtherMachine(address) => warn(address.to_string()),
+            ),
         }
     }
 }

@@ -2,11 +2,12 @@
 //! of `web`, and service browsers list each instance (DNS-SD).
 //!
 //! ```text
-//!   agent --> HealthyNames --+--> plan --> conflicts, families --> mdns::Announcer
+//!   agent --> HealthyNames --+--> plan --> conflicts, standbys, families --> mdns::Announcer
 //!   held ---> HealthyNames --'
 //! ```
 //!
 //! `plan` derives the records. `conflicts` holds back a `.local` name that another machine uses.
+//! `standbys` holds back the address of a standby while its service has a healthy primary.
 //! `families` finds the kinds of address that other boards add to a name. Each board announces its
 //! own instances, so this works without a leader, except for the singletons from `held`.
 
@@ -14,6 +15,7 @@ mod conflicts;
 mod families;
 mod held;
 mod plan;
+mod standbys;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -22,6 +24,7 @@ use std::net::IpAddr;
 
 use futures_lite::future::or;
 use solder_base::signal::{Signal, sleep_until};
+use solder_client::rpc::conditions::LOCAL_NAMES_LIMITED;
 use solder_cluster::board::{self, source_address_for};
 use solder_cluster::member::Cluster;
 use solder_mdns::{Announcer, Network, ServiceHost};
@@ -29,6 +32,7 @@ use solder_mdns::{Announcer, Network, ServiceHost};
 use self::conflicts::NameConflicts;
 use self::families::FamiliesElsewhere;
 use self::plan::{AnnouncementPlan, LISTED_MAX, NAMES_MAX};
+use self::standbys::Standbys;
 use super::{Catalog, Instance, InstanceId};
 
 /// Passes this board's usable instances to [announce].
@@ -78,6 +82,7 @@ async fn update_records(
     let mut services = AnnouncementPlan::default();
     let mut singletons = UsableInstances::default();
     let mut conflicts = NameConflicts::new(cluster, catalog);
+    let standbys = Standbys::new(cluster, catalog);
 
     loop {
         if let Some(mut usable) = healthy.update.take() {
@@ -85,11 +90,8 @@ async fn update_records(
             let was_limited = services.is_limited;
             services = make_plan(cluster, usable);
 
-            if services.is_limited && !was_limited {
-                log::warn!(
-                    "mDNS announces at most {LISTED_MAX} instances and {NAMES_MAX} .local names of \
-                     this board. Use DNS to find the others"
-                );
+            if services.is_limited != was_limited {
+                report_limit(cluster, services.is_limited);
             }
         }
         if let Some(usable) = held.update.take() {
@@ -98,17 +100,34 @@ async fn update_records(
 
         let plan = with_singletons(cluster, &services, &singletons);
         conflicts.track(&plan.names);
+        conflicts.report();
         families.track(&plan.names);
-        let records = plan.records(|label| conflicts.is_free(label), |label| families.of(label));
+        let idle = standbys.idle(&plan.names).await;
+        let records =
+            plan.records(|label| conflicts.is_free(label), &idle, |label| families.of(label));
         announcer.set_records(records);
 
         let has_checked = Box::pin(conflicts.check_due(&plan.names)).await;
         if !has_checked {
             let instances_changed = or(healthy.changed.notified(), held.changed.notified());
-            let changed = or(instances_changed, families.changed.notified());
+            let others_changed =
+                or(families.changed.notified(), standbys.changed(&plan.names, &idle));
+            let changed = or(instances_changed, others_changed);
             or(changed, sleep_until(conflicts.next_check())).await;
         }
     }
+}
+
+fn report_limit(cluster: &Cluster, is_limited: bool) {
+    if !is_limited {
+        return cluster.clear(LOCAL_NAMES_LIMITED);
+    }
+
+    let details = format!(
+        "multicast DNS omits some services, because a board announces at most {LISTED_MAX} \
+         instances to browsers, and {NAMES_MAX} .local names"
+    );
+    cluster.warn(LOCAL_NAMES_LIMITED.with(details, "use NAME.solder.internal to find them"));
 }
 
 fn with_singletons<'a>(

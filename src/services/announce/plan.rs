@@ -35,7 +35,15 @@ pub(super) struct LocalName {
     pub(super) service: String,
     /// `None` stands for this board.
     pub(super) addresses: BTreeSet<Option<IpAddr>>,
+    /// The addresses of the instances that are not standbys.
+    pub(super) primary_addresses: BTreeSet<Option<IpAddr>>,
     pub(super) is_singleton: bool,
+}
+
+impl LocalName {
+    pub(super) fn has_standby(&self) -> bool {
+        self.addresses != self.primary_addresses
+    }
 }
 
 #[derive(Clone, Default)]
@@ -71,7 +79,7 @@ impl AnnouncementPlan {
     ) {
         let address = instance.addresses.first().copied();
         if address.is_some() || instance.host.is_empty() {
-            self.add_name(&id.service, address, instance.singleton);
+            self.add_name(&id.service, address, instance);
         }
 
         let host = match address {
@@ -84,16 +92,27 @@ impl AnnouncementPlan {
         self.add_listing(id, instance, board, &host);
     }
 
-    /// Returns all records, but only those `.local` names whose label is free.
+    /// Returns all records, but only those `.local` names whose label is free. The labels in
+    /// `idle_standbys` get only the addresses of primaries.
     pub(super) fn records(
         &self,
         is_free: impl Fn(&str) -> bool,
+        idle_standbys: &BTreeSet<String>,
         families_elsewhere: impl Fn(&str) -> BTreeSet<Family>,
     ) -> ServiceRecords {
         let mut records = self.listings.clone();
         for (label, name) in self.names.iter().filter(|(label, _)| is_free(label)) {
+            let addresses = if idle_standbys.contains(label) {
+                &name.primary_addresses
+            } else {
+                &name.addresses
+            };
+            if addresses.is_empty() {
+                continue;
+            }
+
             let host = format!("{label}.local");
-            for &address in &name.addresses {
+            for &address in addresses {
                 records.names.insert(SharedName { name: host.clone(), address });
             }
             records.families_elsewhere.insert(host, families_elsewhere(label));
@@ -101,7 +120,9 @@ impl AnnouncementPlan {
         records
     }
 
-    fn add_name(&mut self, service: &str, address: Option<IpAddr>, is_singleton: bool) {
+    fn add_name(&mut self, service: &str, address: Option<IpAddr>, instance: &Instance) {
+        let is_singleton = instance.singleton;
+
         // Singletons have their own limit, so that a name survives the move to a full board.
         if self.address_count >= NAMES_MAX && !is_singleton {
             self.is_limited = true;
@@ -113,8 +134,15 @@ impl AnnouncementPlan {
         let name = self.names.entry(dns_label(service)).or_insert_with(create);
 
         // `a-b` and `a_b` have the same label, but are different services.
-        if name.service == service && name.addresses.insert(address) {
+        if name.service != service {
+            return;
+        }
+
+        if name.addresses.insert(address) {
             self.address_count += 1;
+        }
+        if !instance.is_standby() {
+            name.primary_addresses.insert(address);
         }
     }
 

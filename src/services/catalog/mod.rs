@@ -32,7 +32,7 @@ use solder_cluster::member::Cluster;
 use self::cache::{Cache, SharedState};
 pub use self::entry::{Board, Drain, Entry, Listing, Query};
 use self::pool::EntryPool;
-use self::probes::{PROBE_INTERVAL, Probes};
+use self::probes::{Endpoint, PROBE_INTERVAL, Probes};
 use self::scope::Scope;
 use super::budget::CatalogBudget;
 use super::drain::{DrainError, REASON_BYTES_MAX};
@@ -108,6 +108,12 @@ impl Catalog {
 
         let problems = state.borrow().sources().filter.problems.listed().to_vec();
         Ok((self.listing(&state, &query)?, problems))
+    }
+
+    /// Returns whether this board is cut off, and has reached a listed entry with a recent probe.
+    pub fn has_responded(&self, entry: &Entry) -> bool {
+        Endpoint::of_healthy(&entry.instance)
+            .is_some_and(|endpoint| self.probes.has_reached(endpoint))
     }
 
     /// Returns the service with this name, or else the first service with this DNS label.

@@ -25,6 +25,9 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// An endpoint is probed again when its result is this old.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How long a successful probe counts for a reader that starts no probes, such as the metrics.
+const SUCCESS_LIFETIME: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Endpoint {
     pub(super) address: SocketAddr,
@@ -63,6 +66,11 @@ impl Probes {
     /// The endpoints whose last probe has failed.
     pub(super) fn unreachable(&self) -> BTreeSet<Endpoint> {
         self.unreachable.borrow().clone()
+    }
+
+    pub(super) fn has_reached(&self, endpoint: Endpoint) -> bool {
+        self.probed_at.borrow().get(&endpoint).is_some_and(|at| at.elapsed() < SUCCESS_LIFETIME)
+            && !self.unreachable.borrow().contains(&endpoint)
     }
 
     pub(super) fn clear(&self) {

@@ -35,8 +35,9 @@ const UDP_BYTES_MAX: u16 = 1232;
 /// The size of an OPT record without options.
 const OPT_BYTES: usize = 11;
 
-/// All instances have the same priority, so clients choose between them by weight alone.
+/// Clients try the lowest priority first, and choose by weight within a priority.
 const SRV_PRIORITY: u16 = 1;
+const SRV_STANDBY_PRIORITY: u16 = 2;
 
 /// The buffer of a response that is being built. It compresses repeated names into pointers.
 type Buffer = StaticCompressor<Vec<u8>>;
@@ -256,13 +257,20 @@ impl Query<'_> {
                 }
             }
             Rtype::SRV => {
-                for entry in &records.instances {
-                    answer.push((name, TTL, srv_record(entry)))?;
+                let mut seen = BTreeSet::new();
+                for record in records.instances.iter().map(|entry| srv_record(entry)) {
+                    // Several boards can register one server, such as a NAS.
+                    if seen.insert(format!("{}:{}", record.target(), record.port())) {
+                        answer.push((name, TTL, record))?;
+                    }
                 }
             }
             Rtype::TXT => {
+                let mut seen = BTreeSet::new();
                 for text in records.instances.iter().filter_map(|entry| txt_record(entry)) {
-                    answer.push((name, TTL, text))?;
+                    if seen.insert(text.to_string()) {
+                        answer.push((name, TTL, text))?;
+                    }
                 }
             }
             Rtype::SOA if is_zone => answer.push((name, TTL, start_of_authority()))?,
@@ -278,11 +286,24 @@ impl Records {
     fn instance_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.instances.iter().filter_map(|entry| entry.instance.addresses.first().copied())
     }
+
+    /// Like `instance_addresses`, but omits the standbys if another instance has an address. Listing
+    /// them last is not enough, because resolvers reorder addresses.
+    fn preferred_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let instances = self.instances.iter().map(|entry| &entry.instance);
+        let has_primary = instances
+            .clone()
+            .any(|instance| !instance.is_standby() && !instance.addresses.is_empty());
+
+        instances
+            .filter(move |instance| !has_primary || !instance.is_standby())
+            .filter_map(|instance| instance.addresses.first().copied())
+    }
 }
 
 /// Returns the addresses of one family, without duplicates.
 fn addresses(records: &Records, is_v4: bool) -> impl Iterator<Item = IpAddr> {
-    let all = records.instance_addresses().chain(records.addresses.iter().copied());
+    let all = records.preferred_addresses().chain(records.addresses.iter().copied());
     distinct(all.filter(move |address| address.is_ipv4() == is_v4))
 }
 
@@ -327,7 +348,8 @@ fn srv_record(entry: &Entry) -> Srv<Name<Vec<u8>>> {
         Some(&address) => parse_name(&address_name(address)),
         None => parse_name(&instance.host),
     };
-    Srv::new(SRV_PRIORITY, instance.current_weight(), instance.port, target)
+    let priority = if instance.is_standby() { SRV_STANDBY_PRIORITY } else { SRV_PRIORITY };
+    Srv::new(priority, instance.current_weight(), instance.port, target)
 }
 
 /// Returns the TXT record with an instance's public metadata, or `None` if it has none.
@@ -437,11 +459,41 @@ mod tests {
 
         assert_eq!(summary(Rtype::A, &boards(2)), "NOERROR [2, 0, 0]");
         assert_eq!(summary(Rtype::SRV, &boards(2)), "NOERROR [2, 0, 2]");
-        assert_eq!(summary(Rtype::TXT, &boards(2)), "NOERROR [2, 0, 0]");
+        assert_eq!(summary(Rtype::TXT, &boards(2)), "NOERROR [1, 0, 0]");
 
         // A client that asks for IPv6 first must not conclude that there is no such name.
         assert_eq!(summary(Rtype::AAAA, &boards(2)), "NOERROR [0, 1, 0]");
         assert_eq!(summary(Rtype::A, &boards(0)), "NXDOMAIN [0, 1, 0]");
+    }
+
+    fn answer_count(kind: Rtype, records: &Records) -> u8 {
+        let response = udp_response(&query_for("web.solder.internal", kind, None), records);
+        let (_, [answers, ..]) = code_and_counts(&response);
+        answers
+    }
+
+    #[test]
+    fn a_server_that_two_boards_register_has_each_record_once() {
+        let mut records = boards(1);
+        records.instances.extend(boards(1).instances);
+
+        for kind in [Rtype::A, Rtype::SRV, Rtype::TXT] {
+            assert_eq!(answer_count(kind, &records), 1, "{kind}");
+        }
+    }
+
+    #[test]
+    fn standbys_have_address_records_only_without_a_primary() {
+        let mut records = boards(3);
+        for standby in &mut records.instances[1..] {
+            Rc::make_mut(standby).instance.weight = 0;
+            assert_eq!(srv_record(standby).priority(), SRV_STANDBY_PRIORITY);
+        }
+        assert_eq!(answer_count(Rtype::A, &records), 1);
+        assert_eq!(answer_count(Rtype::SRV, &records), 3);
+
+        records.instances.remove(0);
+        assert_eq!(answer_count(Rtype::A, &records), 2);
     }
 
     #[test]

@@ -20,6 +20,7 @@ function describeInstance(instance) {
   const { board, drained, singleton, since, error } = instance;
   const state = instanceState(instance);
   if (state === "drained") return [bidi`Drained on ${board}`, drained && bidi`: ${drained}`];
+  if (singleton && !model.cluster.hasLeader) return bidi`Singleton, last held by ${board}`;
   if (state === "healthy") return singleton ? bidi`Singleton, held by ${board}` : bidi`Healthy on ${board}`;
   if (isOffline(board)) return bidi`${board} is offline`;
   const downAt = parseTime(since);
@@ -73,7 +74,7 @@ export const servicesSection = {
     const found = this.filter.apply(all, SERVICES_UNFILTERED_MAX, ({ name, instances }) => [name, ...instances.flatMap(({ board, id, tags }) => [board, id, ...tags])]);
     found.sort(byText(({ key, state }) => `${state === "down" ? 0 : 1}${key}`));
     const rows = found.map((service) => {
-      const inputs = [service, service.instances.map(({ board }) => isOffline(board))];
+      const inputs = [service, model.cluster.hasLeader, service.instances.map(({ board }) => isOffline(board))];
       return this.cached(`service ${service.key}`, inputs, () => serviceRow(service));
     });
     syncChildren(this.list, rows);

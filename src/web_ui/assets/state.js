@@ -18,7 +18,7 @@ export const model = {
   lines: new Map(),
   /** By service, then by `board/id`. */
   services: new Map(),
-  /** The conditions of singletons that run nowhere. */
+  /** The conditions of singletons that are not known to run. */
   downSingletons: [],
   /** Failed rendered files and mirrors. */
   taskFailures: [],
@@ -167,9 +167,11 @@ export const findCondition = (code) => model.cluster.conditions.find((condition)
 export const hasQuorum = () => model.cluster.hasLeader && quorum().spare >= 0 && !findCondition("no-quorum");
 
 /** `healthy`, `drained` or `down`. The reason of a drain may be empty. */
-export function instanceState({ board, healthy, drained }) {
+export function instanceState({ board, healthy, drained, singleton }) {
   if (typeof drained === "string") return "drained";
-  return healthy && !isOffline(board) ? "healthy" : "down";
+  // Without a leader, the server probes the instances, and clients get those that respond.
+  const isProbed = !model.cluster.hasLeader && !singleton;
+  return healthy && (isProbed || !isOffline(board)) ? "healthy" : "down";
 }
 
 /** One healthy instance is enough. A service whose instances are all drained is not a failure. */

@@ -55,12 +55,7 @@ fn write_status(output: &mut Output, status: &ClusterStatus) {
     write_service_totals(output, status);
 
     for singleton in status.singletons.iter().flatten() {
-        let state = match &singleton.holder {
-            _ if !singleton.is_running => "not running".to_owned(),
-            Some(holder) => format!("running on {holder}"),
-            None => "running".to_owned(),
-        };
-        output.single_line(format_args!("singleton {}: {state}", singleton.unit));
+        output.single_line(format_args!("singleton {}: {}", singleton.unit, singleton.describe()));
     }
 
     for Condition { code, severity, subject, details, fix, .. } in &status.conditions {

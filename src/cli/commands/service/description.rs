@@ -43,8 +43,8 @@ pub(crate) struct ServiceArgs {
     /// tags, as in v2,blue, is split at its commas.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// How often this instance is listed first, relative to other instances. With 0, it is listed
-    /// last [default: 1].
+    /// How often this instance is listed first, relative to other instances. With 0, it is a
+    /// standby: names resolve to it only while no other instance is healthy [default: 1].
     #[arg(long, value_name = "N")]
     weight: Option<String>,
     /// Add metadata for the service's clients, for example path=/shop. Separate several pairs with

@@ -93,9 +93,8 @@ pub(crate) enum ServiceCommand {
     /// --interval, --timeout and --failures.
     ///
     /// If the board does not respond or already has the service, the command runs anyway, and
-    /// Solder retries every 5 seconds. If 'service run' itself is killed, the command is stopped.
-    /// The service becomes unhealthy after 15 seconds, and stays listed until you remove it or
-    /// Solder restarts.
+    /// Solder retries every 5 seconds. If 'service run' itself is killed, the command is stopped,
+    /// and the service is removed within 15 seconds.
     Run {
         #[command(flatten)]
         description: ServiceArgs,

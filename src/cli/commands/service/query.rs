@@ -21,6 +21,9 @@ struct ServiceList {
     /// The singletons without an instance. The JSON is keyed by service, and has only instances.
     #[serde(skip)]
     singleton_rows: Vec<[String; 5]>,
+    /// See [`SingletonState::is_unknown`].
+    #[serde(skip)]
+    are_singletons_unknown: bool,
 }
 
 impl Report for ServiceList {
@@ -30,7 +33,7 @@ impl Report for ServiceList {
             let mut instances = Vec::from_iter(instances);
             instances.sort_by(|(left, _), (right, _)| board_order(left, right));
             for (label, instance) in instances {
-                rows.push(instance_row(service, label, instance));
+                rows.push(instance_row(service, label, instance, self.are_singletons_unknown));
             }
         }
 
@@ -44,11 +47,11 @@ pub(super) async fn list(service: Option<&str>, tags: &[String], session: &Sessi
     listing.warn_if_local();
     let mut services = listing.services;
 
-    let mut singleton_rows = Vec::new();
     // The server may be too old, or the user may read only services.
-    for singleton in singletons::fetch(session).await.unwrap_or_default() {
-        singleton_rows.extend(singleton_row(&singleton, &services));
-    }
+    let singletons = singletons::fetch(session).await.unwrap_or_default();
+    let are_singletons_unknown = singletons.iter().any(|singleton| singleton.is_unknown);
+    let mut singleton_rows: Vec<_> =
+        singletons.iter().filter_map(|singleton| singleton_row(singleton, &services)).collect();
     singleton_rows.retain(|[name, ..]| service.is_none_or(|only| dns_label(only) == *name));
 
     if !tags.is_empty() {
@@ -68,15 +71,23 @@ pub(super) async fn list(service: Option<&str>, tags: &[String], session: &Sessi
         }
     };
     session.hint_if(instances(&services).next().is_none() && singleton_rows.is_empty(), hint);
-    session.printer().print(&ServiceList { services, singleton_rows })
+    session.printer().print(&ServiceList { services, singleton_rows, are_singletons_unknown })
 }
 
-fn instance_row(service: &str, label: &str, instance: &Instance) -> [String; 5] {
+fn instance_row(
+    service: &str,
+    label: &str,
+    instance: &Instance,
+    are_singletons_unknown: bool,
+) -> [String; 5] {
     let name = if instance.name.eq_ignore_ascii_case(service) { &instance.name } else { service };
     let mut board = label;
     let mut state = health_text(instance);
     if instance.singleton {
         board = label.split_once('/').map_or(label, |(holder, _)| holder);
+        if are_singletons_unknown {
+            "unknown".clone_into(&mut state);
+        }
         state += " (singleton)";
     }
 
@@ -92,6 +103,7 @@ fn singleton_row(singleton: &SingletonState, services: &Services) -> Option<[Str
 
     let failure = singleton.boards.iter().find(|(_, error)| !error.is_empty());
     let state = match failure {
+        _ if singleton.is_unknown => "unknown (singleton)".to_owned(),
         _ if singleton.is_running => "running (singleton)".to_owned(),
         Some((board, error)) => format!("not running (singleton): {board}: {error}"),
         None => "not running (singleton)".to_owned(),

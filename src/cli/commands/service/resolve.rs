@@ -113,6 +113,7 @@ fn healthy_instances<'a>(
     }
 
     instances.retain(|(_, _, instance)| has_tags(instance, &args.tags));
+    instances.sort_by_key(|(_, _, instance)| instance.is_standby());
 
     // Several boards can register the same address, for example that of a printer.
     let mut addresses = BTreeSet::new();

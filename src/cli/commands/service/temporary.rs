@@ -1,5 +1,5 @@
 //! `service run`: runs a command and registers it as a temporary service until it exits. If this
-//! process is killed, the board notices the missing heartbeats.
+//! process is killed, the board removes the service when its heartbeats are overdue.
 //!
 //! An invalid description is rejected before the command starts. Later errors from the board do not
 //! stop the command, which may need to run while the server restarts.

@@ -120,7 +120,8 @@ pub(super) fn service_definition_schema() -> Value {
         "tags": array_of(string())
             .doc("Any text. A tag that is a valid DNS label is also a DNS name."),
         "weight": integer()
-            .doc("How often DNS lists this instance first, relative to other instances."),
+            .doc("How often DNS lists this instance first, relative to other instances. \
+                With 0, the instance is a standby."),
         "meta": map_of(string())
             .doc("Key-value pairs for the service's clients. In a form or query, write \
                 `KEY=VALUE`."),
@@ -131,7 +132,8 @@ pub(super) fn service_definition_schema() -> Value {
         "failures": integer()
             .doc("The number of consecutive failed checks that makes the service unhealthy."),
         "temporary": boolean()
-            .doc("The board does not save the service, as with `solder service run`."),
+            .doc("The board does not save the service, as with `solder service run`. It removes \
+                the service when a heartbeat is overdue."),
     });
     object(properties)
 }

@@ -19,7 +19,8 @@ fn singleton_schema() -> Value {
     let properties = json!({
         "unit": string().doc("The systemd unit."),
         "holder": nullable_string().doc("The board that holds the lock, if it is known."),
-        "is_running": boolean(),
+        "is_running": boolean().doc("The unit is known to run."),
+        "is_unknown": boolean().doc("This board is cut off, so `holder` may be out of date."),
         "boards": map_of(string()).doc("The boards that can run the unit, with their last errors."),
         "drained": array_of(string()).doc("The boards on which the singleton is drained."),
         "has_standby": boolean().doc("A board that is not drained waits for the lock."),

@@ -9,6 +9,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use domain::base::Rtype;
+use test_support::wait;
 
 use crate::cluster::joining::fixture::mdns;
 use crate::cluster::joining::fixture::{Avahi, LanFixture};
@@ -176,4 +177,73 @@ fn check_two_networks(responder: Responder) {
         assert_eq!(response.records, [record]);
     }
     lan.wait_for_log(0, &format!("{LOG_SERVICE_PUBLISHED} web39.local"));
+}
+
+fn start_two_boards() -> LanFixture {
+    let mut lan = LanFixture::with_boards(3);
+    let url = lan.start_first_board_and_invite(&[]);
+    lan.join(1, &url);
+    lan.cli(0).wait_for("member list", |members| members.contains("n2"));
+    lan
+}
+
+#[track_caller]
+fn wait_for_status(lan: &LanFixture, is_expected: impl Fn(&str) -> bool) {
+    wait::until_ok(wait::TIMEOUT, || {
+        let status = lan.cli(0).run("status").stdout;
+        if !status.is_empty() && is_expected(&status) { Ok(()) } else { Err(status) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_status_reports_only_names_that_lead_to_another_machine() {
+    let lan = start_two_boards();
+    add_service(&lan, 0, "n1");
+    add_service(&lan, 0, "n2");
+    wait_for_status(&lan, |status| status.contains("machine: n2.local belongs to the board n2\n"));
+
+    lan.cli(0).ok("service remove n2");
+    wait_for_status(&lan, |status| !status.contains("local-name-taken"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_status_reports_services_that_exceed_the_limit() {
+    let mut lan = LanFixture::with_boards(1);
+    let mut config = String::new();
+    for number in 0..100 {
+        config += &format!("[service.web{number}]\nname = 'web'\nport = 80\ncheck = 'off'\n");
+    }
+    let path = lan.dir(0).join("services.conf.toml");
+    std::fs::write(&path, config).unwrap();
+    lan.start_with(0, &[&format!("--config-file={}", path.display())]);
+
+    add_service(&lan, 0, "extra");
+    wait_for_status(&lan, |status| status.contains("local-names-limited"));
+
+    lan.cli(0).ok("service remove extra");
+    wait_for_status(&lan, |status| !status.contains("local-names-limited"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_standby_has_the_name_only_while_the_primary_is_unhealthy() {
+    let lan = start_two_boards();
+    add_service(&lan, 0, "other");
+    lan.cli(0).ok("service add app --port 80 --check off --weight 0");
+    wait_for_address(&lan, 0, "app.local", "10.77.0.1");
+
+    lan.cli(1).ok("service add app --port 80 --check heartbeat --interval 1h");
+    wait_for_address(&lan, 1, "app.local", "10.77.0.2");
+    assert_eq!(lan.cli(0).ok("service resolve app"), "10.77.0.2:80\n10.77.0.1:80\n");
+    wait::until("the standby withdraws its address", || {
+        // The second question makes the board respond in any case.
+        let questions = [("app.local", Rtype::A), ("other.local", Rtype::A)];
+        let response = mdns::wait_for_record(&lan, 0, &questions, "other.local A 10.77.0.1");
+        !response.records.iter().any(|record| record.starts_with("app.local"))
+    });
+
+    lan.cli(1).ok("service fail app");
+    wait_for_address(&lan, 0, "app.local", "10.77.0.1");
 }
