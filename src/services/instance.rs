@@ -229,6 +229,11 @@ impl Instance {
         self.drained = Some(reason.to_owned());
     }
 
+    /// Clients should use a *standby* only while no other instance, or *primary*, is healthy.
+    pub fn is_standby(&self) -> bool {
+        self.weight == 0
+    }
+
     pub(crate) fn warning_weight(&self) -> u16 {
         self.consul.as_ref().and_then(|consul| consul.warning_weight).unwrap_or(DEFAULT_WEIGHT)
     }

@@ -135,6 +135,7 @@ codes! {
         RELOAD_FAILED = "reload-failed",
         UNDER_VOLTAGE = "under-voltage",
         SERVICES_FILE_DAMAGED = "services-file-damaged",
+        LOCAL_NAME_TAKEN = "local-name-taken",
         STATUS_INCOMPLETE = "status-incomplete",
         KEY_INVALID = "key-invalid",
         OTHER = "other",
@@ -150,6 +151,7 @@ codes! {
         OUTPUT_OVERRIDDEN = "output-overridden",
         RESTART_NEEDED = "restart-needed",
         SERVICE_DRAINED = "service-drained",
+        LOCAL_NAMES_LIMITED = "local-names-limited",
         KEY_IGNORED = "key-ignored",
     }
 }

@@ -357,6 +357,13 @@ mod tests {
     }
 
     #[test]
+    fn lists_each_address_once() {
+        let attempts = ["http://hall:1", "https://hall:1"].map(|url| (url, Some("timed out")));
+
+        assert_eq!(missing("hall", &attempts, 27).details, "hall:1, timed out, for 27 s");
+    }
+
+    #[test]
     fn recovery_is_advised_only_after_a_delay() {
         let text = |seconds| {
             let voters = vec![missing("hall", &[], 601), missing("hall", &[], seconds)];

@@ -41,7 +41,8 @@ impl SingletonMove {
         loop {
             // After an error, the last known state remains.
             let all = fetch(session).await.unwrap_or_default();
-            let latest = all.into_iter().find(|latest| latest.unit == state.unit);
+            let latest =
+                all.into_iter().find(|latest| latest.unit == state.unit && !latest.is_unknown);
             state = latest.unwrap_or(state);
 
             let runs_here = state.is_running && state.is_held_by(board);

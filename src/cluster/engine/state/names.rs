@@ -68,11 +68,19 @@ impl EngineState {
 /// Describes the attempts to reach a peer, as in `10.0.0.2:2380, connection refused, for 40 s`.
 pub(crate) fn describe_unreachable(link: &PeerReachability) -> String {
     let mut parts = Vec::new();
-    for (url, error) in &link.attempts {
-        parts.push(host_and_port(url));
-        if let Some(error) = error {
-            parts.push(error.clone());
+    for (url, _) in &link.attempts {
+        let address = host_and_port(url);
+        if parts.contains(&address) {
+            continue;
         }
+
+        // Several URLs can have one address, for example with and without TLS.
+        let attempts = link.attempts.iter().filter(|(other, _)| host_and_port(other) == address);
+        let mut errors: Vec<String> = attempts.filter_map(|(_, error)| error.clone()).collect();
+        errors.dedup();
+
+        parts.push(address);
+        parts.extend(errors);
     }
 
     let unreachable_for = link.unreachable_for().unwrap_or_default();
