@@ -45,6 +45,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The certificate in the files of `--cert-file` or `--auto-tls`.
 pub(super) struct ProvidedCert {
     config: Reloadable<Arc<ServerConfig>>,
+    pub(super) client_filter: CertificateFilter,
 }
 
 impl ProvidedCert {
@@ -59,14 +60,16 @@ impl ProvidedCert {
 
         let policy = settings.clients.tls_policy;
         let clock = Clock(SystemTime::now);
+        let client_filter = CertificateFilter::load(&files.rules)?;
+        let filter = client_filter.clone();
         let load = move || {
             if let Some(path) = &files.trusted_ca {
                 tls::warn_about_non_signers(path, &tls::read_certificates(path)?);
             }
-            load_config(&files, policy, clock)
+            load_config(&files, filter.clone(), policy, clock)
         };
         let config = Reloadable::load("certificates for clients", paths, clock, load)?;
-        Ok(Some(ProvidedCert { config }))
+        Ok(Some(ProvidedCert { config, client_filter }))
     }
 
     /// Installs the certificate, after rereading its files if they have changed.
@@ -95,7 +98,7 @@ pub fn check_provided_files(settings: &Settings) -> Result<(), ServeError> {
     if let Some(files) = &settings.clients.client_tls
         && files.source == CertificateSource::Provided
     {
-        load_config(files, settings.clients.tls_policy, Clock(SystemTime::now))?;
+        load_once(files, settings.clients.tls_policy)?;
     }
     Ok(())
 }
@@ -105,16 +108,23 @@ pub fn check_provided_files(settings: &Settings) -> Result<(), ServeError> {
 pub(super) fn slot_while_waiting(settings: &Settings) -> CertificateSlot {
     let slot = CertificateSlot::default();
     if let Some(files) = &settings.clients.client_tls {
-        match load_config(files, settings.clients.tls_policy, Clock(SystemTime::now)) {
-            Ok((config, _)) => install(&slot, Some(config)),
+        match load_once(files, settings.clients.tls_policy) {
+            Ok(config) => install(&slot, Some(config)),
             Err(error) => log::debug!("cannot serve HTTPS while this board waits: {error}"),
         }
     }
     slot
 }
 
+fn load_once(files: &ClientTls, policy: ClientPolicy) -> Result<Arc<ServerConfig>, ServeError> {
+    let filter = CertificateFilter::load(&files.rules)?;
+    let (config, _expiry) = load_config(files, filter, policy, Clock(SystemTime::now))?;
+    Ok(config)
+}
+
 fn load_config(
     files: &ClientTls,
+    filter: CertificateFilter,
     policy: ClientPolicy,
     clock: Clock,
 ) -> Result<(Arc<ServerConfig>, Expiry), ServeError> {
@@ -125,7 +135,6 @@ fn load_config(
         None => Vec::new(),
     };
     let key = tls::read_private_key(&files.key)?;
-    let filter = CertificateFilter::load(&files.rules)?;
 
     let settings = ServerTlsSettings { chain, key, client_authorities, policy };
     let config = settings.config_with_filter(filter, clock).map_err(|error| {

@@ -172,12 +172,13 @@ impl HttpTasks {
     ) -> HttpTasks {
         let stop = StopSignal::new();
         let slot = solder_http::CertificateSlot::default();
+        let mut client_options = options::http_options(settings, Some(slot.clone()));
         if let Some(cert) = &mut cert {
             cert.install(&slot);
+            client_options.client_filter = cert.client_filter.clone();
         }
 
         // Both servers share the traffic counters and the certificate.
-        let client_options = options::http_options(settings, Some(slot.clone()));
         let metrics_options = client_options.clone();
 
         let server =

@@ -34,6 +34,7 @@ mod pool;
 mod requester;
 mod reserve;
 mod response;
+mod revocation;
 mod server;
 mod shared;
 mod socket;

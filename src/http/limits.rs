@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use solder_base::tls::CertificateFilter;
+
 use super::tls::CertificateSlot;
 
 /// Counts the bytes on all client connections. For TLS connections it counts the plaintext.
@@ -38,6 +40,8 @@ pub struct Options {
     /// While this holds a certificate, clients may also use TLS. With `None`, this server never
     /// accepts TLS.
     pub certificate: Option<CertificateSlot>,
+    /// A connection is closed once this filter revokes the client's certificate.
+    pub client_filter: CertificateFilter,
 }
 
 /// The limits of a connection.

@@ -15,11 +15,13 @@ use socket2::Socket;
 use solder_base::logging::RateLimit;
 use solder_base::signal::within;
 use solder_base::system::ListenAddress;
+use solder_base::tls::CertificateFilter;
 
 use super::connection::{Connection, ConnectionAddresses};
 #[cfg(feature = "grpc")]
 use super::http2;
 use super::limits::Options;
+use super::revocation::close_revoked;
 use super::shared::ServerState;
 use super::socket::ClientSocket;
 use super::sweeper::sweep;
@@ -34,6 +36,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A running server, whose listeners may change.
 pub struct HttpServer {
     shared: Rc<ServerState>,
+    client_filter: CertificateFilter,
     /// Starts the task that accepts a listener's connections and passes them to the handler.
     spawn_accepting: Box<dyn Fn(Listener, Rc<ServerState>) -> Task<()>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
@@ -46,11 +49,12 @@ impl HttpServer {
         handler: Rc<H>,
         executor: Rc<LocalExecutor<'static>>,
     ) -> HttpServer {
+        let client_filter = options.client_filter.clone();
         let shared = Rc::new(ServerState::new(options));
         let spawn_accepting = Box::new(move |listener, shared| {
             executor.spawn(accept(listener, shared, handler.clone(), executor.clone()))
         });
-        HttpServer { shared, spawn_accepting, accepting: RefCell::default() }
+        HttpServer { shared, client_filter, spawn_accepting, accepting: RefCell::default() }
     }
 
     /// Accepts connections on one more address.
@@ -69,7 +73,7 @@ impl HttpServer {
     /// returns. Throughout, `sweep` closes the connections that have timed out.
     pub async fn run(&self, stop: impl Future<Output = ()>) {
         let shared = &self.shared;
-        or(stop, sweep(shared)).await;
+        or(stop, or(sweep(shared), close_revoked(shared, &self.client_filter))).await;
 
         // Close the listeners, and let the requests in flight finish.
         drop(self.accepting.take());

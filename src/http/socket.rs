@@ -23,6 +23,7 @@ use rustix::io::{read, retry_on_intr};
 use rustix::net::{self, RecvFlags, SendFlags, Shutdown};
 use socket2::Socket;
 use solder_base::budget::BudgetPermit;
+use solder_base::tls::Revocations;
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
 use super::tls::{HandshakeWorker, RECORD_BYTES, TlsSession};
@@ -326,6 +327,11 @@ impl ClientSocket {
 
     pub(super) fn client_certificate(&self) -> Option<Vec<u8>> {
         self.tls.borrow().as_ref()?.client_certificate()
+    }
+
+    pub(super) fn is_revoked(&self, revocations: &Revocations) -> bool {
+        let tls = self.tls.borrow();
+        tls.as_ref().is_some_and(|session| revocations.check(session.client_chain()).is_err())
     }
 
     /// Peeks at the client's first byte without consuming it. Returns `None` if the client has

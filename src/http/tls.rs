@@ -17,6 +17,7 @@ use std::thread;
 
 use async_io::Async;
 use rustix::net::sockopt;
+use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, Error, ServerConfig, ServerConnection};
 use smol::channel::{Receiver, Sender, bounded};
 use socket2::Socket;
@@ -182,8 +183,11 @@ impl TlsSession {
 
     /// The client's own certificate, DER.
     pub(super) fn client_certificate(&self) -> Option<Vec<u8>> {
-        let chain = self.0.peer_certificates()?;
-        chain.first().map(|certificate| certificate.to_vec())
+        self.client_chain().first().map(|certificate| certificate.to_vec())
+    }
+
+    pub(super) fn client_chain(&self) -> &[CertificateDer<'static>] {
+        self.0.peer_certificates().unwrap_or_default()
     }
 
     /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the

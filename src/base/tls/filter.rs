@@ -7,11 +7,16 @@
 //!
 //! As in etcd, only the serial numbers in a CRL count. The operator vouches for the file, so its
 //! signature is not checked, and a CRL that is overdue for an update still applies. Every handshake
-//! checks the file for changes, so handshakes must run on a thread that may block.
+//! checks the file for changes, so handshakes must run on a thread that may block. Open
+//! connections are checked against [`CertificateFilter::next_revocations`].
 
+use std::future::pending;
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use async_io::Timer;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -20,6 +25,10 @@ use rustls::{CertificateError, Error};
 use super::files::read_revoked_serials;
 use super::x509::{SerialNumber, serial_number};
 use super::{FIXED_CLOCK, Reloadable, Subject, TlsFileError};
+use crate::blocking::unblock;
+
+/// How long a revoked certificate can keep a connection. A check usually costs one `stat`.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The settings of a [`CertificateFilter`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,7 +47,24 @@ pub enum AllowedNames {
     Hosts(Vec<ServerName<'static>>),
 }
 
-type RevocationList = Reloadable<Arc<Vec<SerialNumber>>>;
+/// The content of a revocation list at one time.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Revocations(Arc<Vec<SerialNumber>>);
+
+impl Revocations {
+    /// Fails if one of the certificates is revoked or unreadable.
+    pub fn check(&self, certificates: &[CertificateDer<'_>]) -> Result<(), CertificateError> {
+        for certificate in certificates {
+            let serial = serial_number(certificate).ok_or(CertificateError::BadEncoding)?;
+            if self.0.contains(&serial) {
+                return Err(CertificateError::Revoked);
+            }
+        }
+        Ok(())
+    }
+}
+
+type RevocationList = Reloadable<Revocations>;
 
 /// Enforces [`CertificateRules`]. The default accepts every certificate.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -57,6 +83,18 @@ impl CertificateFilter {
         Ok(CertificateFilter { revoked, allowed_names: rules.allowed_names.clone() })
     }
 
+    pub fn has_revocation_list(&self) -> bool {
+        self.revoked.is_some()
+    }
+
+    /// Returns the current revocations after `RECHECK_INTERVAL`. Never returns if there is no list.
+    pub async fn next_revocations(&self) -> Revocations {
+        let Some(list) = self.revoked.clone() else { return pending().await };
+
+        Timer::after(RECHECK_INTERVAL).await;
+        unblock(move || list.lock().unwrap_or_else(PoisonError::into_inner).current()).await
+    }
+
     /// Fails with `Revoked`, or with `ApplicationVerificationFailure` if no name is allowed.
     pub(super) fn check(
         &self,
@@ -65,12 +103,8 @@ impl CertificateFilter {
     ) -> Result<(), Error> {
         if let Some(list) = &self.revoked {
             let revoked = list.lock().unwrap_or_else(PoisonError::into_inner).current();
-            for certificate in chain.iter().chain([leaf]) {
-                let serial = serial_number(certificate).ok_or(CertificateError::BadEncoding)?;
-                if revoked.contains(&serial) {
-                    return Err(CertificateError::Revoked.into());
-                }
-            }
+            revoked.check(chain)?;
+            revoked.check(slice::from_ref(leaf))?;
         }
 
         if !self.has_allowed_name(leaf) {
@@ -97,7 +131,7 @@ fn load_revocation_list(path: &Path) -> Result<RevocationList, TlsFileError> {
     let file = path.to_owned();
     let load = move || {
         let serials = read_revoked_serials(&file)?;
-        Ok((Arc::new(serials), None))
+        Ok((Revocations(Arc::new(serials)), None))
     };
     Reloadable::load("certificate revocations", vec![path.to_owned()], FIXED_CLOCK, load)
 }

@@ -30,7 +30,7 @@ pub use self::ciphers::CipherSuites;
 pub use self::client_verifier::ClientVerifier;
 pub use self::clock::{Clock, FIXED_CLOCK};
 pub use self::files::{TlsFileError, read_certificates, read_private_key, read_public_key};
-pub use self::filter::{AllowedNames, CertificateFilter, CertificateRules};
+pub use self::filter::{AllowedNames, CertificateFilter, CertificateRules, Revocations};
 pub use self::handover::{
     HANDOVERS_MAX, key_history, subject_key_hash, successor_name, verify_handover,
 };

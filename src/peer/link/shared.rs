@@ -17,6 +17,7 @@ use smol::lock::Semaphore;
 use smol::{LocalExecutor, Task};
 use solder_base::input::Url;
 use solder_base::logging::RateLimit;
+use solder_base::tls::CertificateFilter;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_raft_store::raft::PeerMemory;
 
@@ -195,6 +196,10 @@ impl Shared {
     /// configured certificate files, or no TLS.
     pub(crate) fn key_dir(&self) -> Option<PathBuf> {
         self.tls.borrow().as_ref().and_then(|tls| tls.key_dir.clone())
+    }
+
+    pub(super) fn certificate_filter(&self) -> CertificateFilter {
+        self.tls.borrow().as_ref().map(|tls| tls.filter.clone()).unwrap_or_default()
     }
 
     /// Replaces the TLS configuration for new connections. Existing connections are not affected.

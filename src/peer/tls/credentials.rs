@@ -2,8 +2,8 @@
 //! they change.
 //!
 //! These functions block on file I/O, so reloads run only on the `handshake` thread. Changing the
-//! files does not close existing connections. To disconnect a member immediately, remove it from
-//! the cluster.
+//! files does not close existing connections. To disconnect a member, remove it from the cluster,
+//! or revoke its certificate.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -63,13 +63,24 @@ pub(super) struct TlsConfigs {
     pub(super) client: Arc<ClientConfig>,
 }
 
+pub(super) fn load_filter(tls: &Tls) -> Result<CertificateFilter, PeerTlsError> {
+    match tls {
+        Tls::Files(files) => Ok(CertificateFilter::load(&files.rules)?),
+        Tls::Board(_) | Tls::SelfSigned => Ok(CertificateFilter::default()),
+    }
+}
+
 /// Loads the files. The result loads them again when they change.
-pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, PeerTlsError> {
+pub(super) fn watch(
+    tls: Tls,
+    filter: CertificateFilter,
+    clock: Clock,
+) -> Result<WatchedConfigs, PeerTlsError> {
     let paths = watched_paths(&tls);
     let has_loaded = Cell::new(false);
     Reloadable::load("peer certificates", paths, clock, move || {
         let is_reload = has_loaded.replace(true);
-        match load(&tls, clock) {
+        match load(&tls, &filter, clock) {
             Ok((configs, expiry)) => Ok((Some(configs), expiry)),
             Err(PeerTlsError::LostCertificates) if !is_reload => Ok((None, None)),
             // A failed reload keeps the previous configurations.
@@ -78,9 +89,13 @@ pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, PeerTlsErr
     })
 }
 
-fn load(tls: &Tls, clock: Clock) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
+fn load(
+    tls: &Tls,
+    filter: &CertificateFilter,
+    clock: Clock,
+) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
     match tls {
-        Tls::Files(files) => load_files(files, clock),
+        Tls::Files(files) => load_files(files, filter.clone(), clock),
         Tls::Board(dir) => Ok((load_board(dir)?, None)),
         Tls::SelfSigned => Ok((generate()?, None)),
     }
@@ -103,14 +118,17 @@ fn watched_paths(tls: &Tls) -> Vec<PathBuf> {
 }
 
 /// Returns the configurations, and the earliest expiry of any certificate.
-fn load_files(files: &TlsFiles, clock: Clock) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
+fn load_files(
+    files: &TlsFiles,
+    filter: CertificateFilter,
+    clock: Clock,
+) -> Result<(TlsConfigs, Expiry), PeerTlsError> {
     let accepting = OwnCertificate::read(&files.cert, &files.key)?;
     let dialling = match &files.client_cert_and_key {
         Some((cert, key)) => &OwnCertificate::read(cert, key)?,
         None => &accepting,
     };
     let authorities = tls::read_certificates(&files.trusted_ca)?;
-    let filter = CertificateFilter::load(&files.rules)?;
 
     let expiry = tls::expiries(&files.trusted_ca, &authorities)
         .chain(tls::expiries(&accepting.cert_path, &accepting.chain))

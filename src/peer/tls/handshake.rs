@@ -25,7 +25,7 @@ use smol::channel::{Sender, bounded};
 use smol::{Executor, Task};
 use solder_base::input::Url;
 use solder_base::signal::returning;
-use solder_base::tls::Clock;
+use solder_base::tls::{CertificateFilter, Clock};
 
 use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
 use super::stream::TlsSession;
@@ -99,6 +99,7 @@ pub(crate) struct Handshaker {
     credentials: Arc<Mutex<WatchedConfigs>>,
     /// The directory of the board's keys, if it uses `Tls::Board`.
     pub(crate) key_dir: Option<PathBuf>,
+    pub(crate) filter: CertificateFilter,
 }
 
 impl Handshaker {
@@ -109,9 +110,10 @@ impl Handshaker {
             Tls::Files(_) | Tls::SelfSigned => None,
         };
 
-        let credentials = Arc::new(Mutex::new(credentials::watch(tls, clock)?));
+        let filter = credentials::load_filter(&tls)?;
+        let credentials = Arc::new(Mutex::new(credentials::watch(tls, filter.clone(), clock)?));
         let thread = HandshakeThread::start(reload_loop(credentials.clone()))?;
-        Ok(Handshaker { thread, credentials, key_dir })
+        Ok(Handshaker { thread, credentials, key_dir, filter })
     }
 
     /// Performs a server handshake.

@@ -67,10 +67,15 @@ impl PeerStream {
         }
     }
 
+    /// The certificates that the other side presented.
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.tls_state().and_then(CommonState::peer_certificates).unwrap_or_default()
+    }
+
     /// The last certificate that the other side presented, which should be its CA's. It is not
     /// verified.
     pub(crate) fn presented_ca(&self) -> Option<CertificateDer<'static>> {
-        self.tls_state()?.peer_certificates()?.last().cloned()
+        self.peer_chain().last().cloned()
     }
 
     pub(crate) fn is_tls(&self) -> bool {

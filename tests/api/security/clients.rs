@@ -4,6 +4,7 @@
 //! each other certificate in `NAME.crt` and `NAME.key`.
 
 use std::fs;
+use std::io::{self, ErrorKind};
 use std::net::TcpStream;
 
 use rcgen::{ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, date_time_ymd};
@@ -45,6 +46,30 @@ fn revocations_apply_to_the_next_connection_on_every_listener() {
         assert_eq!(https_get_as(server.address(), pki.identity("alice")), Disconnected);
         assert_eq!(https_get_as(server.address(), pki.identity("bob")), Status(200));
     }
+}
+
+#[test]
+fn a_revocation_closes_only_the_connections_of_that_certificate() {
+    let pki = Pki::with_certificates(&["server", "alice", "bob"]);
+    pki.write("crl", pki.revocation_list(&[]).der());
+    let address = free_address();
+    let _server = pki.start_server(&format!(
+        "{SERVER_CERT} {TRUSTED_CA} --client-crl-file=DIR/crl \
+         --listen-client-http-urls=https://{address}"
+    ));
+    let [mut alice, mut bob] = ["alice", "bob"].map(|name| {
+        let config = Trust::Any.config(Some(pki.identity(name))).unwrap();
+        let mut stream = with_tls(TcpStream::connect(address).unwrap(), config);
+        stream.sock.set_read_timeout(Some(TIMEOUT)).unwrap();
+        assert_eq!(get(&mut stream, "/version"), Status(200));
+        stream
+    });
+
+    pki.write("crl", pki.revocation_list(&["bob"]).der());
+
+    let end = io::copy(&mut bob, &mut io::sink()).unwrap_err();
+    assert_eq!(end.kind(), ErrorKind::UnexpectedEof);
+    assert_eq!(get(&mut alice, "/version"), Status(200));
 }
 
 #[test]

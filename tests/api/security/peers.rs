@@ -131,6 +131,24 @@ fn a_revoked_member_is_excluded() {
 
 #[test]
 #[ignore = "slow"]
+fn a_revocation_disconnects_a_member() {
+    let mut cluster = https_cluster(&["a", "b"]);
+    let pki = Pki::new();
+    pki.write("crl", pki.revocation_list(&[]).der());
+    for name in ["a", "b"] {
+        pki.issue(name, with_addresses(leaf_params(name), &cluster));
+    }
+    start_member_with_flags(&mut cluster, 0, &pki, "a", "--peer-crl-file=DIR/crl");
+    start_member(&mut cluster, 1, &pki, "b");
+    assert_replicates(&cluster);
+
+    pki.write("crl", pki.revocation_list(&["b"]).der());
+
+    cluster.wait_for_log(1, REVOKED_MESSAGE);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_member_with_another_common_name_is_excluded() {
     assert_excludes_third_member("--peer-cert-allowed-cn=a,b", BAD_CERTIFICATE_ALERT);
 }

@@ -18,6 +18,8 @@ use std::rc::Rc;
 use async_io::Timer;
 use futures_lite::future::or;
 use futures_lite::io::split;
+use rustls::pki_types::CertificateDer;
+use solder_base::tls::CertificateFilter;
 
 use super::connection::Connection;
 use super::lane::Lane;
@@ -44,10 +46,14 @@ pub(crate) async fn run(
     let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };
     session.start(&theirs);
 
+    let filter = shared.certificate_filter();
+    let chain =
+        if filter.has_revocation_list() { stream.peer_chain().to_vec() } else { Vec::new() };
+    let closed = or(session.close_timeout(), session.until_revoked(&filter, &chain));
+
     // The session ends as soon as one of these three does.
     let (reader, writer) = split(stream);
-    let end =
-        or(session.read(reader), or(session.write_loop(writer), session.close_timeout())).await;
+    let end = or(session.read(reader), or(session.write_loop(writer), closed)).await;
 
     session.finish(end);
 }
@@ -63,6 +69,19 @@ struct PeerSession<'a> {
 impl PeerSession<'_> {
     fn is_urgent(&self) -> bool {
         self.lane.purpose == Purpose::Urgent
+    }
+
+    /// Ends the session once one of the peer's certificates is revoked.
+    async fn until_revoked(
+        &self,
+        filter: &CertificateFilter,
+        chain: &[CertificateDer<'static>],
+    ) -> SessionEnd {
+        while filter.next_revocations().await.check(chain).is_ok() {}
+
+        let id = self.peer.id;
+        log::warn!("disconnected member {id}: its certificate is revoked by --peer-crl-file");
+        SessionEnd::ClosedLocally
     }
 
     /// Ends the session if a graceful close takes longer than `BYE_TIMEOUT`.
