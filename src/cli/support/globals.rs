@@ -135,7 +135,7 @@ impl FromStr for Endpoints {
         }
 
         let endpoints: Vec<Endpoint> = input::split_words(list)
-            .map(str::parse)
+            .map(Endpoint::parse_with_unix_sockets)
             .collect::<Result<_, _>>()
             .map_err(EndpointsError::Invalid)?;
         if endpoints.is_empty() {

@@ -7,6 +7,7 @@
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use solder_base::signal::within;
 
 use super::body::{Framing, Progress};
 use super::head::{ProtocolError, ResponseHead};
-use super::transport::Transport;
+use super::transport::{Socket, Transport};
 use super::{ClientError, Endpoint, Security};
 use crate::rpc::Kind;
 
@@ -101,11 +102,10 @@ impl Connection {
         timeout: Duration,
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
-        let transport = match within(timeout, connect(endpoint)).await {
+        let transport = match within(timeout, connect(endpoint, keepalive)).await {
             Some(connected) => connected?,
             None => return Err(io::Error::new(ErrorKind::TimedOut, "timed out")),
         };
-        configure_socket(transport.socket(), keepalive)?;
 
         Ok(Connection {
             endpoint: endpoint.clone(),
@@ -240,20 +240,28 @@ impl Connection {
 }
 
 /// Connects to the first address of the endpoint that accepts a connection.
-async fn connect(endpoint: &Endpoint) -> io::Result<Transport> {
+async fn open_socket(endpoint: &Endpoint, keepalive: Keepalive) -> io::Result<Box<dyn Socket>> {
+    if let Some(path) = endpoint.socket_path() {
+        return Ok(Box::new(Async::<UnixStream>::connect(path).await?));
+    }
+
     let mut last_error =
         io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
     for address in endpoint.resolve().await? {
         match Async::<TcpStream>::connect(address).await {
-            Ok(socket) => return wrap_transport(endpoint, socket).await,
+            Ok(socket) => {
+                configure_socket(socket.get_ref(), keepalive)?;
+                return Ok(Box::new(socket));
+            }
             Err(error) => last_error = error,
         }
     }
     Err(last_error)
 }
 
-/// Performs the TLS handshake if the endpoint uses HTTPS.
-async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Transport> {
+/// Connects, and performs the TLS handshake if the endpoint uses HTTPS.
+async fn connect(endpoint: &Endpoint, keepalive: Keepalive) -> io::Result<Transport> {
+    let socket = open_socket(endpoint, keepalive).await?;
     if !endpoint.is_tls() {
         return Ok(Transport::Plain(socket));
     }

@@ -1,7 +1,8 @@
 //! Parses and resolves the client address of a member: `host:port`, `http://host:port`,
-//! `https://[::1]:2379`.
+//! `https://[::1]:2379`, `unix:///run/solder/clients.sock`.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -24,6 +25,7 @@ pub struct Endpoint {
     security: Option<Arc<Security>>,
     /// Fixed addresses to connect to, set by `at`. If empty, `host` is resolved.
     addresses: Vec<SocketAddr>,
+    socket_path: Option<Arc<Path>>,
 }
 
 /// Compares only the URL. TLS settings, credentials and fixed addresses are ignored.
@@ -39,12 +41,47 @@ impl PartialEq for Endpoint {
 impl Eq for Endpoint {}
 
 impl Endpoint {
+    /// Like `parse`, but also accepts `unix://PATH`, and `unixs://PATH` for TLS. Use it only for
+    /// the user's own input, so that a URL from the network cannot lead to a local socket.
+    ///
+    /// A socket has the name `localhost`, and resolves to loopback with port 0.
+    pub fn parse_with_unix_sockets(text: &str) -> Result<Endpoint, String> {
+        let original = input::unquote(text);
+        let (scheme, rest) = original.split_once(':').unwrap_or_default();
+        let is_tls = scheme.eq_ignore_ascii_case("unixs");
+        let is_unix = is_tls || scheme.eq_ignore_ascii_case("unix");
+        // `unix:2379` is a host with a port.
+        if !is_unix || rest.parse::<u16>().is_ok() {
+            return text.parse();
+        }
+
+        let path = rest.strip_prefix("//").unwrap_or(rest);
+        if path.is_empty() {
+            return Err("the socket's path is missing. Example: unix:///run/solder.sock".into());
+        }
+
+        Ok(Endpoint {
+            original: original.to_owned(),
+            host: "localhost".to_owned(),
+            port: DEFAULT_PORT,
+            is_tls,
+            security: None,
+            addresses: vec![(Ipv4Addr::LOCALHOST, 0).into()],
+            socket_path: Some(Path::new(path).into()),
+        })
+    }
+
+    /// The path of the unix socket, or `None` for TCP.
+    pub fn socket_path(&self) -> Option<&Path> {
+        self.socket_path.as_deref()
+    }
+
     /// The host name or address, without brackets.
     pub fn name(&self) -> &str {
         &self.host
     }
 
-    /// Returns true if the URL starts with `https://`.
+    /// Returns true if the URL starts with `https://` or `unixs://`.
     pub fn is_tls(&self) -> bool {
         self.is_tls
     }
@@ -142,6 +179,7 @@ impl FromStr for Endpoint {
             is_tls,
             security: None,
             addresses: Vec::new(),
+            socket_path: None,
         })
     }
 }

@@ -1,15 +1,16 @@
-//! The client's transport, plain TCP or TLS, and its HTTPS settings.
+//! The client's transport, with or without TLS, and its HTTPS settings.
 
 use std::io;
-use std::net::TcpStream;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use async_io::Async;
 use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::TlsConnector;
 use futures_rustls::client::TlsStream;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, OtherError};
 use solder_base::secret::Secret;
@@ -44,14 +45,19 @@ impl Security {
 
 /// A connected socket, with or without TLS.
 pub(super) enum Transport {
-    Plain(Async<TcpStream>),
-    Tls(Box<TlsStream<Async<TcpStream>>>),
+    Plain(Box<dyn Socket>),
+    Tls(Box<TlsStream<Box<dyn Socket>>>),
 }
 
 /// The I/O traits that plain and TLS streams have in common.
 pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
+
+/// A TCP or unix socket.
+pub(super) trait Socket: ReadWrite + AsFd + Sync {}
+
+impl<T: ReadWrite + AsFd + Sync> Socket for T {}
 
 impl Transport {
     /// Returns the byte stream to read from and write to.
@@ -64,7 +70,7 @@ impl Transport {
 
     /// Performs the TLS handshake with the server `host` on a connected socket.
     pub(super) async fn connect_tls(
-        socket: Async<TcpStream>,
+        socket: Box<dyn Socket>,
         host: &str,
         security: &Security,
     ) -> io::Result<Transport> {
@@ -75,16 +81,6 @@ impl Transport {
         let connector = TlsConnector::from(security.config.clone());
         let stream = connector.connect(name, socket).await.map_err(explain_tls_error)?;
         Ok(Transport::Tls(Box::new(stream)))
-    }
-
-    pub(super) fn socket(&self) -> &TcpStream {
-        match self {
-            Transport::Plain(socket) => socket.get_ref(),
-            Transport::Tls(stream) => {
-                let (socket, _session) = stream.get_ref();
-                socket.get_ref()
-            }
-        }
     }
 
     /// The certificate chain that the server presented, in DER. Empty if there is none.
@@ -101,8 +97,8 @@ impl Transport {
     pub(super) fn is_idle(&mut self) -> bool {
         match self {
             Transport::Plain(socket) => {
-                let peeked = socket.get_ref().peek(&mut [0]);
-                peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+                let peeked = recv(&*socket, &mut [0_u8; 1], RecvFlags::PEEK);
+                peeked.is_err_and(|error| error == Errno::WOULDBLOCK)
             }
             // TLS control messages do not count as data, so read through the TLS layer.
             Transport::Tls(stream) => {

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use solder_base::tls::Trust;
 use tempfile::TempDir;
 use test_support::server::free_address;
-use test_support::{Cli, golden};
+use test_support::{Cli, assert_contains, golden};
 
 use super::pki::Pki;
 use super::requests::Outcome::Status;
@@ -64,4 +64,21 @@ fn cluster_commands_skip_an_advertised_socket() {
 
     // The command runs in another directory, so it would fail if it tried the socket.
     Cli::new().endpoint(url).retry("endpoint health --cluster");
+}
+
+#[test]
+fn commands_connect_to_sockets() {
+    let pki = Pki::with_certificates(&["localhost"]);
+    let _server = pki.start_server(
+        "--cert-file=DIR/localhost.crt --key-file=DIR/localhost.key --trusted-ca-file=DIR/ca.crt \
+         --listen-client-http-urls=unix://DIR/plain,unixs://DIR/tls",
+    );
+    let cli = Cli::new().current_dir(pki.dir());
+
+    cli.ok(pki.flags("--endpoints=unix://DIR/plain put lamp on"));
+    let tls = "--endpoints=unixs://tls --cacert=ca.crt --cert=localhost.crt --key=localhost.key";
+    for flags in ["--endpoints=UNIX://plain", tls] {
+        assert_contains(&cli.ok(format!("{flags} get lamp")), "on");
+    }
+    assert_contains(&cli.fails("--endpoints=unix:// get lamp"), "path is missing");
 }

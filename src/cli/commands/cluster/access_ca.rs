@@ -95,10 +95,10 @@ async fn local_https_addresses(client: &Client) -> CliResult<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// Skips names that cannot be resolved.
+/// Skips unix sockets, and names that cannot be resolved.
 async fn resolve(endpoints: &[Endpoint]) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
-    for endpoint in endpoints {
+    for endpoint in endpoints.iter().filter(|endpoint| endpoint.socket_path().is_none()) {
         addresses.extend(endpoint.resolve().await.unwrap_or_default());
     }
     addresses

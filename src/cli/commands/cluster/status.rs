@@ -166,7 +166,7 @@ async fn fetch_overview(session: &Session) -> CliResult<String> {
 fn web_ui_hint(session: &Session) -> String {
     let phone = "run `solder access new phone` to open it on a phone";
     match session.endpoints() {
-        [endpoint, ..] if !endpoint.is_tls() => {
+        [endpoint, ..] if !endpoint.is_tls() && endpoint.socket_path().is_none() => {
             let address = endpoint.to_string();
             format!(
                 "web UI: http://{} on this machine, or {phone}",

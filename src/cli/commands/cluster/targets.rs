@@ -131,8 +131,8 @@ pub(crate) fn is_relay_unsupported(error: &ClientError) -> bool {
         )
 }
 
-/// Returns a member's client URLs, except for unix sockets, which this client cannot use. Prints a
-/// warning if that excludes the member.
+/// Returns a member's client URLs, except for unix sockets, which may be on another machine. Prints
+/// a warning if that excludes the member.
 fn tcp_urls(member: &Member) -> Vec<&String> {
     let is_unix = |url: &str| url.starts_with("unix:") || url.starts_with("unixs:");
     let urls: Vec<&String> = member.client_urls.iter().filter(|url| !is_unix(url)).collect();
