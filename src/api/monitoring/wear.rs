@@ -15,21 +15,30 @@
 //! On Linux 6.18, ext4 counts 2 MB for a 4 KB block.
 //!
 //! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and
-//! then jumps.
+//! then jumps. It saves its counts in `db/wear.json` every hour, so that a board that restarts
+//! daily also gets a forecast:
+//!
+//! ```text
+//!   [{"length":{"secs":86400,"nanos":0},"bytes":210000000}, ..]
+//! ```
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use serde::{Deserialize, Serialize};
+use solder_base::blocking::unblock;
 use solder_base::input::{Rounding, SizeStyle, format_duration, format_size};
+use solder_base::system::write_atomic;
 use solder_client::rpc;
 use solder_client::rpc::conditions::CARD_WEAR;
 
 use crate::Api;
+
+const FILE_NAME: &str = "wear.json";
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -43,9 +52,9 @@ const RATE_PERIOD_MIN: Duration = HOUR;
 /// and a board that has just joined has written the whole store.
 const FORECAST_PERIOD_MIN: Duration = DAY;
 
-/// The number of daily samples. The rate covers the last seven to eight days, so it follows changes
+/// The number of daily periods. The rate covers the last seven to eight days, so it follows changes
 /// in the workload.
-const SAMPLES_MAX: usize = 8;
+const DAYS_MAX: usize = 8;
 
 const YEAR_DAYS: u64 = 365;
 
@@ -103,44 +112,88 @@ fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
     written.trim().parse().ok()
 }
 
+/// The writes during a stretch of running time.
+#[derive(Clone, Copy, Default, Deserialize, Serialize)]
+struct Period {
+    length: Duration,
+    bytes: u64,
+}
+
+impl Period {
+    fn plus(self, other: Period) -> Period {
+        Period {
+            length: self.length.saturating_add(other.length),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+}
+
 /// Turns samples into a write rate, and decides when to warn.
 pub(crate) struct WearMeter {
     options: Options,
-    /// Earlier samples to compare with: one from startup, then one per day.
-    samples: RefCell<VecDeque<WriteSample>>,
+    file: PathBuf,
+    last_sample: Cell<Option<WriteSample>>,
+    /// One period per day, oldest first. The last period is still growing.
+    days: RefCell<Vec<Period>>,
     is_warning: Cell<bool>,
 }
 
 impl WearMeter {
-    pub(crate) fn new(options: Options) -> WearMeter {
-        let mut samples = VecDeque::new();
-        if let Some(first) = (options.sample)() {
-            samples.push_back(first);
+    /// Continues the measurement that was saved in `dir`, unless it is missing or damaged.
+    pub(crate) fn new(options: Options, dir: &Path) -> WearMeter {
+        let file = dir.join(FILE_NAME);
+        let saved = fs::read_to_string(&file).unwrap_or_default();
+
+        WearMeter {
+            options,
+            file,
+            last_sample: Cell::new((options.sample)()),
+            days: RefCell::new(serde_json::from_str(&saved).unwrap_or_default()),
+            is_warning: Cell::new(false),
         }
-        WearMeter { options, samples: RefCell::new(samples), is_warning: Cell::new(false) }
     }
 
     /// Returns the current measurement, or `None` if writes cannot be measured on this system.
     pub(crate) fn measure(&self) -> Option<Wear> {
         let now = (self.options.sample)()?;
+        let last = self.last_sample.replace(Some(now)).unwrap_or(now);
+        self.record(Period {
+            length: now.at.saturating_duration_since(last.at),
+            bytes: now.bytes.saturating_sub(last.bytes),
+        });
 
-        let mut samples = self.samples.borrow_mut();
-        let is_sample_due =
-            samples.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY);
-        if is_sample_due {
-            samples.push_back(now);
-        }
-        while samples.len() > SAMPLES_MAX {
-            samples.pop_front();
-        }
-
-        let first = samples.front().copied().unwrap_or(now);
+        let total = self.days.borrow().iter().copied().fold(Period::default(), Period::plus);
         Some(Wear {
             bytes: now.bytes,
-            period_bytes: now.bytes.saturating_sub(first.bytes),
-            period: now.at.saturating_duration_since(first.at),
+            period_bytes: total.bytes,
+            period: total.length,
             card_endurance_bytes: self.options.card_endurance_bytes,
         })
+    }
+
+    fn record(&self, recent: Period) {
+        let mut days = self.days.borrow_mut();
+        let today = days.pop().unwrap_or_default().plus(recent);
+        days.push(today);
+        if today.length >= DAY {
+            days.push(Period::default());
+        }
+
+        let expired = days.len().saturating_sub(DAYS_MAX);
+        days.drain(..expired);
+    }
+
+    async fn save(&self) {
+        if self.measure().is_none() {
+            return;
+        }
+
+        let json = serde_json::to_string(&*self.days.borrow()).expect("only numbers");
+        let file = self.file.clone();
+        if let Err(error) = unblock(move || write_atomic(&file, &json)).await {
+            // A full or failing disk has its own condition.
+            log::debug!("cannot write {}: {error}", self.file.display());
+        }
     }
 
     /// Updates `is_warning`. Returns the warning text while the card is wearing out early.
@@ -256,7 +309,7 @@ const WEAR_FIX: &str = "write values only when they change, and batch changes in
     Or move the data to a more durable disk (--data-dir). If the card's rated endurance is higher \
     than --card-endurance, correct that setting";
 
-/// Keeps the warning of this board's status up to date.
+/// Keeps the warning of this board's status up to date, and saves the measurement.
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
         let was_warning = api.wear.is_warning.get();
@@ -277,6 +330,7 @@ pub async fn watch_wear(api: Rc<Api>) {
         }
 
         Timer::after(HOUR).await;
+        api.wear.save().await;
     }
 }
 
@@ -284,6 +338,7 @@ pub async fn watch_wear(api: Rc<Api>) {
 mod tests {
     use super::*;
 
+    const NO_DIR: &str = "/nonexistent";
     const GB: u64 = 1_000_000_000;
     const TB: u64 = 1000 * GB;
 
@@ -362,7 +417,7 @@ mod tests {
     fn fake_meter(card_endurance_bytes: u64) -> WearMeter {
         NOW.set(Some(WriteSample { at: Instant::now(), bytes: 0 }));
         let card_endurance_bytes = Some(card_endurance_bytes);
-        WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() })
+        WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() }, Path::new(NO_DIR))
     }
 
     /// Advances by one day in which `bytes` were written. Returns the daily rate.
@@ -386,7 +441,21 @@ mod tests {
 
         // The first day is forgotten now.
         assert_eq!(pass_day(&meter, GB), GB / 7);
-        assert_eq!(meter.samples.borrow().len(), SAMPLES_MAX);
+        assert_eq!(meter.days.borrow().len(), DAYS_MAX);
+    }
+
+    #[test]
+    fn continues_after_a_restart_unless_the_file_is_damaged() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let restart = || WearMeter::new(fake_meter(TB).options, dir.path());
+
+        let meter = restart();
+        pass_day(&meter, 8 * GB);
+        smol::block_on(meter.save());
+        assert_eq!(pass_day(&restart(), 2 * GB), 5 * GB);
+
+        fs::write(dir.path().join(FILE_NAME), "[{").expect("free space");
+        assert_eq!(pass_day(&restart(), 2 * GB), 2 * GB);
     }
 
     /// 730 GB last two years at 1 GB a day.
@@ -409,7 +478,10 @@ mod tests {
 
     #[test]
     fn reports_nothing_if_the_kernel_does_not_count_writes() {
-        let meter = WearMeter::new(Options { card_endurance_bytes: Some(TB), sample: || None });
+        let meter = WearMeter::new(
+            Options { card_endurance_bytes: Some(TB), sample: || None },
+            Path::new(NO_DIR),
+        );
 
         assert!(meter.measure().is_none());
         assert!(meter.update_warning().is_none());

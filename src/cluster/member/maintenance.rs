@@ -1,10 +1,11 @@
 //! etcd's maintenance requests: snapshots, defragmentation, alarms, leadership transfer and status.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use solder_base::signal::within;
 use solder_base::types::{
-    AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, Revision, Term,
+    AlarmKind, AlarmRequest, Bytes, Command, Error, NodeId, Outcome, Revision, Term,
 };
 use solder_raft_store::snapshot::{self, SnapshotCursor, SnapshotScope};
 use solder_raft_store::store::RevisionHash;
@@ -39,6 +40,17 @@ impl MaintenanceHandle<'_> {
     /// Releases unused disk space, and returns when that is done. Writes continue in the meantime.
     pub async fn defragment(self) -> Result<(), DefragmentError> {
         self.member.engine.defragment().await
+    }
+
+    /// The database's directory. Every version removes other files in it together with the store.
+    pub fn db_dir(self) -> PathBuf {
+        self.member.engine.db_dir()
+    }
+
+    /// The current rows of the store's `members` table.
+    pub(crate) async fn member_rows(self) -> Result<Vec<(NodeId, Bytes)>, Error> {
+        self.member.read_barrier().await?;
+        self.member.engine.query(|store_thread| Ok(store_thread.store().members()?)).await
     }
 
     /// The hash of all keys at `revision`, or at the current revision if it is 0.
