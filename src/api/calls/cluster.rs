@@ -37,6 +37,19 @@ impl UnaryHandler for rpc::MemberListRequest {
     }
 }
 
+impl UnaryHandler for rpc::ClusterIdentityRequest {
+    fn needs(&self) -> Needs {
+        Needs::of(Need::Authenticated)
+    }
+
+    async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterIdentityResponse> {
+        let mut response = rpc::ClusterIdentityResponse::default();
+        response.identity = api.member.founder_hash().await?.unwrap_or(0);
+        response.header = header(api);
+        Ok(response)
+    }
+}
+
 impl UnaryHandler for rpc::MemberAddRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
         let peer_urls = parse_peer_urls(&self.peer_urls)?;

@@ -227,6 +227,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::ClusterSettingsRequest>(),
     unary::<rpc::ClusterSetRequest>(),
     unary::<rpc::ClusterRolesRequest>(),
+    unary::<rpc::ClusterIdentityRequest>(),
     unary::<rpc::ClusterPositionsRequest>(),
     unary::<rpc::InviteRequest>(),
     unary::<rpc::InviteListRequest>(),

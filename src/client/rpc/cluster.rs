@@ -35,6 +35,8 @@ calls! {
         ClusterRolesRequest => ClusterRolesResponse;
     "/v3/cluster/positions" = Read CLUSTER.Positions:
         ClusterPositionsRequest => ClusterPositionsResponse;
+    "/v3/cluster/identity" = Read CLUSTER.Identity:
+        ClusterIdentityRequest => ClusterIdentityResponse;
 }
 
 message! {
@@ -196,6 +198,18 @@ message! {
         roles: Vec<MemberRole> = 2,
         /// Members that are down or cannot reach the others.
         unreached: Vec<UnreachedMember> = 3,
+    }
+
+    /// Asks for the random number that tells this cluster from others with the same cluster ID.
+    /// Solder extension.
+    pub struct ClusterIdentityRequest {}
+
+    #[non_exhaustive]
+    pub struct ClusterIdentityResponse {
+        header: Option<ResponseHeader> = 1,
+        /// Changes when the cluster is restored. 0 if the cluster was founded with a static list of
+        /// several members, or by an older version.
+        identity: u64 = 2,
     }
 
     /// Asks for the replication lag of each member. Solder extension.

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{
-    AuthState, Bytes, ClusterId, ClusterRow, Index, MemberRow, NodeId, USERS_ROW,
+    AuthState, Bytes, ClusterId, ClusterRow, Error, Index, MemberRow, NodeId, USERS_ROW,
 };
 use solder_raft_store::snapshot::SnapshotExtract;
 
@@ -36,6 +36,7 @@ use super::inherited::InheritedTokens;
 use super::lost_tokens::LostTokens;
 use crate::board::ids::derive_id;
 use crate::engine::opened::OpenedMember;
+use crate::member::Member;
 
 /// Rows of the `members` table that describe the cluster. No member has these IDs.
 pub(super) const SETTINGS_ROW: NodeId = NodeId(0);
@@ -74,6 +75,11 @@ impl IdentityRow {
         let fields = (self, &self.lost_tokens);
         let bytes = postcard::to_io(&fields, vec![TAG]).expect("writing to a Vec cannot fail");
         (IDENTITY_ROW, bytes.into())
+    }
+
+    fn find(rows: &[(NodeId, Bytes)]) -> Option<IdentityRow> {
+        let (_, row) = rows.iter().find(|(id, _)| *id == IDENTITY_ROW)?;
+        IdentityRow::decode(row)
     }
 
     /// Ignores any fields that a newer version has appended.
@@ -185,6 +191,16 @@ impl ClusterSummary {
     }
 }
 
+impl Member {
+    /// Identifies the cluster to clients, whichever boards join or leave. Returns `None` if no
+    /// founder is recorded.
+    pub async fn founder_hash(&self) -> Result<Option<u64>, Error> {
+        let rows = self.maintenance().member_rows().await?;
+        let founder = IdentityRow::find(&rows).and_then(|row| row.founder);
+        Ok(founder.map(|founder| derive_id([&founder.to_be_bytes()[..]])))
+    }
+}
+
 impl OpenedMember {
     /// The incarnations of all ancestors, if this board restored the cluster alone. Empty on any
     /// other board.
@@ -194,9 +210,8 @@ impl OpenedMember {
     pub fn former_incarnations(&self) -> BTreeSet<u64> {
         // Opening the member has just read these rows, and has reported any error.
         let rows = self.store.members().unwrap_or_default();
-        let row = rows.iter().find(|(id, _)| *id == IDENTITY_ROW);
 
-        match row.and_then(|(_, row)| IdentityRow::decode(row)) {
+        match IdentityRow::find(&rows) {
             Some(row) if row.founder == Some(self.identity.incarnation) => {
                 row.ancestors.into_keys().collect()
             }

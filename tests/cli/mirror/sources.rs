@@ -98,3 +98,17 @@ fn mirrors_form_a_chain_but_not_a_cycle() {
         golden::assert_message(&format!("back to server {index}"), &stderr);
     }
 }
+
+#[test]
+fn notices_a_replaced_source_that_has_compacted_its_history() {
+    let (_source, target) = mirrored_pair();
+    let replacement = Server::new().started();
+    for _ in 0..4 {
+        compact_history(&replacement);
+    }
+
+    let stderr = target.cli().fails(mirror_once_with_flags(&replacement, "--prefix=s/"));
+
+    assert_contains(&stderr, "was restored or replaced");
+    assert_eq!(mirrored_keys(&target), "s/a=1");
+}

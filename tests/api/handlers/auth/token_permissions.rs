@@ -85,6 +85,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/cluster/access/list", "{}", FULL_ONLY),
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, FULL_ONLY),
     ("/v3/cluster/access/own", "{}", FULL_ONLY),
+    ("/v3/cluster/identity", "{}", ALL_TOKENS),
     ("/v3/cluster/roles", "{}", ALL_TOKENS),
     ("/v3/maintenance/conditions", "{}", ALL_TOKENS),
     ("/v3/maintenance/alarm", r#"{"action":"GET"}"#, ALL_TOKENS),

@@ -68,6 +68,7 @@ const CALLS: &[(&str, &str, Allowed)] = &[
     ("/v3/cluster/access/list", "{}", ROOT_ONLY),
     ("/v3/cluster/access/revoke", r#"{"name":"no"}"#, ROOT_ONLY),
     ("/v3/cluster/access/own", "{}", ROOT_ONLY),
+    ("/v3/cluster/identity", "{}", ANY_USER),
     ("/v3/cluster/roles", "{}", ANY_USER),
     ("/v3/maintenance/conditions", "{}", ANY_USER),
     ("/v3/maintenance/alarm", "{}", ANY_USER),

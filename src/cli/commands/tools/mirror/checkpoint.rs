@@ -5,8 +5,8 @@
 //! from it:
 //!
 //! - Where to resume (`revision`, `events`). These count in the source's revisions.
-//! - Whether the source is still the same (`sources`, `sample`, `term`). Its ID is not enough,
-//!   because a wiped or restored cluster can keep its ID.
+//! - Whether the source is still the same (`sources`, `identity`, `sample`, `term`). Its ID is not
+//!   enough, because a wiped or restored cluster can keep its ID.
 //! - Which keys are *foreign*: written to the target by other clients, and so not the mirror's to
 //!   delete (`written`, `foreign`). These count in the target's revisions. If the mirror's own
 //!   writes got the revisions 39 and 45, a key last modified at 40 to 44 is foreign.
@@ -38,6 +38,9 @@ pub(super) struct Checkpoint {
     /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these
     /// keys from. With mirrors from A to B and from B to C, C stores `[B, A]`. This reveals cycles.
     pub(super) sources: Vec<String>,
+    /// The source's random identity, if it has reported one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) identity: Option<String>,
     /// Identifies the clusters in `sources` after the first. Older versions do not record this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) upstream: Vec<HistoryMark>,

@@ -2,8 +2,9 @@
 //! source.
 //!
 //! Clusters that were started with the same flags have the same ID, so equal IDs prove nothing.
-//! There are two further tests:
+//! There are three further tests:
 //!
+//! - `random_identity` differs for each new or restored cluster, but not every cluster has one.
 //! - `has_history` compares a cluster with one that was seen earlier. The mirror's checkpoint has a
 //!   *mark* of the source's history: a revision, a Raft term, and a *sample* such as "the key `a/b`
 //!   got a value with this checksum at revision 812". A cluster that was wiped, or restored to
@@ -14,7 +15,8 @@
 
 use solder_client::client::ClientError;
 use solder_client::rpc::{
-    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, ResponseHeader,
+    ClusterIdentityRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    ResponseHeader,
 };
 
 use super::checkpoint::{Checkpoint, HistoryMark, Sample};
@@ -41,12 +43,23 @@ pub(super) async fn source_mismatch(
         )));
     }
 
-    if !has_history(&route.source, &stored.source_mark(), now).await? {
+    let identities = random_identity(&route.source).await?.zip(stored.identity.as_ref());
+    let is_replaced = identities.is_some_and(|(current, stored)| current != *stored);
+    if is_replaced || !has_history(&route.source, &stored.source_mark(), now).await? {
         return Ok(Some(format!(
             "{source} was restored or replaced, and is missing changes that were copied to {target}"
         )));
     }
     Ok(None)
+}
+
+/// Returns `None` if the cluster has no identity, or runs etcd or an older version.
+pub(super) async fn random_identity(side: &Side) -> MirrorResult<Option<String>> {
+    let identity = match side.client.call(&ClusterIdentityRequest {}).await {
+        Err(error) if !store::is_retryable(&error) => return Ok(None),
+        result => result.on(side)?.identity,
+    };
+    Ok((identity != 0).then(|| format!("{identity:x}")))
 }
 
 /// Whether `side`, whose current header is `now`, can be the cluster whose history has `mark`.

@@ -14,7 +14,7 @@
 use solder_client::rpc::{KeyValue, ResponseHeader};
 
 use super::checkpoint::Checkpoint;
-use super::identity::{cluster_id, reject_same_cluster, source_mismatch};
+use super::identity::{cluster_id, random_identity, reject_same_cluster, source_mismatch};
 use super::topology::{source_chain, stored_checkpoint};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied};
 use crate::{go, store};
@@ -54,12 +54,19 @@ pub(super) async fn check(
     let target = route.target.header(&route.range).await?;
     let chain = source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
 
+    let identity = random_identity(&route.source).await?;
+    let start = |mut checkpoint: Checkpoint, is_new| {
+        // A member with an older version does not report the identity that another one has.
+        checkpoint.identity = identity.or(checkpoint.identity);
+        Start { checkpoint: chain.record_in(checkpoint, &source), is_new }
+    };
+
     // Resume if possible. Otherwise find out whether a new copy would affect existing keys.
     let obstacle = if existing == ExistingKeys::Overwrite {
         None
     } else if let Some(checkpoint) = stored.as_ref().and_then(Checkpoint::parse) {
         let Some(reason) = source_mismatch(route, &checkpoint, &source).await? else {
-            return Ok(Start { checkpoint: chain.record_in(checkpoint, &source), is_new: false });
+            return Ok(start(checkpoint, false));
         };
         if existing == ExistingKeys::Refuse {
             record_doubt(route, checkpoint, &source).await?;
@@ -80,7 +87,7 @@ pub(super) async fn check(
     }
 
     let checkpoint = new_checkpoint(existing, stored.as_ref(), &target);
-    Ok(Start { checkpoint: chain.record_in(checkpoint, &source), is_new: true })
+    Ok(start(checkpoint, true))
 }
 
 /// The checkpoint of a mirror that starts from scratch, and that replaces `stored`.
