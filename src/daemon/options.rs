@@ -117,9 +117,19 @@ fn storage_options(settings: &Settings) -> board::StorageOptions {
         mode => mode,
     };
 
+    // A board with a profile runs unattended. History that the user has asked for is kept.
+    let quota_recovery = match settings.board.profile {
+        None => board::QuotaRecovery::Manual,
+        Some(_) if settings.store.is_retention_explicit || auto_compaction.is_none() => {
+            board::QuotaRecovery::Disarm
+        }
+        Some(_) => board::QuotaRecovery::CompactAndDisarm,
+    };
+
     board::StorageOptions {
         quota_bytes: settings.store.quota_bytes.unwrap_or(u64::MAX),
         auto_compaction,
+        quota_recovery,
         flush_interval: resources.flush_interval,
         wal_segment_bytes: resources.wal_segment_bytes,
         store: store::Options {

@@ -35,8 +35,8 @@ pub use self::identity::IdentityDamage;
 pub use self::open_error::{OpenError, UnusableStore};
 pub use self::options::{
     AutoCompaction, AutopilotOptions, Bootstrap, Formation, HttpsOptions, InitialCluster,
-    LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, REQUEST_TIMEOUT,
-    RecoveryOptions, StorageOptions, TimingOptions,
+    LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, QuotaRecovery,
+    REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
 pub use self::repair_log::unrepaired_damage;
 pub use self::secret::random_secret;

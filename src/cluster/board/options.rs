@@ -169,6 +169,7 @@ pub struct StorageOptions {
     /// memory. Above it, puts are rejected and the NOSPACE alarm is raised.
     pub quota_bytes: u64,
     pub auto_compaction: Option<AutoCompaction>,
+    pub quota_recovery: QuotaRecovery,
     /// The longest time before pending changes are flushed to the database, so that the WAL can
     /// reuse its files.
     pub flush_interval: Duration,
@@ -182,12 +183,24 @@ impl Default for StorageOptions {
         Self {
             quota_bytes: 2 << 30,
             auto_compaction: None,
+            quota_recovery: QuotaRecovery::Manual,
             flush_interval: Duration::from_secs(300),
             wal_segment_bytes: wal::Options::SEGMENT_BYTES,
             store: store::Options::default(),
             lmdb: store::LmdbOptions::default(),
         }
     }
+}
+
+/// What this member does about a NOSPACE alarm that a quota has caused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaRecovery {
+    /// Nothing, as in etcd.
+    Manual,
+    /// Clears the alarm once the data fits.
+    Disarm,
+    /// Also discards the history before its retention has passed.
+    CompactAndDisarm,
 }
 
 /// The limits that bound the member's memory use.

@@ -48,6 +48,16 @@ impl Engine {
         self.with_state(|state| state.record_key_result(id, has_key));
     }
 
+    /// On the leader: returns whether the voter is up to date, and its storage is healthy.
+    pub(crate) fn can_lead(&self, id: NodeId) -> bool {
+        self.state().can_lead(id)
+    }
+
+    /// Moves the leadership to a voter that reaches `learner`, unless the last handover is recent.
+    pub(crate) fn hand_over_for_learner(&self, to: NodeId, learner: NodeId) {
+        self.with_state(|state| state.hand_over_for_learner(to, learner));
+    }
+
     /// Tries to connect to all voters for a while. A learner does not do so otherwise.
     pub(crate) fn test_voters(&self) {
         self.with_state(|state| state.test_voters());

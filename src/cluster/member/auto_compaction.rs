@@ -124,7 +124,7 @@ pub(super) async fn run(engine: &Engine) {
 }
 
 /// Returns whether the store is now compacted at `revision`.
-async fn try_compact(engine: &Engine, revision: Revision) -> bool {
+pub(super) async fn try_compact(engine: &Engine, revision: Revision) -> bool {
     if !is_responsible(engine).await {
         return false;
     }

@@ -12,7 +12,9 @@ use solder_base::types::NodeId;
 use solder_peer::{Peers, TlsIdentity};
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
-use super::{BoardCallHandler, Member, Modules, OpenedMember, auto_compaction, client_urls};
+use super::{
+    BoardCallHandler, Member, Modules, OpenedMember, auto_compaction, client_urls, quota_recovery,
+};
 use crate::access::Access;
 use crate::board::options::AutoCompaction;
 use crate::certificates::Certificates;
@@ -43,6 +45,7 @@ impl OpenedMember {
         client_urls::initialize(&member);
         member.serve_absences();
         member.serve_credentials();
+        member.serve_links();
         member.serve_store_reports();
 
         (member.clone(), Box::pin(member.run()))
@@ -100,6 +103,8 @@ impl Member {
             .or(self.joining().run())
             .or(client_urls::publish(self))
             .or(auto_compaction::run(&self.engine))
+            .or(Box::pin(quota_recovery::run(&self.engine)))
+            .or(Box::pin(self.reconnect_learners()))
             .or(self.auth().run())
             .await;
     }

@@ -116,6 +116,15 @@ impl Handover {
         self.search.elapsed(now).is_some_and(|elapsed| elapsed < DEMOTION_DELAY_MAX)
     }
 
+    /// Returns whether a handover for another reason may begin now, and starts the pause if so.
+    pub fn try_begin(&mut self, now: Duration) -> bool {
+        let is_allowed = now >= self.paused_until;
+        if is_allowed {
+            self.begin_pause(now);
+        }
+        is_allowed
+    }
+
     /// Returns the voters that are cut off.
     fn track_unreachable(&mut self, now: Duration, voters: &[VoterLinks]) -> Vec<NodeId> {
         self.timers.retain(|id, _| voters.iter().any(|voter| voter.id == *id));

@@ -19,6 +19,7 @@ mod metric_labels;
 mod metrics;
 mod no_quorum;
 mod power;
+mod quota_recovery;
 mod request_metrics;
 mod require_leader;
 mod rolled_back_storage;

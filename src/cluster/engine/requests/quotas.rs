@@ -54,6 +54,20 @@ impl Engine {
         Err(Error::NoSpace)
     }
 
+    /// Waits until this member votes and a quota has caused the alarm. Returns whose quota that is.
+    pub(crate) async fn wait_for_quota_alarm(&self) -> NodeId {
+        let find = || self.state().find_quota_alarm().filter(|_| self.is_voter(self.id()));
+        self.find_on_ticks(find).await
+    }
+
+    pub(crate) fn has_no_space_alarm(&self, member: NodeId) -> bool {
+        self.state().has_no_space_alarm(member)
+    }
+
+    pub(crate) fn is_well_below_quota_of(&self, member: NodeId) -> bool {
+        self.state().nearly_fills_quota_of(member) == Some(false)
+    }
+
     /// Waits until members are reachable whose limits are unknown, and returns these members.
     pub(crate) async fn wait_for_unknown_limits(&self) -> Vec<NodeId> {
         let find = || {

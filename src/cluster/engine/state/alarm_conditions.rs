@@ -7,6 +7,7 @@ use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 
 use super::EngineState;
 use super::alarms::WHOLE_CLUSTER;
+use crate::board::options::QuotaRecovery;
 
 impl EngineState {
     pub(super) fn log_alarm_changes(&self, before: &[(NodeId, AlarmKind)]) {
@@ -33,10 +34,18 @@ impl EngineState {
         let quota = format_size(quota_bytes, SizeStyle::Plain);
         let details =
             format!("{alarm}. The store has reached its quota of {quota}. All members reject puts");
+        let recovery = self.options.storage.quota_recovery;
+        let free_space = match recovery {
+            QuotaRecovery::CompactAndDisarm => "delete keys",
+            _ => "delete keys and run `solder compaction REVISION`",
+        };
+        let ending = match recovery {
+            QuotaRecovery::Manual => "Then run `solder alarm disarm`",
+            _ => "The alarm clears automatically below 80% of the quota",
+        };
+        let name = self.display_name(member);
         let fix = format!(
-            "delete keys and run `solder compaction REVISION`, or restart {} with a larger \
-             --quota-backend-bytes. Then run `solder alarm disarm`",
-            self.display_name(member)
+            "{free_space}, or restart {name} with a larger --quota-backend-bytes. {ending}"
         );
 
         self.attribute_to(member, ALARM_NOSPACE.with(details, fix))

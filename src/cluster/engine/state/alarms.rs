@@ -9,8 +9,8 @@
 //!
 //! A member is *needed* if there is no quorum without it. A member with a full disk that is not
 //! needed is *paused* instead: the leader sends it no entries. NOSPACE is also raised when the
-//! store reaches a voter's quota (see `quotas`), and stays until an operator clears it. CORRUPT
-//! is raised when no majority of the voters has the same checksum.
+//! store reaches a voter's quota (see `quotas`), until an operator or `quota_recovery` clears it.
+//! CORRUPT is raised when no majority of the voters has the same checksum.
 
 use std::mem;
 
@@ -106,6 +106,17 @@ impl EngineState {
     pub(super) fn is_alarm_for_quota(&self, id: NodeId) -> bool {
         let is_exceeded = self.alarms.raised_for_quota_of == Some(id) || self.exceeds_quota_of(id);
         is_exceeded && self.is_voter(id)
+    }
+
+    /// Returns a member whose NOSPACE alarm is probably due to its quota. The store can be a little
+    /// below that quota, because the write that raised the alarm was rejected.
+    pub(crate) fn find_quota_alarm(&self) -> Option<NodeId> {
+        let mut members = self.alarms.active.iter().map(|(id, _)| *id);
+        members.find(|&id| {
+            let is_full =
+                self.is_alarm_for_quota(id) || self.nearly_fills_quota_of(id) == Some(true);
+            is_full && self.has_no_space_alarm(id)
+        })
     }
 
     /// Returns the command that raises the alarm for the member's quota, and records that cause.
@@ -210,7 +221,7 @@ impl EngineState {
         [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter().find(|kind| self.has_alarm(*kind))
     }
 
-    fn has_no_space_alarm(&self, member: NodeId) -> bool {
+    pub(crate) fn has_no_space_alarm(&self, member: NodeId) -> bool {
         self.alarms.active.contains(&(member, AlarmKind::NoSpace))
     }
 }

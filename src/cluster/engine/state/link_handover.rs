@@ -30,14 +30,25 @@ impl EngineState {
         !self.is_online(id) && self.autopilot.handover.is_pending(self.uptime(now))
     }
 
-    fn voter_links(&self, id: NodeId) -> VoterLinks {
+    pub(crate) fn hand_over_for_learner(&mut self, to: NodeId, learner: NodeId) {
+        let uptime = self.uptime(Instant::now());
+        if self.is_leader() && self.autopilot.handover.try_begin(uptime) {
+            self.hand_over(to, learner);
+        }
+    }
+
+    pub(crate) fn can_lead(&self, id: NodeId) -> bool {
         let is_corrupt = self.alarms.active.contains(&(id, AlarmKind::Corrupt));
+        self.replica.node().can_hand_over_to(id) && !is_corrupt
+    }
+
+    fn voter_links(&self, id: NodeId) -> VoterLinks {
         let report = self.recent_link_report(id);
 
         VoterLinks {
             id,
             is_reachable: self.is_online(id),
-            can_lead: self.replica.node().can_hand_over_to(id) && !is_corrupt,
+            can_lead: self.can_lead(id),
             broken: report.map(|broken| broken.iter().map(|(peer, _)| *peer).collect()),
         }
     }

@@ -86,6 +86,11 @@ impl EngineState {
         self.limits_of(id).is_some_and(|limits| usage.exceeds(limits.quota_bytes))
     }
 
+    /// Returns `None` if the member's quota is unknown.
+    pub(crate) fn nearly_fills_quota_of(&self, id: NodeId) -> Option<bool> {
+        Some(self.storage.quota.usage.nearly_fills(self.limits_of(id)?.quota_bytes))
+    }
+
     /// Returns whether the member is a learner whose promotion would stop all puts.
     pub(super) fn is_too_small_to_vote(&self, id: NodeId) -> bool {
         self.is_learner(id) && self.exceeds_quota_of(id)

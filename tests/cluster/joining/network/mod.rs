@@ -2,6 +2,7 @@
 //! mDNS and DNS.
 
 mod address_changes;
+mod cut_off_learners;
 mod dns;
 mod interfaces;
 mod mdns_discovery;
