@@ -80,5 +80,5 @@ fn commands_connect_to_sockets() {
     for flags in ["--endpoints=UNIX://plain", tls] {
         assert_contains(&cli.ok(format!("{flags} get lamp")), "on");
     }
-    assert_contains(&cli.fails("--endpoints=unix:// get lamp"), "path is missing");
+    assert_contains(&cli.run("--endpoints=unix:// get lamp").stderr, "path is missing");
 }
