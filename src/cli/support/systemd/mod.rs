@@ -167,7 +167,7 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
 }
 
 fn is_local_endpoint(endpoint: &str) -> bool {
-    let Ok(endpoint) = endpoint.parse::<Endpoint>() else { return false };
+    let Ok(endpoint) = Endpoint::parse_with_unix_sockets(endpoint) else { return false };
     endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
 }
 

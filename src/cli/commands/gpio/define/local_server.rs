@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use solder_base::signal::within;
 use solder_base::system::act_as_owner;
-use solder_base::system::is_own_address;
+use solder_base::system::{ListenAddress, is_own_address};
 use solder_base::types::KeyRange;
 use solder_client::client::{Client, Endpoint, Options, equal};
 use solder_client::rpc::{CompareOperand, CompareTarget, TxnRequest};
@@ -117,9 +117,15 @@ async fn local_endpoint(
     let is_service = |address: &SocketAddr| {
         is_own_address(address.ip()) && (ports.contains(&address.port()) || !unit.is_running)
     };
+    let is_listening =
+        |socket| settings.clients.listen_urls.iter().any(|url| url.address == socket);
 
     for endpoint in session.endpoints() {
-        if endpoint.resolve().await.unwrap_or_default().iter().any(is_service) {
+        let is_match = match endpoint.socket_path() {
+            Some(path) => is_listening(ListenAddress::Unix(path.into())),
+            None => endpoint.resolve().await.unwrap_or_default().iter().any(is_service),
+        };
+        if is_match {
             return Ok(endpoint.clone());
         }
     }
