@@ -3,7 +3,11 @@
 
 use solder_base::types::Bytes;
 use solder_cluster::board::DeviceKeys;
+use solder_device_logic::controller::SavedState;
 use solder_device_logic::{Action, DEVICES, DeviceName, KeyPart, Level};
+
+/// No data directory has this incarnation, because it is not hexadecimal.
+const RECOVERED_INCARNATION: &str = "recovered";
 
 /// The layout of the keys under `devices/`.
 #[derive(Debug)]
@@ -42,6 +46,17 @@ impl DeviceKeys for DeviceKeyLayout {
         Action::parse(&String::from_utf8_lossy(command)).is_ok_and(|action| {
             matches!(action, Action::Level(Level::OFF) | Action::Keep(Level::OFF))
         })
+    }
+
+    fn mark_inherited(&self, key: &[u8], value: &[u8]) -> Option<Bytes> {
+        let (_, KeyPart::Saved) = DeviceName::from_key(key)? else { return None };
+        let mut saved: SavedState = serde_json::from_slice(value).ok()?;
+        if saved.incarnation == RECOVERED_INCARNATION {
+            return None;
+        }
+
+        RECOVERED_INCARNATION.clone_into(&mut saved.incarnation);
+        serde_json::to_vec(&saved).ok().map(Bytes::from)
     }
 }
 

@@ -23,4 +23,8 @@ pub trait DeviceKeys: Debug + Sync {
 
     /// Returns whether this value of a command key is a plain "off".
     fn switches_off(&self, command: &[u8]) -> bool;
+
+    /// If `key` holds a device's saved state, returns a value that its board treats like the state
+    /// in a backup. Returns `None` if there is nothing to change.
+    fn mark_inherited(&self, key: &[u8], value: &[u8]) -> Option<Bytes>;
 }

@@ -6,6 +6,7 @@
 //!   all entries of the log are applied, committed or not, and flushed to the database
 //!   database: cluster NEW, this member its only voter, all others removed
 //!   access tokens move to NEW; invitations and pending device commands are deleted
+//!   the saved states of devices are marked as inherited
 //!   the log is removed, and a new one begins after the database's last entry
 //!   tls/: a new CA, if the cluster uses keys and this board does not have the old CA key
 //!   member.toml: cluster_id = NEW
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{
     Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership,
-    NodeId, Payload, ProposalId, Revision,
+    NodeId, Payload, ProposalId, PutRequest, Revision,
 };
 use solder_peer::TlsIdentity;
 use solder_raft_store::replica::boot::{self, RecoveredLog};
@@ -143,7 +144,7 @@ fn record_former_cluster(dir: &DataDir, store: &Store, me: NodeId) -> Result<(),
 }
 
 /// The commands that move access tokens to the new cluster, and delete invitations, pending device
-/// commands and lost services.
+/// commands and lost services. They also keep outputs with safety settings from resuming.
 fn cleanup_commands(
     options: &Options,
     store: &Store,
@@ -162,6 +163,7 @@ fn cleanup_commands(
 
     if let Some(devices) = options.recovery.device_keys {
         commands.extend(drop_device_commands(store, devices)?);
+        commands.extend(mark_device_states(store, devices)?);
     }
     if let Some(recovery) = recovery {
         commands.extend(drop_lost_services(store, recovery)?);
@@ -233,6 +235,21 @@ fn drop_device_commands(
         }
     }
     Ok(deletes)
+}
+
+/// Returns puts that mark the saved states of devices as inherited. The new quorum would otherwise
+/// end a failsafe, although whatever was going to switch the output off may be lost.
+fn mark_device_states(
+    store: &Store,
+    devices: &dyn DeviceKeys,
+) -> Result<Vec<Command>, SnapshotError> {
+    let mut puts = Vec::new();
+    for row in snapshot::read_prefix(store, devices.prefix())? {
+        if let Some(value) = devices.mark_inherited(&row.key, &row.value) {
+            puts.push(Command::Put(PutRequest { key: row.key, value, ..PutRequest::default() }));
+        }
+    }
+    Ok(puts)
 }
 
 /// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only

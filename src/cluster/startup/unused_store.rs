@@ -262,6 +262,10 @@ mod tests {
             false
         }
 
+        fn mark_inherited(&self, _: &[u8], _: &[u8]) -> Option<Bytes> {
+            None
+        }
+
         fn switches_off(&self, _: &[u8]) -> bool {
             false
         }

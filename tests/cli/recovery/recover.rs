@@ -184,6 +184,10 @@ fn only_the_chosen_access_tokens_survive() {
     kitchen.systemctl("stop");
     wait_for_condition(&hall, "no-quorum");
 
+    let starts = hall.start_count();
+    assert_contains(&error_of(&hall, "recover --yes --accesses=labtop"), "unknown access token");
+    assert_eq!(hall.start_count(), starts);
+
     // `--accesses` names the access tokens that stay valid. The recovered cluster also gets a new
     // certificate authority (CA).
     let notes = recover_with_flags(&hall, "--accesses=laptop");

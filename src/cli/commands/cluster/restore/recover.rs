@@ -85,6 +85,9 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     print_probe(&probe);
     if !args.yes {
         confirm_boards_are_off()?;
+    }
+    let choice = tokens::prompt_before_recovery(args.accesses.clone(), &settings.data_dir)?;
+    if !args.yes {
         // A board may have come back while the user was thinking.
         check_recoverable(&block_on(prober.probe())?, false)?;
     }
@@ -92,7 +95,6 @@ pub(crate) fn run(args: &RecoverArgs, printer: Printer) -> CliResult {
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let mut signals = child::stop_signals()?;
     let mut backup = None;
-    let choice = args.accesses.clone();
     let is_alone = true;
     let recovered = convert(&unit, &settings, owner, choice, &mut backup).and_then(|conversion| {
         let poll = async || poll_serving(&client, is_alone).await;
@@ -217,9 +219,10 @@ fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
          acknowledged."
     );
     errln!(
-        "Pending device commands will be dropped. If the other boards are still running, the \
-         cluster will split in two."
+        "Pending device commands will be dropped. Outputs with safety settings will start at their \
+         safe level, and rules will then switch them as usual."
     );
+    errln!("If the other boards are still running, the cluster will split in two.");
 }
 
 /// The result of converting this board's data.
@@ -231,8 +234,8 @@ struct Conversion {
     survey: SurveyReport,
 }
 
-/// Stops the service, and replaces its data directory with a converted copy. `choice` is
-/// `--accesses`. Sets `backup` to a handle with which the caller can undo the replacement.
+/// Stops the service, and replaces its data directory with a converted copy. `choice` selects
+/// the tokens. Sets `backup` to a handle with which the caller can undo the replacement.
 fn convert(
     unit: &Unit,
     settings: &Settings,

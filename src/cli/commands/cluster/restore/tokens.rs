@@ -1,9 +1,12 @@
 //! Lets the operator choose which access tokens stay valid after a restore or a recovery.
 
+use std::path::Path;
+
 use solder_base::input;
 use solder_client::client::Client;
+use solder_cluster::startup::InheritedTokens;
 
-use crate::support::prompt;
+use crate::support::{data_dir, prompt};
 use crate::{CliError, CliResult, ErrorCode};
 
 /// Prompts before the service is stopped, if the running server can list the tokens and
@@ -25,10 +28,33 @@ pub(super) fn prompt_early(
     Ok(Some(choice))
 }
 
+/// Like `prompt_early`, for a server without a quorum. Reads the tokens from its data directory.
+pub(super) fn prompt_before_recovery(
+    given: Option<String>,
+    dir: &Path,
+) -> CliResult<Option<String>> {
+    let read_names = |dir: &Path| Some(InheritedTokens::of_board(dir).token_names());
+    let names = data_dir::inspect(dir, read_names).unwrap_or_default();
+
+    let Some(choice) = given else { return Ok(prompt_until_valid(&names)) };
+    parse_choice(&choice, &names)?;
+    Ok(Some(choice))
+}
+
+fn prompt_until_valid(tokens: &[String]) -> Option<String> {
+    loop {
+        let choice = prompt_for_tokens(tokens)?;
+        match parse_choice(&choice, tokens) {
+            Ok(_) => return Some(choice),
+            Err(error) => errln!("{error}"),
+        }
+    }
+}
+
 /// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Without
 /// a terminal, all tokens stay valid.
 pub(super) fn select(choice: Option<String>, tokens: &[String]) -> CliResult<Vec<String>> {
-    match choice.or_else(|| prompt_for_tokens(tokens)) {
+    match choice.or_else(|| prompt_until_valid(tokens)) {
         Some(choice) => parse_choice(&choice, tokens),
         None => Ok(tokens.to_vec()),
     }

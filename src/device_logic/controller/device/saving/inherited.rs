@@ -2,7 +2,8 @@
 //!
 //! A board stamps the state that it saves with the incarnation of its data directory. A restore, a
 //! new SD card and `join --fresh` each create a new data directory. Keys with another stamp are
-//! *inherited*: they have an unknown age, and say nothing about the hardware.
+//! *inherited*: they have an unknown age, and say nothing about the hardware. A recovery keeps the
+//! data directory, so it changes the stamps in the keys instead.
 //!
 //! An output with safety settings takes neither its level nor a pending command from inherited
 //! keys. Its first report replaces the stamp and the command in one transaction, so a restart at
@@ -48,7 +49,7 @@ impl Device {
             let name = &self.name.name;
             log::warn!(
                 "device {name} starts {safe} instead of {}, because it has safety settings and its \
-                 saved level comes from a backup or an earlier installation",
+                 saved level comes from a backup, a recovery or an earlier installation",
                 inherited.level()
             );
         }
