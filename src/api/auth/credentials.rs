@@ -106,7 +106,7 @@ impl ApiError {
     /// credential.
     pub(crate) fn no_credential(is_presented: bool) -> ApiError {
         let problem = if is_presented {
-            "this credential is wrong, or was revoked"
+            "this credential is wrong, has expired, or was revoked"
         } else {
             "this address needs a credential"
         };

@@ -217,7 +217,7 @@ fn hide_unreadable(api: &Api, readable: &ReadScope, overview: &mut Overview) {
 
 /// The devices, and the per-board lists, that a client may read.
 enum ReadScope {
-    /// The devices whose keys start with one of these prefixes.
+    /// The devices whose keys below `devices/BOARD/NAME/` start with one of these prefixes.
     Prefixes(Vec<Bytes>),
     /// The devices that this user's roles permit.
     User(String),
@@ -242,16 +242,17 @@ impl ReadScope {
     /// for that board's list of devices and GPIO lines.
     fn contains(&self, api: &Api, name: &str) -> bool {
         let key = format!("{DEVICES}{name}");
+        let subkeys = format!("{key}/");
         // A board's list requires permission to read all its devices.
         let range = if name.contains('/') {
             KeyRange::single(key.as_bytes())
         } else {
-            KeyRange::prefix(format!("{key}/").as_bytes())
+            KeyRange::prefix(subkeys.as_bytes())
         };
 
         match self {
             ReadScope::Prefixes(prefixes) => {
-                prefixes.iter().any(|prefix| range.key.starts_with(prefix))
+                prefixes.iter().any(|prefix| subkeys.as_bytes().starts_with(prefix))
             }
             ReadScope::User(user) => {
                 let writes = false;

@@ -121,7 +121,7 @@ impl Rights {
     }
 
     fn may_read(&self, range: &KeyRange) -> bool {
-        self.prefixes().any(|prefix| covers(prefix, range))
+        self.prefixes().any(|prefix| covers(prefix, range) || is_state_of_device(prefix, range))
             || (self.switches_devices && is_within_prefix(range, DEVICES_PREFIX.as_bytes()))
     }
 
@@ -168,6 +168,17 @@ fn covers(prefix: &[u8], range: &KeyRange) -> bool {
     prefix.is_empty()
         || is_within_prefix(range, prefix)
         || is_within_prefix(range, &[MIRROR_PREFIX.as_bytes(), prefix].concat())
+}
+
+/// Returns whether `prefix` is `devices/BOARD/NAME/`, and `range` is that device's state key.
+///
+/// The state key has no final slash, so a prefix of it would also cover devices with longer names.
+/// Reading it reveals nothing new, because the device's key `info` has the state too.
+fn is_state_of_device(prefix: &[u8], range: &KeyRange) -> bool {
+    range.is_single()
+        && prefix.strip_suffix(b"/") == Some(&range.key[..])
+        && prefix.starts_with(DEVICES_PREFIX.as_bytes())
+        && range.key.split(|&byte| byte == b'/').count() == 3
 }
 
 /// Returns whether every possible key in `range` starts with `prefix`, including keys that do not

@@ -129,3 +129,36 @@ fn the_list_and_the_downgrade_check_show_the_scope() {
     server.cli().ok("access revoke app");
     Cli::new().retry(&check);
 }
+
+#[test]
+#[cfg(feature = "gpio")]
+fn a_token_for_one_device_excludes_devices_with_longer_names() {
+    let server = start_kitchen_board();
+    let cli = server.cli();
+    for device in ["kitchen/GPIO2", "kitchen/GPIO22"] {
+        cli.ok(["gpio", "set", device, "off"]);
+        cli.wait_for(format!("get devices/{device}"), |lines| !lines.is_empty());
+    }
+    let url = create_guest_token_with_flags(&server, "--device Kitchen/gpio2");
+    let guest = server.cli().endpoint(&url);
+
+    guest.ok("gpio set kitchen/GPIO2 on");
+    guest.ok("gpio why kitchen/GPIO2");
+    guest.ok("get devices/kitchen/GPIO2");
+    let list = guest.ok("gpio list");
+    assert!(list.contains("GPIO2") && !list.contains("GPIO22"), "{list}");
+
+    guest.fails("gpio set kitchen/GPIO22 on");
+    for command in [
+        "put devices/kitchen/GPIO22/set on",
+        "put devices/kitchen/GPIO2 on",
+        "get devices/kitchen/GPIO2 --prefix",
+    ] {
+        assert_eq!(guest.error_code(command), "permission-denied", "{command}");
+    }
+    assert_eq!(cli.error_code("access new typo --device kitchen/lamp"), "not-found");
+
+    let notes = cli.run("access new wide --prefix devices/kitchen/GPIO2 --ttl 1h").stderr;
+    assert_contains(&notes, "also covers kitchen/GPIO22,");
+    assert_contains(&notes, "access token wide expires in 1");
+}

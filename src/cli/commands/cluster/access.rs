@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use solder_base::input;
+use solder_base::input::{self, Rounding, format_duration};
 use solder_client::client::{ClientError, ErrorKind};
 use solder_client::rpc::{
     AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessNewResponse, AccessScopedRequest,
@@ -15,6 +15,7 @@ use solder_client::rpc::{
 use solder_cluster::auth::{Rights, Scope};
 
 use super::access_files::{AccessFiles, FileArgs};
+use super::devices;
 use crate::output::qr;
 use crate::{
     CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, store, values,
@@ -64,7 +65,7 @@ pub(crate) enum AccessCommand {
 pub(crate) struct NewArgs {
     /// The token's name in 'solder access list', for example laptop.
     name: String,
-    /// Allow only reads: of all keys, or of the given prefixes.
+    /// Allow only reads: of all keys, or of the given prefixes and devices.
     #[arg(long)]
     read_only: bool,
     /// Allow reading and writing the keys that start with this prefix. Repeat the flag for more
@@ -74,6 +75,10 @@ pub(crate) struct NewArgs {
     /// Allow reading the keys that start with this prefix. Repeat the flag for more prefixes.
     #[arg(long, value_name = "KEY")]
     read_prefix: Vec<String>,
+    /// Allow seeing and setting exactly this device, and changing its rules. Repeat the flag for
+    /// more devices. The token gets the prefix 'devices/BOARD/NAME/'.
+    #[arg(long, value_name = "BOARD/NAME", conflicts_with = "switch_devices")]
+    device: Vec<String>,
     /// Allow seeing all devices, switching outputs and changing set points, but not changing rules
     /// or limits.
     #[arg(long, conflicts_with = "read_only")]
@@ -131,13 +136,25 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
     }
 }
 
-async fn new(args: NewArgs, session: &Session) -> CliResult {
+async fn new(mut args: NewArgs, session: &Session) -> CliResult {
+    for device in &args.device {
+        args.prefix.push(devices::token_prefix(device, session).await?);
+    }
+
     let name = &args.name;
     let wanted = WantedToken { name, rights: args.rights()?, ttl_s: input::ceil_seconds(args.ttl) };
 
     let files = AccessFiles::check(&args.files, name, session).await?;
     let created = wanted.ensure(session).await?;
     let changed = files.save(created.as_ref()).await?;
+    for prefix in args.prefix.iter().chain(&args.read_prefix) {
+        devices::warn_if_open_ended(prefix, session).await;
+    }
+    if let Some(created) = created.as_ref().filter(|created| created.ttl > 0) {
+        let lifetime = format_duration(created.ttl.unsigned_abs(), Rounding::Exact);
+        errln!("access token {name} expires in {lifetime}");
+    }
+
     if let Some(report) = files.report() {
         return session.printer().print_change(&report, changed);
     }
@@ -340,7 +357,7 @@ fn print_instructions(name: &str, web_ui_url: &str) {
             eprintln!("\n{code}");
         }
         errln!(
-            "on a phone: {scan}open {web_ui_url}\n  The link works once and expires in 10 \
+            "on a phone: {scan}open {web_ui_url}\n  The link works once, for at most 10 \
              minutes. On the first visit, the browser warns about an unknown certificate. Choose \
              to continue"
         );

@@ -7,6 +7,7 @@ pub(crate) mod admin;
 mod board_part;
 mod card;
 pub(crate) mod check;
+mod devices;
 pub(crate) mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod invite;
