@@ -16,8 +16,11 @@ use solder_api::Api;
 use solder_base::blocking::unblock;
 use solder_cluster::member::{Cluster, Member};
 use solder_config::Settings;
+use solder_device_logic::Level;
 use solder_devices::pigpio::{self, PinBackend, RemoteBoard};
-use solder_devices::{AgentHandle, DeviceChanges, DeviceSettings, HistoryRecorder, Marker, View};
+use solder_devices::{
+    AgentHandle, DeviceChanges, DeviceSettings, HardwareError, HistoryRecorder, Marker, View,
+};
 
 use super::Executor;
 use super::error::ServeError;
@@ -38,13 +41,17 @@ pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
     let data_dir = settings.data_dir.clone();
     let results = unblock(move || solder_devices::drive_to_safe_levels(&local, &data_dir)).await;
 
-    for (name, result) in &results {
+    log_safe_levels(&results);
+    results.iter().all(|(_, result)| result.is_ok())
+}
+
+fn log_safe_levels(results: &[(String, Result<Level, HardwareError>)]) {
+    for (name, result) in results {
         match result {
             Ok(level) => log::info!("{name} is at its safe level: {level}"),
             Err(error) => log::error!("cannot drive {name} to its safe level: {error}"),
         }
     }
-    results.iter().all(|(_, result)| result.is_ok())
 }
 
 /// Returns the outputs that may be on although the settings lack them, each with its marker file.
@@ -235,6 +242,20 @@ impl DeviceTasks {
             self.tasks.clear();
             make_outputs_safe(settings).await;
         }
+    }
+
+    /// After `stop`, drives the remaining outputs to their safe level too.
+    pub(super) async fn make_plain_outputs_safe(&mut self, settings: &Settings) {
+        let Some(local) = settings.devices.clone() else { return };
+
+        // The agent holds its GPIO lines until its task has ended.
+        for task in self.tasks.drain(..) {
+            task.cancel().await;
+        }
+
+        let data_dir = settings.data_dir.clone();
+        let drive = move || solder_devices::drive_plain_to_safe_levels(&local, &data_dir);
+        log_safe_levels(&unblock(drive).await);
     }
 }
 

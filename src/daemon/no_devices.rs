@@ -57,4 +57,6 @@ impl DeviceTasks {
     pub(super) async fn reconfigure(&mut self, _: &Settings, _: &mut Vec<String>) {}
 
     pub(super) async fn stop(&mut self, _: &Settings) {}
+
+    pub(super) async fn make_plain_outputs_safe(&mut self, _: &Settings) {}
 }

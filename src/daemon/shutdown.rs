@@ -8,6 +8,9 @@
 //!
 //! A process that has crashed cannot run this code. It executes `solder fail-safe` instead.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use futures_lite::future;
 use solder_base::signal::returning;
 use solder_cluster::member::FatalError;
@@ -28,11 +31,16 @@ pub(super) enum Cause {
 pub(super) struct Shutdown {
     engine_failed: StopSignal,
     devices_stopped: StopSignal,
+    was_removed: Rc<Cell<bool>>,
 }
 
 impl Shutdown {
     pub(super) fn new() -> Shutdown {
-        Shutdown { engine_failed: StopSignal::new(), devices_stopped: StopSignal::new() }
+        Shutdown {
+            engine_failed: StopSignal::new(),
+            devices_stopped: StopSignal::new(),
+            was_removed: Rc::default(),
+        }
     }
 
     /// Waits until the server must end. The caller must then call `stop_devices`.
@@ -45,11 +53,16 @@ impl Shutdown {
     /// Makes the outputs safe, and then lets `fail` return.
     pub(super) async fn stop_devices(&self, devices: &mut DeviceTasks, settings: &Settings) {
         devices.stop(settings).await;
+        // A removed board accepts no commands, so nobody could switch an output off later.
+        if self.was_removed.get() {
+            devices.make_plain_outputs_safe(settings).await;
+        }
         self.devices_stopped.trigger();
     }
 
     /// Reports that the engine has failed, and waits until the devices have stopped.
     pub(super) async fn fail(&self, error: &FatalError, settings: &Settings) {
+        self.was_removed.set(error.is_removal);
         self.engine_failed.trigger();
 
         // Keep the outputs from resuming at the next start, until the cluster accepts this board.

@@ -108,6 +108,17 @@ pub fn drive_named_to_safe_levels(
     drive_all(settings, data_dir, &outputs)
 }
 
+/// Drives the outputs that keep their level at an ordinary stop, unless that level is safe already.
+pub fn drive_plain_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Results {
+    let (recorded, mut outputs) = read_outputs(settings, data_dir);
+    outputs.retain(|_, output| {
+        let start = output.start_level();
+        let is_safe = output.memory.level == Some(start.safe) || output.is_idle(recorded.is_safe);
+        !start.is_unsafe && !is_safe
+    });
+    drive_all(settings, data_dir, &outputs)
+}
+
 /// Returns the outputs that must be driven to their safe level.
 fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> KnownOutputs {
     let (recorded, mut outputs) = read_outputs(settings, data_dir);

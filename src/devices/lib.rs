@@ -62,7 +62,9 @@ pub use self::cleanup::delete_published_keys;
 pub use self::command_result::{
     CommandError, CommandReply, OfflineError, Rejection, ReplyState, Uncertainty,
 };
-pub use self::fail_safe::{drive_named_to_safe_levels, drive_to_safe_levels, retire_programs};
+pub use self::fail_safe::{
+    drive_named_to_safe_levels, drive_plain_to_safe_levels, drive_to_safe_levels, retire_programs,
+};
 pub use self::gateway::{CommandRequest, CommandSender, Gateway, IfOffline};
 pub use self::guard_file::{GuardFile, GuardFileError};
 pub use self::handle::{AgentHandle, AgentInbox, LevelMask, PinCall, PinError, ReportStats};

@@ -1,7 +1,8 @@
 //! Tests that outputs go to their safe level however the server exits, without help from systemd.
 //!
 //! The board has three outputs, whose program records each level. The heater has a failsafe and the
-//! pump runs on a timer, so both must be switched off. The lamp must keep its level.
+//! pump runs on a timer, so both must be switched off. The lamp must keep its level, unless the
+//! board is removed.
 //!
 //! An output's *failsafe* is the level that it takes when its board stops or loses the cluster. Its
 //! *safe level* is the failsafe, or else "off". The program is the script `relay NAME LEVEL`, which
@@ -255,7 +256,7 @@ fn a_removed_board_switches_its_outputs_off_and_leaves_them_off() {
         !cluster.member_ids(1).contains_key("m0")
     });
     assert_contains(&cluster.wait_for_exit_error(0), REMOVED_MARKER);
-    assert_eq!(current_levels(cluster.server(0)), SAFE_LEVELS);
+    assert_eq!(current_levels(cluster.server(0)), "heater=off pump=off lamp=off");
     let calls_before = relay_call_count(cluster.server(0));
 
     // After a restart, the board exits again without switching anything.

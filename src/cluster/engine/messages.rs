@@ -112,10 +112,16 @@ pub struct FatalError {
     pub message: String,
     /// The error will recur at every start until an operator follows the advice in the message.
     pub is_permanent: bool,
+    /// This member was removed from the cluster.
+    pub is_removal: bool,
 }
 
 impl FatalError {
     pub(crate) fn permanent(message: String) -> FatalError {
-        FatalError { message, is_permanent: true }
+        FatalError { message, is_permanent: true, is_removal: false }
+    }
+
+    pub(crate) fn removal(message: String) -> FatalError {
+        FatalError { is_removal: true, ..FatalError::permanent(message) }
     }
 }

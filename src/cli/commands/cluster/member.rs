@@ -14,7 +14,7 @@ use solder_client::rpc::{
 };
 
 use super::targets::name_and_id;
-use super::{member_id, peer_url};
+use super::{devices, member_id, peer_url};
 use crate::output::print::MemberListing;
 use crate::support::if_needed::IfNeeded;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Response, Session, go};
@@ -38,7 +38,9 @@ pub(crate) enum MemberCommand {
     /// Use this command with a static member list. If the boards joined with URLs, use 'solder
     /// invite' instead.
     Add(MemberAddArgs),
-    /// Remove a member permanently.
+    /// Remove a member permanently
+    ///
+    /// The board switches all its outputs to their safe level when it learns of the removal.
     Remove {
         /// The member's name or ID.
         member: Vec<String>,
@@ -149,6 +151,9 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         found => found?,
     };
 
+    let outputs_on =
+        if session.as_etcdctl { Vec::new() } else { devices::outputs_on(id, session).await };
+
     let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
     session.print_change(
         &Response::MemberChanged {
@@ -161,6 +166,13 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         true,
     )?;
 
+    if !outputs_on.is_empty() {
+        errln!(
+            "Warning: these outputs were on: {}\nThe board switches them to their safe level when \
+             it learns of its removal. Check them if it is offline, or older than version 0.4",
+            outputs_on.join(", ")
+        );
+    }
     if !session.as_etcdctl {
         warn_about_card(id, stolen, &response);
     }

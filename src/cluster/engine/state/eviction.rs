@@ -33,7 +33,7 @@ impl EngineState {
 
         // `solder join` (also in released versions) matches "was removed from the cluster".
         let me = self.id();
-        let error = FatalError::permanent(format!(
+        let error = FatalError::removal(format!(
             "member {me} was removed from the cluster, according to member {peer}. To bring this \
              board back, empty its data directory (including tls/), and {}",
             self.rejoin_advice()

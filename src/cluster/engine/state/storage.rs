@@ -131,7 +131,11 @@ impl EngineState {
                 self.outbox.to_wal.push(WalJob::Release(self.storage.progress.flushed));
             }
             ThreadReport::Failed(error) => {
-                return Err(FatalError { message: error.to_string(), is_permanent: false });
+                return Err(FatalError {
+                    message: error.to_string(),
+                    is_permanent: false,
+                    is_removal: false,
+                });
             }
         }
         Ok(())
