@@ -195,3 +195,12 @@ fn fresh_restores_the_old_data_if_the_server_fails_to_join() {
     assert_eq!(service.read("data/old"), "x");
     assert!(service.data_backups().is_empty());
 }
+
+#[test]
+fn the_list_of_invitations_has_headings_only_on_a_terminal() {
+    let board = super::recovery::start_board("kitchen");
+    board.cli().ok("invite");
+
+    assert_eq!(board.cli().ok("invite list").lines().count(), 1);
+    assert_contains(&board.cli().spawn_on_terminal("invite list").wait().stdout, "ID, role, ");
+}

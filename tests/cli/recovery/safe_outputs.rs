@@ -10,11 +10,12 @@ use std::fs;
 
 use tempfile::TempDir;
 use test_support::program::write_script;
-use test_support::{Service, wait};
+use test_support::{Service, assert_contains, wait};
 
 use super::{
-    discard_data_and_join, restore_backup, save_backup, start_board, start_board_with_config,
-    start_joining_board, stop_and_erase_data, value_of,
+    discard_data_and_join, invite, restore_backup, save_backup, start_board,
+    start_board_with_config, start_joining_board, stop_and_erase_data, value_of,
+    wait_for_condition,
 };
 use crate::cli::inspect::line_containing;
 
@@ -190,4 +191,57 @@ fn a_sensor_reading_in_the_backup_does_not_switch_an_output() {
     // A current reading does start the pump.
     discard_data_and_join(&tank, &shed);
     relays.wait_until_on("pump");
+}
+
+#[test]
+fn a_recovered_board_starts_safe_and_resumes_after_later_restarts() {
+    let relays = Relays::new();
+    let kitchen = start_board("kitchen");
+    let shed = start_joining_board(&kitchen, "shed", &relays.config());
+    switch(&shed, &["lamp", "pump", "plug", "valve"], "on");
+    kitchen.systemctl("stop");
+    wait_for_condition(&shed, "no-quorum");
+
+    relays.clear_history();
+    shed.cli().ok("recover --yes");
+    assert_only_the_lamp_resumes(&shed, &relays);
+
+    switch(&shed, &["pump"], "on");
+    relays.clear_history();
+    shed.systemctl("restart");
+    relays.wait_until_on("pump");
+}
+
+#[test]
+fn removing_a_board_names_a_plain_output_and_switches_it_off() {
+    let relays = Relays::new();
+    let kitchen = start_board("kitchen");
+    let shed = start_joining_board(&kitchen, "shed", &relays.config());
+    switch(&shed, &["lamp"], "on");
+
+    let removal = kitchen.cli().run("member remove shed");
+
+    assert_contains(&removal.stderr, "these outputs were on: shed/lamp\n");
+    wait::until("the lamp is off", || relays.history("lamp").ends_with("off\n"));
+}
+
+#[test]
+fn a_rejected_invitation_does_not_interrupt_outputs() {
+    let relays = Relays::new();
+    let kitchen = start_board("kitchen");
+    let shed = start_board_with_config("shed", &relays.config());
+    switch(&shed, &["valve"], "on");
+
+    let revoked = invite(&kitchen);
+    kitchen.cli().ok(["invite", "remove", &revoked]);
+    let single_use = kitchen.cli().ok("invite --uses 1");
+    let (address, fragment) = single_use.trim().split_once('#').unwrap();
+    let mistyped = format!("{address}#{}{}", "0".repeat(32), &fragment[32..]);
+
+    assert_contains(&shed.cli().fails(["join", &revoked]), "no valid token");
+    assert_contains(&shed.cli().fails(["join", &mistyped]), "secret does not match");
+    assert!(relays.history("valve").ends_with("on\n"));
+
+    // The check does not use up a valid invitation.
+    shed.cli().ok(["join", "--fresh", single_use.trim()]);
 }

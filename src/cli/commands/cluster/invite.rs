@@ -1,5 +1,6 @@
 //! `solder invite`: creates, lists and revokes the invite URLs that let boards join the cluster.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -92,6 +93,12 @@ pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
                 list.invites.is_empty(),
                 "There are no invitations. To create one, run `solder invite`",
             );
+            // Scripts expect one line for each invitation.
+            let is_for_people =
+                session.style.format == Format::Simple && io::stdout().is_terminal();
+            if is_for_people && !list.invites.is_empty() {
+                errln!("ID, role, boards joined, valid for");
+            }
             session.print(&Response::Invites(&list))
         }
         InviteCommand::Remove { id } => remove(parse_id(&id), session).await,

@@ -9,6 +9,7 @@ use futures_lite::future::or;
 use solder_base::system::local_server;
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_config::Settings;
+use solder_daemon::notify::WAITING_PREFIX;
 
 use super::deadline::{Deadline, NotReady};
 use super::{Restart, SystemctlError, Unit, UnitState};
@@ -57,6 +58,31 @@ pub(crate) fn client(settings: &Settings) -> CliResult<Client> {
         })?;
     let endpoint: Endpoint = address.to_string().parse().map_err(CliError::other)?;
     Ok(Client::new(Options::new(vec![endpoint])))
+}
+
+/// Waits while the service starts. A server that waits for its cluster does not count as serving.
+pub(crate) async fn is_serving(unit: &Unit, restart: &Restart) -> bool {
+    let deadline = Instant::now() + START_TIMEOUT;
+    while Instant::now() < deadline {
+        match unit.poll_state(restart) {
+            Ok(UnitState::Ready) => return true,
+            Ok(UnitState::Starting(status)) if status.starts_with(WAITING_PREFIX) => break,
+            Ok(UnitState::Starting(_) | UnitState::Restarting) => Timer::after(POLL_INTERVAL).await,
+            Ok(UnitState::Failed(_)) | Err(_) => break,
+        };
+    }
+    false
+}
+
+/// Restarts the service after a command has undone its changes, and waits until it has started.
+pub(crate) fn restart_after_rollback(unit: &Unit) -> CliResult {
+    let restart = unit.restart()?;
+    if async_io::block_on(is_serving(unit, &restart)) {
+        errln!("Solder was restarted, which may have switched outputs. See `solder gpio list`");
+    } else {
+        errln!("Solder was restarted, but does not serve yet. See `systemctl status solder`");
+    }
+    Ok(())
 }
 
 /// Like `until` with `START_TIMEOUT`, for a command that catches `signals`. Also fails on SIGINT

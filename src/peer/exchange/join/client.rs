@@ -80,6 +80,21 @@ impl JoinClient {
         Ok(JoinConnection { url: url.clone(), socket })
     }
 
+    /// Exchanges only the proofs, which neither admits this board nor uses up the invitation. Also
+    /// succeeds if the member cannot check the credentials right now.
+    pub async fn check(
+        &self,
+        url: &Url,
+        credentials: &JoinCredentials,
+        timeout: Duration,
+    ) -> Result<(), JoinError> {
+        let JoinConnection { url, socket } = self.connect(url).await?;
+        let attempt = JoinAttempt { url: &url, credentials };
+
+        let result = with_timeout(timeout, attempt.check(self, socket)).await;
+        result.unwrap_or(Err(Cause::NoResponse(timeout))).map_err(|cause| JoinError { url, cause })
+    }
+
     /// Sends one join request. The member may take up to `Limits::join_timeout`, so `timeout`
     /// should be at least that.
     pub async fn join(
@@ -151,6 +166,15 @@ impl JoinAttempt<'_> {
         // The response has arrived, so errors while closing do not matter.
         let _ = stream.close().await;
         Ok(response)
+    }
+
+    async fn check(&self, client: &JoinClient, socket: Async<TcpStream>) -> Result<(), Cause> {
+        let mut stream = self.handshake(client, socket).await?;
+        greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
+        self.exchange_proofs(&mut stream).await?;
+
+        let _ = stream.close().await;
+        Ok(())
     }
 
     /// Starts TLS without a certificate, because this board has none yet.

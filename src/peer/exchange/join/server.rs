@@ -142,8 +142,14 @@ impl JoinSession<'_> {
         let proof = JoinFrame::Proof { token: token.clone(), mac: verified.member_proof };
         self.send(stream, proof).await?;
 
-        let JoinFrame::Request(request) = self.receive(stream).await? else {
-            return Err(JoinFailure::NoRequest);
+        let request = match self.receive(stream).await {
+            Ok(JoinFrame::Request(request)) => request,
+            Ok(_) => return Err(JoinFailure::NoRequest),
+            // The board has only checked its URL. See `JoinClient::check`.
+            Err(JoinFailure::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Ok(());
+            }
+            Err(error) => return Err(error),
         };
         let response = self.admit(&*verified.handler, &token, request).await;
         self.send(stream, JoinFrame::Answer(response)).await

@@ -19,6 +19,7 @@ use solder_cluster::board::swap;
 
 use super::entry::{Entry, EntryKind};
 use super::plan::FileChange;
+use super::units::{BACKUP_TIMER, missing_backup_dir};
 use super::{PartPlan, PartReport, Stage};
 use crate::commands::singleton::UNITS_DIR;
 use crate::support::data_dir::Owner;
@@ -118,6 +119,7 @@ impl<'a> Installation<'a> {
 
     /// Starts the units. The board is restored even if a unit fails.
     pub(crate) fn finish(self, data_dir: &Path) -> PartReport {
+        self.warn_about_backup_dir();
         let mut report = self.plan.report();
         report.old_files = self.old_files;
 
@@ -133,6 +135,19 @@ impl<'a> Installation<'a> {
         let set_stage = || self.plan.part.record.set_stage(data_dir, Stage::Finished);
         let _ = self.plan.board.owner.run(set_stage);
         report
+    }
+
+    fn warn_about_backup_dir(&self) {
+        if self.plan.part.units.iter().any(|unit| unit == BACKUP_TIMER)
+            && let Ok(settings) = fs::read_to_string(self.plan.board.config_dir.join("backup"))
+            && let Some(dir) = missing_backup_dir(&settings)
+        {
+            errln!(
+                "Warning: daily backups will fail, because {} does not exist. Mount its disk, or \
+                 create the directory",
+                dir.display()
+            );
+        }
     }
 
     /// Brings the previous files and units back.

@@ -4,17 +4,21 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use solder_base::input;
 use solder_base::system::if_exists;
 
 use crate::commands::singleton::{DROP_IN, UNITS_DIR};
 use crate::support::systemd::systemctl;
 
+pub(super) const BACKUP_TIMER: &str = "solder-backup.timer";
+/// The timer's service creates only this directory. See `packaging/backup`.
+const DEFAULT_BACKUP_DIR: &str = "/var/backups/solder";
 const SINGLETON_PREFIX: &str = "solder-singleton@";
 
 /// Whether this is one of Solder's units that the package does not enable.
 pub(super) fn is_optional(unit: &str) -> bool {
     let templates = [SINGLETON_PREFIX, "solder-render@", "solder-mirror@"];
-    unit == "solder-backup.timer" || templates.iter().any(|prefix| unit.starts_with(prefix))
+    unit == BACKUP_TIMER || templates.iter().any(|prefix| unit.starts_with(prefix))
 }
 
 pub(super) fn enabled() -> io::Result<Vec<String>> {
@@ -49,6 +53,15 @@ pub(super) fn singleton_target(unit: &str) -> Option<PathBuf> {
     path.starts_with('/').then(|| path.trim_end().into())
 }
 
+/// Returns the directory that the backup timer's `settings` name, if the operator must create it.
+pub(super) fn missing_backup_dir(settings: &str) -> Option<&Path> {
+    let mut assignments = settings.lines().filter_map(|line| line.split_once('='));
+    let (_, value) = assignments.rfind(|(key, _)| key.trim() == "DIRECTORY")?;
+
+    let dir = Path::new(input::unquote(value));
+    (dir != Path::new(DEFAULT_BACKUP_DIR) && !dir.is_dir()).then_some(dir)
+}
+
 /// Lists a directory in order. A missing directory is empty.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = if_exists(fs::read_dir(dir))?.into_iter().flatten();
@@ -68,4 +81,19 @@ fn directories(suffix: &str) -> io::Result<Vec<PathBuf>> {
 
 fn is_solders(path: &Path) -> bool {
     name(path).starts_with("solder.") || name(path).starts_with("solder-")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_a_missing_backup_directory() {
+        let settings = "DIRECTORY=/\nDIRECTORY = \"/none/usb\"\nKEEP=7";
+        assert_eq!(missing_backup_dir(settings), Some(Path::new("/none/usb")));
+
+        for settings in ["", "#DIRECTORY=/none", "DIRECTORY=/", "DIRECTORY=/var/backups/solder/"] {
+            assert_eq!(missing_backup_dir(settings), None, "{settings}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use solder_config::Settings;
 use super::config_file::ConfigFiles;
 use super::membership::{self, Membership};
 use super::wait::{self, Joined};
-use super::{JoinArgs, JoinReport, read_url};
+use super::{JoinArgs, JoinReport, invitation, read_url};
 use crate::commands::cluster::board_part::{
     BoardPart, Installation, LocalBoard, PartPlan, PartReport, Stage,
 };
@@ -77,6 +77,7 @@ pub(super) fn run(file: &Path, args: JoinArgs, unit: &Unit, printer: Printer) ->
     let action = choose_action(&plan, &board.settings, unit, &parsed, args.fresh);
     if action == Action::Join {
         check_offline()?;
+        invitation::check(&parsed)?;
     }
     if args.dry_run || action == Action::Nothing {
         return print_plan(&plan, action, args.dry_run, printer);

@@ -10,11 +10,10 @@ use solder_base::types::MemberRow;
 use solder_client::rpc::{Condition, conditions};
 use solder_cluster::join::JoinUrl;
 use solder_config::Settings;
-use solder_daemon::notify::WAITING_PREFIX;
 
 use super::url_cluster::{BoardView, ClusterQuery, UrlCluster};
 use super::wait::Joined;
-use crate::support::systemd::{Restart, Unit, UnitState, poll};
+use crate::support::systemd::{Restart, Unit, poll};
 
 /// A board that knows no leader after this time is not merely waiting for an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +67,7 @@ struct LocalMember {
 impl LocalMember {
     async fn find(unit: &Unit, settings: &Settings) -> Option<LocalMember> {
         let query = ClusterQuery::new(settings)?;
-        if !is_serving(unit).await {
+        if !unit.is_running || !poll::is_serving(unit, &Restart::default()).await {
             return None;
         }
 
@@ -138,18 +137,4 @@ impl LocalMember {
         let not_replaced = self.condition(conditions::NOT_REPLACED);
         Joined::member(&names.collect(), list.member.0, replaces, not_replaced)
     }
-}
-
-/// Waits while the service starts. A server that waits for its cluster does not count as serving.
-async fn is_serving(unit: &Unit) -> bool {
-    let deadline = Instant::now() + poll::START_TIMEOUT;
-    while unit.is_running && Instant::now() < deadline {
-        match unit.poll_state(&Restart::default()) {
-            Ok(UnitState::Ready) => return true,
-            Ok(UnitState::Starting(status)) if status.starts_with(WAITING_PREFIX) => break,
-            Ok(UnitState::Starting(_) | UnitState::Restarting) => Timer::after(POLL_INTERVAL).await,
-            Ok(UnitState::Failed(_)) | Err(_) => break,
-        };
-    }
-    false
 }

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! If the board is already a member of the URL's cluster, none of this happens: see `membership`.
+//! Neither does it if a member rejects the URL beforehand: see `invitation`.
 //!
 //! The join protocol is in `solder_cluster::join`. The server runs it at every start while
 //! `discovery` is set.
@@ -15,6 +16,7 @@
 mod config_file;
 mod error;
 mod from_backup;
+mod invitation;
 mod membership;
 mod url_cluster;
 mod wait;
@@ -34,7 +36,7 @@ use self::membership::Membership;
 use self::wait::Joined;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
-use crate::support::systemd::Unit;
+use crate::support::systemd::{Unit, poll};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Printer, Report, Status};
 
 #[derive(Args)]
@@ -111,6 +113,10 @@ pub(crate) fn run(mut args: JoinArgs, printer: Printer) -> CliResult {
         Membership::OtherCluster | Membership::NeedsJoin => {}
     }
 
+    if is_fresh || !invitation::may_be_member(&unit, &parsed) {
+        invitation::check(&parsed)?;
+    }
+
     let settings = files.write_discovery(&url, &parsed, replaces.as_deref())?;
     let mut backup = None;
     match join(&unit, &settings, is_fresh, &mut backup) {
@@ -167,7 +173,7 @@ fn roll_back(unit: &Unit, files: &ConfigFiles<'_>, backup: Option<Replacement>) 
     });
 
     files.restore()?;
-    unit.restart()?;
+    poll::restart_after_rollback(unit)?;
     data_restored
 }
 

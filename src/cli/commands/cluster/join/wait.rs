@@ -47,6 +47,8 @@ impl Joined {
         let own_name = members.get(&own_id).map(String::as_str);
         let mut names: Vec<&str> = members.values().map(String::as_str).collect();
         names.sort();
+        // A replaced member may stay in the list for a while, under the same name.
+        names.dedup_by(|left, right| left == right && Some(*left) == replaces);
         let message = format!(
             "{} is a member of the cluster: {}",
             own_name.unwrap_or("This board"),
@@ -175,4 +177,16 @@ async fn is_in_other_cluster(settings: &Settings) -> bool {
     let Some(query) = ClusterQuery::new(settings) else { return false };
     let Some(own) = query.own_view().await else { return false };
     matches!(query.identify(url, &own.list).await, UrlCluster::Other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_a_replaced_name_once() {
+        let members = (1..).zip(["shed", "hall", "shed"].map(str::to_owned)).collect();
+        let joined = Joined::member(&members, 3, Some("shed"), None);
+        assert_eq!(joined.message, "shed is a member of the cluster: hall, shed");
+    }
 }

@@ -13,7 +13,7 @@ use crate::commands::cluster::board_part::Installation;
 use crate::support::data_dir::{Owner, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
-use crate::support::systemd::poll::PollResult;
+use crate::support::systemd::poll::{self, PollResult};
 use crate::{CliError, CliResult, ErrorCode, store};
 
 /// Checks that this user can replace the data directory, and returns the user and group of the
@@ -91,10 +91,16 @@ pub(crate) fn roll_back_board(
             installation.undo()?;
         }
         // `is_running` is the state from before this command stopped the service.
-        if unit.is_running {
-            unit.restart()?;
+        if !unit.is_running {
+            return Ok(());
         }
-        Ok(())
+
+        // A user who has pressed Ctrl-C does not want to wait for another start.
+        if error.code() == ErrorCode::Interrupted {
+            unit.restart()?;
+            return Ok(());
+        }
+        poll::restart_after_rollback(unit)
     };
 
     let outcome = match revert() {
