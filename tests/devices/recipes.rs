@@ -260,8 +260,8 @@ fn alert_scripts_pass_the_alert_to_curl_and_mail() {
 
     let alerts = section("docs/operate/monitoring.md", "Alerts");
     let notify = dir.path().join("notify");
-    let setting =
-        code_blocks(&alerts, "toml")[0].replace("/usr/local/bin/notify", notify.to_str().unwrap());
+    let quoted = code_blocks(&alerts, "text")[0].split('\'').nth(1).unwrap();
+    let setting = quoted.replace("/usr/local/bin/notify", notify.to_str().unwrap());
     fs::write(dir.path().join("solder.toml"), format!("name = 'hall'\n{setting}")).unwrap();
 
     for (index, program) in ["curl", "mail"].into_iter().enumerate() {
@@ -269,4 +269,7 @@ fn alert_scripts_pass_the_alert_to_curl_and_mail() {
         write_script(&notify, code_blocks(&alerts, "shell")[index]);
         golden::assert_message(program, &cli.ok("run-device alert/send --config-file solder.toml"));
     }
+
+    write_script(&notify, "#!/bin/sh\n");
+    assert!(cli.ok("run-device alert/send --config-file solder.toml").contains("has succeeded"));
 }

@@ -50,7 +50,7 @@ fn write_status(output: &mut Output, status: &ClusterStatus) {
     if status.is_partial {
         output.line("Devices and services outside your permissions are not checked.");
     }
-    output.list(&Vec::from_iter(status.boards.iter().map(board_row)), Format::Simple);
+    output.list(&board_rows(&status.boards), Format::Simple);
     write_device_totals(output, status);
     write_service_totals(output, status);
 
@@ -67,7 +67,15 @@ fn write_status(output: &mut Output, status: &ClusterStatus) {
     }
 }
 
-fn board_row(board: &BoardStatus) -> [String; 4] {
+/// The rows have a column for the version only if the boards' versions differ.
+fn board_rows(boards: &[BoardStatus]) -> Vec<Vec<String>> {
+    let mut versions = boards.iter().filter_map(|board| board.details.version.as_ref());
+    let first = versions.next();
+    let is_mixed = versions.any(|version| Some(version) != first);
+    boards.iter().map(|board| board_row(board, is_mixed)).collect()
+}
+
+fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
     let state = match board.state {
         BoardState::Good => "good",
         BoardState::Warning => "needs attention",
@@ -80,7 +88,13 @@ fn board_row(board: &BoardStatus) -> [String; 4] {
         (None, None) => String::new(),
     };
 
-    [format!("  {}", board.name), board.role.as_str().to_owned(), state.to_owned(), wear]
+    let mut row =
+        vec![format!("  {}", board.name), board.role.as_str().to_owned(), state.to_owned()];
+    if shows_version {
+        row.push(format!("version {}", board.details.version.as_deref().unwrap_or("unknown")));
+    }
+    row.push(wear);
+    row
 }
 
 fn write_device_totals(output: &mut Output, status: &ClusterStatus) {
@@ -174,5 +188,24 @@ fn web_ui_hint(session: &Session) -> String {
             )
         }
         _ => format!("web UI: {phone} or in another browser"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_versions_only_if_they_differ() {
+        let boards = [Some("0.4.0"), None, Some("0.4.0"), Some("0.2.0")].map(|version| {
+            let mut board = BoardStatus::default();
+            board.details.version = version.map(str::to_owned);
+            board
+        });
+
+        assert!(!board_rows(&boards[..3]).concat().concat().contains("version"));
+        let rows = board_rows(&boards);
+        assert_eq!(rows[1][3], "version unknown");
+        assert_eq!(rows[3][3], "version 0.2.0");
     }
 }

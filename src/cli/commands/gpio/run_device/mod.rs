@@ -12,7 +12,7 @@ use clap::Args;
 use rustix::process::geteuid;
 use serde::Serialize;
 use solder_config::{Flags, HostInfo, ProgramSettings, Sources};
-use solder_programs::{ProgramError, ProgramRunner};
+use solder_programs::{ProgramError, ProgramRunner, alert};
 
 use self::job::Job;
 use crate::commands::gpio::server_settings;
@@ -48,7 +48,11 @@ struct ProgramReport<'a> {
 
 impl Report for ProgramReport<'_> {
     fn write_text(&self, output: &mut Output, _: Format) {
-        output.line(self.output);
+        if self.device == alert::NAME && self.output.is_empty() {
+            output.line("The on-alert program has succeeded. Check that the alert has arrived");
+        } else {
+            output.line(self.output);
+        }
     }
 }
 
