@@ -13,7 +13,7 @@ use solder_daemon::notify::WAITING_PREFIX;
 
 use super::deadline::{Deadline, NotReady};
 use super::{Restart, SystemctlError, Unit, UnitState};
-use crate::{CliError, CliResult, Progress};
+use crate::{CliError, CliResult, ErrorCode, Progress};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -93,12 +93,12 @@ pub(crate) fn until_interrupted<T>(
     restart: &Restart,
     signals: &mut Signals,
     check: impl AsyncFn() -> Result<PollResult<T>, ClientError>,
-) -> Result<T, WaitError> {
+) -> CliResult<T> {
     let interrupted = async {
         signals.find(|signal| matches!(signal, Ok(Signal::Int | Signal::Term))).await;
-        Err(WaitError::Interrupted)
+        Err(CliError::from(WaitError::Interrupted).with_code(ErrorCode::Interrupted))
     };
-    let ready = until(unit, restart, Some(START_TIMEOUT), check, |_| {});
+    let ready = async { Ok(until(unit, restart, Some(START_TIMEOUT), check, |_| {}).await?) };
     async_io::block_on(or(interrupted, ready))
 }
 
