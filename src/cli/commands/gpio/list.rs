@@ -70,8 +70,8 @@ pub(super) fn print(
         )
     } else {
         format!(
-            "{} has published devices or GPIO lines. Set `gpio = \"auto\"` in a board's config \
-             file, or run `solder serve --gpio simulated` for simulated lines",
+            "{} has published devices or GPIO lines that you may read. Set `gpio = \"auto\"` in a \
+             board's config file, or run `solder serve --gpio simulated` for simulated lines",
             board.map_or("No board".to_owned(), |board| format!("No board named {board:?}"))
         )
     };
