@@ -24,6 +24,10 @@ use super::settings::DeviceSettings;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const UNTRUSTED_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Two clocks cannot be read at the same instant, so a rule for 22:00 may switch a moment early.
+/// This is added to the times of events, so that they are not rounded down to 21:59:59.
+const ROUNDING_MARGIN: Duration = Duration::from_millis(20);
+
 /// The result of one check.
 pub(super) struct ClockCheck {
     /// `None`: it was not checked, because of `trust-clock`.
@@ -181,6 +185,8 @@ fn log_time_zone(zone: &TimeZone) {
 
 /// The Unix time at which a clock that now shows `elapsed` showed zero. `None`: the system clock
 /// has not been set.
-pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<i64> {
-    logging::now_s().map(|unix_s| unix_s as i64 - elapsed.as_secs() as i64)
+pub(super) fn unix_time_of_zero(elapsed: Duration) -> Option<Duration> {
+    logging::now_s()?;
+    let unix_time = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    (unix_time + ROUNDING_MARGIN).checked_sub(elapsed)
 }

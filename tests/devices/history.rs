@@ -93,3 +93,15 @@ fn a_set_point_lists_who_changed_it_in_local_time() {
     let json = tokyo.json("gpio history yard/target");
     assert_eq!(json["changes"][0]["time"], "2025-12-24T18:16:00Z");
 }
+
+#[test]
+fn a_level_that_is_restored_after_a_crash_is_not_a_new_command() {
+    let mut board = DeviceServer::start("yard", CONFIG, NOON);
+    board.cli.ok("gpio set yard/valve on");
+    board.cli.wait_for("get devices/yard/valve/reason", |reason| reason.contains("solder gpio"));
+
+    board.server.kill();
+    board.server.start();
+
+    wait_for_history(&board, "yard/valve", &["on startup"]);
+}

@@ -9,7 +9,8 @@
 //! its interval. A change has the new state and its cause.
 //!
 //! Since 0.4.0, `events` lists the changes together with the holds. Each is an object with `at_s`
-//! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`.
+//! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`. A working
+//! sensor also has `running`, the measurement of the interval that has not ended yet.
 
 use serde_json::{Value, json};
 use solder_base::types::KeyRange;
@@ -70,7 +71,11 @@ pub(crate) async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<
 
     let period_s = i64::from(hours) * SECONDS_PER_HOUR;
     let history = view.history().query(name, period_s).await;
-    Ok(history_json(&history))
+    let mut response = history_json(&history);
+    if let Some((at_s, sample)) = view.history().running_sample(name) {
+        response["running"] = json!([at_s, sample.last, sample.low, sample.high]);
+    }
+    Ok(response)
 }
 
 /// Fetches the history from the device's board. `here=true` forbids forwarding the request again.

@@ -102,8 +102,8 @@ impl Controller {
 
     /// Sets the Unix time of the controller's time zero. If it has jumped, the times in all reports
     /// are wrong.
-    pub fn set_clock(&mut self, zero_s: Option<i64>) {
-        self.publisher.set_clock(zero_s, &mut self.devices);
+    pub fn set_clock(&mut self, zero: Option<Duration>) {
+        self.publisher.set_clock(zero, &mut self.devices);
     }
 
     /// Responds to another board's check of these devices.

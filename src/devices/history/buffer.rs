@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use solder_device_logic::Report;
 
-use super::changes::EntryLimits;
+use super::changes::{EntryLimits, REPETITION_WINDOW_S};
 use super::observer::{DeviceObserver, Phase};
 use super::{DeviceHistory, StateChange};
 
 /// The entries of one device between two writes: enough for a thermostat with a cycle of three
 /// minutes. A flapping device adds about one block of the SD card to each write.
-const BUFFERED_MAX: EntryLimits = EntryLimits { changes: 40, holds: 10 };
+const BUFFERED_MAX: EntryLimits =
+    EntryLimits { changes: 40, holds: 10, window: REPETITION_WINDOW_S * 1000 };
 
 /// One day of a sensor. Samples accumulate only while the board's clock is not set.
 const SAMPLES_MAX: usize = 96;
@@ -54,7 +55,8 @@ pub(super) struct HistoryBuffer {
     sensors: BTreeMap<String, Sample>,
     /// The observer of each other device.
     observers: BTreeMap<String, DeviceObserver>,
-    /// The unwritten entries of each device. Their times count from the start of this process.
+    /// The unwritten entries of each device. Their times are milliseconds since the start of this
+    /// process, so that they are rounded only once.
     entries: BTreeMap<String, DeviceHistory>,
     has_recorded: bool,
 }
@@ -108,7 +110,7 @@ impl HistoryBuffer {
 
     fn add_change(&mut self, at: Duration, device: &str, change: StateChange) {
         let changes = &mut self.entries.entry(device.to_owned()).or_default().changes;
-        changes.push((at.as_secs() as i64, change));
+        changes.push((at.as_millis() as i64, change));
         BUFFERED_MAX.apply(changes);
     }
 
@@ -120,6 +122,10 @@ impl HistoryBuffer {
         rename_keys(&mut self.observers, names);
     }
 
+    pub(super) fn running_sample(&self, device: &str) -> Option<Sample> {
+        self.sensors.get(device).copied()
+    }
+
     /// Ends a 15-minute interval. A sensor that is unreadable at this moment gets no entry for the
     /// interval.
     pub(super) fn end_interval(&mut self, now: Duration) {
@@ -128,29 +134,38 @@ impl HistoryBuffer {
             if samples.len() >= SAMPLES_MAX {
                 samples.remove(0);
             }
-            samples.push((now.as_secs() as i64, *sample));
+            samples.push((now.as_millis() as i64, *sample));
             *sample = Sample::starting_at(sample.last);
         }
     }
 
-    /// Removes all entries and converts their times. `started_at_s` is the Unix time at which this
+    /// Removes all entries and converts their times. `started_at` is the Unix time at which this
     /// process started.
-    pub(super) fn take(&mut self, started_at_s: i64) -> Vec<HistoryEntry> {
+    pub(super) fn take(&mut self, started_at: Duration) -> Vec<HistoryEntry> {
         let mut entries = Vec::new();
         for (device, history) in mem::take(&mut self.entries) {
-            entries.extend(history.into_entries(&device, started_at_s));
+            entries.extend(history.into_entries(&device, |at_ms| unix_s(started_at, at_ms)));
         }
         entries.sort_by_key(|entry| entry.at_s);
         entries
     }
 
     /// Adds the buffered entries of one device to `history`.
-    pub(super) fn copy_into(&self, device: &str, started_at_s: i64, history: &mut DeviceHistory) {
+    pub(super) fn copy_into(
+        &self,
+        device: &str,
+        started_at: Duration,
+        history: &mut DeviceHistory,
+    ) {
         let Some(buffered) = self.entries.get(device) else { return };
-        for entry in buffered.clone().into_entries(device, started_at_s) {
+        for entry in buffered.clone().into_entries(device, |at_ms| unix_s(started_at, at_ms)) {
             history.add(entry.at_s, entry.event);
         }
     }
+}
+
+fn unix_s(started_at: Duration, at_ms: i64) -> i64 {
+    (started_at.as_millis() as i64 + at_ms) / 1000
 }
 
 fn rename_keys<T>(map: &mut BTreeMap<String, T>, names: &BTreeMap<String, String>) {
@@ -202,7 +217,7 @@ mod tests {
     /// Formats each change of a device as its time, its state and its cause.
     fn changes_of(buffer: &HistoryBuffer, device: &str) -> Vec<String> {
         let mut history = DeviceHistory::default();
-        buffer.copy_into(device, 0, &mut history);
+        buffer.copy_into(device, secs(0), &mut history);
 
         let changes = history.changes.iter();
         changes.map(|(at_s, change)| format!("{at_s} {} {}", change.state, change.by)).collect()
@@ -221,15 +236,15 @@ mod tests {
         buffer.end_interval(secs(2700));
 
         let mut history = DeviceHistory::default();
-        buffer.copy_into("t", 1_000_000, &mut history);
+        buffer.copy_into("t", secs(1_000_000), &mut history);
         let expected = [
             (1_000_900, Sample { last: 21.6, low: 20.9, high: 22.0 }),
             (1_001_800, Sample { last: 21.6, low: 21.6, high: 21.6 }),
         ];
         assert_eq!(history.samples, expected, "a sensor that cannot be read has a gap");
 
-        assert_eq!(buffer.take(0).len(), 2);
-        assert!(buffer.take(0).is_empty());
+        assert_eq!(buffer.take(secs(0)).len(), 2);
+        assert!(buffer.take(secs(0)).is_empty());
     }
 
     #[test]
@@ -269,10 +284,19 @@ mod tests {
             );
         }
 
-        let entries = buffer.take(0);
+        let entries = buffer.take(secs(0));
         assert_eq!(entries.len(), 1 + BUFFERED_MAX.changes);
         assert_eq!(entries[0].device, "fan");
         assert_eq!(entries[BUFFERED_MAX.changes].at_s, 999);
+    }
+
+    #[test]
+    fn fractions_of_a_second_add_up() {
+        let mut buffer = HistoryBuffer::default();
+        let lamp = reports([("lamp", report("on", "phone"))]);
+        buffer.record(Duration::from_millis(9_300), &lamp, Phase::Running);
+
+        assert_eq!(buffer.take(Duration::from_millis(50_700))[0].at_s, 60);
     }
 
     #[test]

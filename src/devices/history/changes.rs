@@ -6,7 +6,7 @@ use std::mem;
 use solder_device_logic::controller::STARTUP_CAUSE;
 
 /// An entry counts as a repetition if an equal entry is at most this much older.
-const REPETITION_WINDOW_S: i64 = 60 * 60;
+pub(super) const REPETITION_WINDOW_S: i64 = 60 * 60;
 
 /// The newest entries explain the current state, so they are never omitted.
 const NEWEST_KEPT: usize = 4;
@@ -98,12 +98,14 @@ fn is_explained(at_s: i64, hold: &StateChange, earlier: &[(i64, StateChange)]) -
 pub(super) struct EntryLimits {
     pub(super) changes: usize,
     pub(super) holds: usize,
+    /// [`REPETITION_WINDOW_S`] in the unit of the list's times.
+    pub(super) window: i64,
 }
 
 impl EntryLimits {
     pub(super) fn apply(self, entries: &mut Vec<(i64, StateChange)>) {
-        shorten(entries, self.changes, |entry| !entry.is_hold());
-        shorten(entries, self.holds, StateChange::is_hold);
+        shorten(entries, self.changes, self.window, |entry| !entry.is_hold());
+        shorten(entries, self.holds, self.window, StateChange::is_hold);
     }
 }
 
@@ -111,6 +113,7 @@ impl EntryLimits {
 fn shorten(
     entries: &mut Vec<(i64, StateChange)>,
     max: usize,
+    window: i64,
     is_selected: fn(&StateChange) -> bool,
 ) {
     let selected: Vec<_> = entries.iter().filter(|(_, entry)| is_selected(entry)).collect();
@@ -118,7 +121,7 @@ fn shorten(
         return;
     }
     let candidates = &selected[..selected.len() - NEWEST_KEPT];
-    let mut verdicts = choose_dropped(candidates, selected.len() - max).into_iter();
+    let mut verdicts = choose_dropped(candidates, selected.len() - max, window).into_iter();
 
     let mut omitted = 0;
     entries.retain_mut(|(_, entry)| {
@@ -138,7 +141,7 @@ fn shorten(
 /// Chooses `excess` entries, and returns for each entry whether it was chosen. Only the most
 /// frequent entries count as repetitions, so a flapping input does not displace a few equal
 /// commands.
-fn choose_dropped(entries: &[&(i64, StateChange)], mut excess: usize) -> Vec<bool> {
+fn choose_dropped(entries: &[&(i64, StateChange)], mut excess: usize, window: i64) -> Vec<bool> {
     let mut counts = BTreeMap::new();
     for (_, entry) in entries {
         *counts.entry(entry.identity()).or_insert(0_usize) += 1;
@@ -146,18 +149,18 @@ fn choose_dropped(entries: &[&(i64, StateChange)], mut excess: usize) -> Vec<boo
     let highest_count = counts.values().copied().max().unwrap_or(0);
 
     let mut verdicts = Vec::new();
-    let mut kept_at_s = BTreeMap::new();
-    for (at_s, entry) in entries {
+    let mut kept_at = BTreeMap::new();
+    for (at, entry) in entries {
         let identity = entry.identity();
         let is_frequent = counts[&identity] * 2 > highest_count;
-        let age_s = kept_at_s.get(&identity).map(|&kept_s| at_s.saturating_sub(kept_s));
-        let is_repetition = is_frequent && age_s.is_some_and(|it| it <= REPETITION_WINDOW_S);
+        let age = kept_at.get(&identity).map(|&kept| at.saturating_sub(kept));
+        let is_repetition = is_frequent && age.is_some_and(|it| it <= window);
 
         let is_dropped = is_repetition && excess > 0;
         if is_dropped {
             excess -= 1;
         } else {
-            kept_at_s.insert(identity, *at_s);
+            kept_at.insert(identity, *at);
         }
         verdicts.push(is_dropped);
     }
@@ -172,7 +175,7 @@ fn choose_dropped(entries: &[&(i64, StateChange)], mut excess: usize) -> Vec<boo
 mod tests {
     use super::*;
 
-    const LIMITS: EntryLimits = EntryLimits { changes: 20, holds: 5 };
+    const LIMITS: EntryLimits = EntryLimits { changes: 20, holds: 5, window: REPETITION_WINDOW_S };
 
     fn hold() -> StateChange {
         StateChange { wanted_by: Some("rule morning".into()), ..StateChange::new("off", "a limit") }

@@ -32,13 +32,14 @@ use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::Receiver;
 use solder_base::blocking::unblock;
+use solder_base::logging;
 use solder_base::signal::within;
 use solder_cluster::clock;
 
 pub use self::buffer::Sample;
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
-use self::changes::EntryLimits;
 pub use self::changes::StateChange;
+use self::changes::{EntryLimits, REPETITION_WINDOW_S};
 use self::files::ClockHeader;
 use self::observer::Phase;
 use super::clock::unix_time_of_zero;
@@ -60,7 +61,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(200);
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The entries that a query returns: more than a day of a thermostat with a cycle of ten minutes.
-const RETURNED_MAX: EntryLimits = EntryLimits { changes: 600, holds: 200 };
+const RETURNED_MAX: EntryLimits =
+    EntryLimits { changes: 600, holds: 200, window: REPETITION_WINDOW_S };
 
 /// The history of one device, oldest entry first. Times are in Unix seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -77,20 +79,17 @@ impl DeviceHistory {
         }
     }
 
-    /// Converts the history to the entries of a file, and adds `offset_s` to their times.
-    fn into_entries(self, device: &str, offset_s: i64) -> Vec<HistoryEntry> {
-        let entry = |at_s: i64, event| HistoryEntry {
-            at_s: at_s + offset_s,
-            device: device.to_owned(),
-            event,
-        };
+    /// Converts the history to the entries of a file. `to_unix_s` converts their times.
+    fn into_entries(self, device: &str, to_unix_s: impl Fn(i64) -> i64) -> Vec<HistoryEntry> {
+        let entry =
+            |at, event| HistoryEntry { at_s: to_unix_s(at), device: device.to_owned(), event };
 
         let mut entries = Vec::new();
-        for (at_s, sample) in self.samples {
-            entries.push(entry(at_s, HistoryEvent::Sample(sample)));
+        for (at, sample) in self.samples {
+            entries.push(entry(at, HistoryEvent::Sample(sample)));
         }
-        for (at_s, change) in self.changes {
-            entries.push(entry(at_s, HistoryEvent::Change(change)));
+        for (at, change) in self.changes {
+            entries.push(entry(at, HistoryEvent::Change(change)));
         }
         entries
     }
@@ -147,8 +146,8 @@ impl RecorderState {
     /// memory until the system clock shows a plausible date, which need not be confirmed.
     fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
         let header = if clock::is_confirmed() { None } else { Some(ClockHeader::current()) };
-        let started_at_s = unix_time_of_zero(self.started.elapsed())?;
-        let entries = self.buffer.borrow_mut().take(started_at_s);
+        let started_at = unix_time_of_zero(self.started.elapsed())?;
+        let entries = self.buffer.borrow_mut().take(started_at);
 
         Some(move |history: &mut HistoryFiles| {
             if let Err(error) = files::append_with_header(&history.dir, &entries, header.as_ref()) {
@@ -285,6 +284,11 @@ impl HistoryRecorder {
         async move { recorder.with_files(move |files| files.rename(&names)).await }
     }
 
+    /// Returns the current Unix time, and a sensor's values in the interval that has not ended yet.
+    pub fn running_sample(&self, device: &str) -> Option<(u64, Sample)> {
+        logging::now_s().zip(self.0.buffer.borrow().running_sample(device))
+    }
+
     /// Returns the history of one of this board's devices. Sensor values are limited to the last
     /// `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
@@ -295,9 +299,9 @@ impl HistoryRecorder {
         };
         let mut history = self.with_files(read).await;
 
-        if let Some(started_at_s) = unix_time_of_zero(self.now()) {
-            self.0.buffer.borrow().copy_into(device, started_at_s, &mut history);
-            let now_s = started_at_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
+        if let Some(started_at) = unix_time_of_zero(self.now()) {
+            self.0.buffer.borrow().copy_into(device, started_at, &mut history);
+            let now_s = (started_at + self.now()).as_secs() as i64;
             history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
         }
 
@@ -320,5 +324,5 @@ impl Drop for RecorderState {
 /// Imports history for a device. The board that owns `data_dir` must not be running. This function
 /// blocks.
 pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
-    files::append(&data_dir.join(HISTORY_DIR), &history.into_entries(device, 0))
+    files::append(&data_dir.join(HISTORY_DIR), &history.into_entries(device, |at_s| at_s))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use solder_device_logic::controller::STARTUP_CAUSE;
 use solder_device_logic::{Control, KeyPart, Level, Priority, Report, UNKNOWN};
 
 use super::StateChange;
@@ -11,6 +12,11 @@ pub(super) fn change(report: &Report) -> StateChange {
     if report.shown_state() == UNKNOWN {
         let reason = if report.error.is_empty() { &report.note } else { &report.error };
         return StateChange::new(UNKNOWN, reason);
+    }
+
+    // A restored level has no `cause`, and `by` names what had set it before the restart.
+    if report.device.is_output() && report.cause.is_empty() {
+        return StateChange::new(&report.state, STARTUP_CAUSE);
     }
 
     // `control` describes the present, so it explains the change only while the cause lasts.

@@ -5,6 +5,8 @@
 //! The board has an output `lamp` and an input `button`. Keys are relative to `devices/`. `command`
 //! goes to the lamp, and `start` also restarts a running board.
 
+use std::time::Duration;
+
 use solder_base::logging::format_utc;
 use solder_device_logic::controller::{Role, SensorSpec};
 use solder_device_logic::{EffectError, Level, OutputRules};
@@ -121,8 +123,24 @@ fn report_has_a_timestamp_once_the_clock_is_set() {
     assert_eq!(hall.report("lamp").since, "");
 
     // The argument is the Unix time at which the board started. The lamp has been off since then.
-    hall.with_controller(|controller, _| controller.set_clock(Some(start_time_s as i64)));
+    hall.with_controller(|controller, _| {
+        controller.set_clock(Some(Duration::from_secs(start_time_s)))
+    });
     hall.wait(secs(9));
 
     assert_eq!(hall.report("lamp").since, format_utc(start_time_s));
+}
+
+#[test]
+fn timestamps_follow_a_small_step_of_the_clock_and_are_rounded_once() {
+    let mut hall = SingleBoard::started(OutputRules::default());
+    hall.wait(Duration::from_millis(300));
+    let minute = Duration::from_secs(1_800_000_000);
+
+    hall.with_controller(|controller, now| controller.set_clock(Some(minute - secs(20) - now)));
+    hall.with_controller(|controller, now| controller.set_clock(Some(minute - now)));
+    hall.command("on");
+    hall.wait(secs(9));
+
+    assert_eq!(hall.report("lamp").since, format_utc(minute.as_secs()));
 }

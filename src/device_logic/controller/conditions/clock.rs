@@ -8,7 +8,7 @@ use crate::controller::common::Deadlines;
 use crate::{Calendar, Trust};
 
 /// A clock that moves by more than this has been set.
-const CLOCK_JUMP_S: u64 = 60;
+const CLOCK_JUMP: Duration = Duration::from_secs(1);
 
 /// The time of day.
 #[derive(Clone, Debug, Default)]
@@ -65,26 +65,24 @@ impl WallClock {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UtcClock {
     /// Unix time at the controller's time zero. `None`: the system clock has not been set.
-    zero_s: Option<i64>,
+    zero: Option<Duration>,
 }
 
 impl UtcClock {
     /// Formats a time of the controller. The text is empty if the clock has not been set.
     pub(crate) fn utc(self, at: Duration) -> String {
-        let Some(zero_s) = self.zero_s else { return String::new() };
-        let unix_s = zero_s + at.as_secs() as i64;
-        u64::try_from(unix_s).map(format_utc).unwrap_or_default()
+        self.zero.map(|zero| format_utc((zero + at).as_secs())).unwrap_or_default()
     }
 
     /// Takes the Unix time of the controller's time zero if it has jumped, and returns whether it
     /// has.
-    pub(crate) fn follow_jump(&mut self, zero_s: Option<i64>) -> bool {
-        let has_jumped = match (self.zero_s, zero_s) {
-            (Some(before), Some(now)) => before.abs_diff(now) > CLOCK_JUMP_S,
+    pub(crate) fn follow_jump(&mut self, zero: Option<Duration>) -> bool {
+        let has_jumped = match (self.zero, zero) {
+            (Some(before), Some(now)) => before.abs_diff(now) > CLOCK_JUMP,
             (before, now) => before != now,
         };
         if has_jumped {
-            self.zero_s = zero_s;
+            self.zero = zero;
         }
         has_jumped
     }

@@ -235,8 +235,8 @@ impl ReportPublisher {
     }
 
     /// If the clock has jumped, all reports are due, because their times are wrong.
-    pub(crate) fn set_clock(&mut self, zero_s: Option<i64>, devices: &mut Devices) {
-        if self.clock.follow_jump(zero_s) {
+    pub(crate) fn set_clock(&mut self, zero: Option<Duration>, devices: &mut Devices) {
+        if self.clock.follow_jump(zero) {
             devices.mark_all_changed(Urgency::Telemetry);
         }
     }
