@@ -240,6 +240,9 @@ pub struct ListedDevice {
     /// Since 0.4.0: it is a virtual switch that raises an alert while it is on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub alert: bool,
+    /// Since 0.4.0: "on" is a low voltage.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub active_low: bool,
     /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,

@@ -44,6 +44,9 @@ pub struct DeviceState {
     /// It is a virtual switch that raises an alert while it is on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub alert: bool,
+    /// "On" is a low voltage. Boards before version 0.4.0 do not report it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub active_low: bool,
     /// The output's setting `longest-on`. Boards before version 0.4.0 do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,
@@ -174,6 +177,7 @@ impl DeviceState {
             is_virtual: listed.is_virtual,
             number: listed.number,
             alert: listed.alert,
+            active_low: listed.active_low,
             longest_on_ms: listed.longest_on_ms,
             class: listed.class.clone(),
             line: listed.line.clone(),

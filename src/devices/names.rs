@@ -15,7 +15,10 @@ pub enum NameError {
     NotAGpioPin(u8),
     #[error("no board {0:?} has published devices that you may read. See `solder gpio list`")]
     NoSuchBoard(String),
-    #[error("{typed} does not exist: {board} has {}", list_or(known, "no devices"))]
+    #[error(
+        "{typed} does not exist, or you may not read it: {board} has {}",
+        list_or(known, "no devices")
+    )]
     NoSuchDevice { typed: DeviceName, board: String, known: Vec<String> },
 }
 

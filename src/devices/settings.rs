@@ -166,6 +166,7 @@ impl DeviceConfig {
             dimming,
             class: self.class.clone(),
             alert: self.alert,
+            active_low: self.is_active_low,
         }
     }
 

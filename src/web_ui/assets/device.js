@@ -41,7 +41,7 @@ function deviceStatus(device) {
   if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${wanted.why}`;
   if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
   if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} ${isOffline(board) ? "is offline" : "has not reported"}`;
-  if (reason) return isolate(capitalize(reason));
+  if (reason) return bidi`${label}. ${capitalize(reason)}`;
   if (device.throttled) return `${label}. Throttled: it changes too often`;
   const change = joinNodes([labelSince, describeCause(device.by, board)], ", ");
   return joinNodes([change, describeHold(device)], ". ");

@@ -230,6 +230,7 @@ impl Device {
             Outcome::Done | Outcome::Late => None,
             Outcome::Failed(failure) | Outcome::Unknown(failure) => match failure {
                 Failure::Replaced
+                | Failure::Overridden { .. }
                 | Failure::Pulsing
                 | Failure::Reloading
                 | Failure::Limited { .. }

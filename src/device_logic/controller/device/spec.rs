@@ -15,11 +15,20 @@ pub struct DeviceSpec {
     pub class: String,
     /// See `ListedDevice::alert`.
     pub alert: bool,
+    /// Only for display. The driver inverts the level.
+    pub active_low: bool,
 }
 
 impl DeviceSpec {
     pub fn new(line: &str, role: Role, dimming: Dimming) -> DeviceSpec {
-        DeviceSpec { line: line.to_owned(), role, dimming, class: String::new(), alert: false }
+        DeviceSpec {
+            line: line.to_owned(),
+            role,
+            dimming,
+            class: String::new(),
+            alert: false,
+            active_low: false,
+        }
     }
 
     pub(crate) fn is_virtual(&self) -> bool {

@@ -106,6 +106,7 @@ pub(super) fn device_schema() -> Value {
             .doc("The status of each automation, by `rule NAME`, `schedule` or the input of a wire."),
         "virtual": boolean().doc("The device is a switch or a number without hardware."),
         "number": number_schema().doc("The device is a virtual number. Its `kind` is `sensor`."),
+        "active_low": boolean().doc("The state `on` is a low voltage."),
         "alert": boolean().doc("The virtual switch raises an alert while it is on."),
         "limit": string().doc("The conditions without which the output stays off."),
         "combine": string().doc("How the output merges its rules: `any`, `all` or `latest`."),
