@@ -157,11 +157,16 @@ pub(crate) enum FileProblem {
     PowerLoss,
 }
 
-/// A text that is not a sensor value. Each variant holds the start of the text.
+/// A text that is not a sensor value. A `String` holds the start of the text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidNumber {
     #[error("{0:?}, which is not a number")]
     Malformed(String),
+    #[error(
+        "JSON, which is not a number. Select one field with jq: see \"Read JSON\" in the \
+         manual's page on devices"
+    )]
+    Json,
     #[error("{0:?}, which has an ambiguous comma. Use a decimal point, and no thousands separator")]
     AmbiguousComma(String),
 }

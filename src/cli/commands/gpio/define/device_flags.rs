@@ -1,6 +1,6 @@
 //! The flags of `gpio add`: one for each key of a device's table in the config file.
 //!
-//! The flags are not interpreted here. They become a table, which the config parser validates.
+//! The flags are not checked here. They become a table, which the config parser validates.
 
 use std::fmt::Write as _;
 
@@ -64,7 +64,8 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("class", "CLASS", "Device class in Home Assistant, such as light"),
 ];
 
-/// The settings that were given, in the order of `KEYS`.
+/// The settings that were given, in the order of `KEYS`, followed by any defaults.
+#[derive(Clone)]
 pub(super) struct DeviceFlags(Vec<(&'static str, Value)>);
 
 impl DeviceFlags {
@@ -75,6 +76,26 @@ impl DeviceFlags {
     /// `key` may be spelled as in a config file.
     pub(super) fn contains(&self, key: &str) -> bool {
         self.0.iter().any(|(given, _)| *given == flag_name(key))
+    }
+
+    /// Adds the scale and unit of a `w1_slave` file, which has thousandths of a degree. An `old`
+    /// definition of such a file without a scale gets none, because its rules expect thousandths.
+    pub(super) fn with_defaults(&self, old: &Table) -> DeviceFlags {
+        let is_one_wire = |value: &Value| {
+            value.as_str().is_some_and(|path| input::unquote(path).ends_with("/w1_slave"))
+        };
+        let was_unscaled =
+            old.values().any(is_one_wire) && !old.keys().any(|key| flag_name(key) == "scale");
+
+        let mut flags = self.clone();
+        let needs_scale = self.0.iter().any(|(key, value)| *key == "sensor" && is_one_wire(value));
+        if needs_scale && !self.contains("scale") && !was_unscaled {
+            flags.0.push(("scale", "0.001".into()));
+            if !self.contains("unit") {
+                flags.0.push(("unit", "°C".into()));
+            }
+        }
+        flags
     }
 
     /// Returns the text of a config file that defines the device.
