@@ -47,7 +47,7 @@ part_setup() {
         # Building. libFuzzer needs g++.
         gcc g++ libc6-dev make git
         # cargo test
-        avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 mosquitto mount procps strace systemd util-linux
+        avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 jq mosquitto mount procps strace systemd util-linux
         # tests/system and tests/clients
         bind9-dnsutils caddy dnsmasq-base haproxy nftables nginx openssl prometheus
         # Packages, and the Debian machine that installs them

@@ -62,8 +62,8 @@ pub enum LineError {
     Yaml(YamlError),
     #[error("unknown section `{name}`{hint}")]
     UnknownSection { name: String, hint: Hint },
-    #[error("this key is already set above")]
-    DuplicateKey,
+    #[error("`{key}` is already set above")]
+    DuplicateKey { key: String },
     #[error("`{key}` is already set on line {first_line}")]
     DuplicateKeyInOtherCase { key: String, first_line: usize },
     #[error("{name} must be a table. Write [{}.{name}], with its settings below", kind.prefix())]
@@ -277,7 +277,8 @@ fn syntax_error(file: &str, error: &toml::de::Error) -> FileError {
 
     // The parser's errors have no kind, only a message.
     if error.message() == "duplicate key" {
-        return LineError::DuplicateKey.at(line);
+        let key = error.span().and_then(|span| file.get(span)).unwrap_or_default().to_owned();
+        return LineError::DuplicateKey { key }.at(line);
     }
 
     let text = file.lines().nth(line - 1).unwrap_or_default();
@@ -459,7 +460,7 @@ mod tests {
                  wal-dir:",
                 "1:name=x 5:cert-file=/a 7:peer-cert-file=/b 8:cors=x,y",
             ),
-            ("a = 1\na = 2", "line 2: this key is already set above"),
+            ("a = 1\na = 2", "line 2: `a` is already set above"),
             ("\n\na", "line 3: key with no value, expected `=`. Example: name = \"kitchen\""),
             ("a = 1\nA = 2", "line 2: `A` is already set on line 1"),
             ("a = door # x\nb = http://h/x#y\n", "1:a=door 2:b=http://h/x#y"),

@@ -9,6 +9,7 @@ use solder_device_logic::{
     BoardOverview, DeviceKind, DeviceName, DeviceState, Health, Overview, PendingLevel,
 };
 
+use super::with_unit;
 use crate::support::board_order::board_order;
 use crate::{CliResult, Format, Output, Report, Session};
 
@@ -19,12 +20,22 @@ struct DeviceList {
     /// Text only counts the free lines (GPIO lines that are not devices), instead of listing them.
     #[serde(skip)]
     counts_free_lines: bool,
+    #[serde(skip)]
+    layout: Layout,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// Adds units and `active-low`, and has the column `NOTE` instead of `USER`.
+    Terminal,
+    /// Scripts depend on these columns.
+    Piped,
 }
 
 impl Report for DeviceList {
     fn write_text(&self, output: &mut Output, format: Format) {
         let overview = &self.overview;
-        let mut rows = device_rows(overview);
+        let mut rows = device_rows(overview, self.layout);
         let mut free_lines = free_line_rows(overview);
         if !self.counts_free_lines {
             rows.append(&mut free_lines);
@@ -79,9 +90,10 @@ pub(super) fn print(
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty());
     session.hint_if(is_empty, &hint);
 
+    let layout = if io::stdout().is_terminal() { Layout::Terminal } else { Layout::Piped };
     // On a terminal, the free lines would push the devices off the screen.
-    let counts_free_lines = !all && !overview.devices.is_empty() && io::stdout().is_terminal();
-    session.printer().print(&DeviceList { overview, counts_free_lines })
+    let counts_free_lines = !all && !overview.devices.is_empty() && layout == Layout::Terminal;
+    session.printer().print(&DeviceList { overview, counts_free_lines, layout })
 }
 
 /// Filters the overview to one board, if given. Matches the board's name or host name, ignoring
@@ -111,9 +123,10 @@ fn sorted_boards(overview: &Overview) -> impl Iterator<Item = (&String, &BoardOv
 }
 
 /// The headings, and a row for each device.
-fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
+fn device_rows(overview: &Overview, layout: Layout) -> Vec<[String; 7]> {
+    let notes = if layout == Layout::Terminal { "NOTE" } else { "USER" };
     let mut rows =
-        vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
+        vec![["DEVICE", "STATE", "DIRECTION", "LINE", notes, "SINCE", "BY"].map(str::to_owned)];
 
     // A line that is in use but not configured is named after the line. These follow the configured
     // devices.
@@ -123,7 +136,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
         name.split_once('/').is_some_and(|(_, name)| name == state.line)
     });
     for (name, state) in devices {
-        rows.push(row(name, state, user_column(state)));
+        rows.push(row(name, state, notes_column(state, layout), layout));
     }
 
     // Also list the devices under the board's host name, which is the name that users look for.
@@ -131,7 +144,7 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
         for (name, state) in &overview.devices {
             if let Some(device) = DeviceName::parse(name).filter(|device| device.board == *board) {
                 let alias = format!("{}/{}", info.host, device.name);
-                rows.push(row(&alias, state, format!("host name alias of {name}")));
+                rows.push(row(&alias, state, format!("host name alias of {name}"), layout));
             }
         }
     }
@@ -163,7 +176,7 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
     rows
 }
 
-fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
+fn row(name: &str, state: &DeviceState, notes: String, layout: Layout) -> [String; 7] {
     let direction = match state.kind {
         DeviceKind::Output => "output",
         DeviceKind::Sensor if state.number.is_some() => "number",
@@ -171,10 +184,10 @@ fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
     };
     [
         name.to_owned(),
-        state.state.clone(),
+        if layout == Layout::Terminal { with_unit(state) } else { state.state.clone() },
         direction.to_owned(),
         state.line.clone(),
-        user_text,
+        notes,
         state.since.clone(),
         describe_cause(&state.by).to_owned(),
     ]
@@ -192,9 +205,12 @@ pub(super) fn describe_cause(by: &str) -> &str {
     }
 }
 
-/// The `USER` column of a device: `solder`, followed by any notes about its range and its state.
-fn user_column(state: &DeviceState) -> String {
+/// The column `NOTE` or `USER` of a device, with any notes about its settings and its state.
+fn notes_column(state: &DeviceState, layout: Layout) -> String {
     let mut notes = Vec::new();
+    if state.active_low && layout == Layout::Terminal {
+        notes.push("active-low".to_owned());
+    }
     if let Some(range) = &state.number {
         notes.push(range.describe(&state.unit));
     }
@@ -214,7 +230,11 @@ fn user_column(state: &DeviceState) -> String {
         notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });
     }
 
-    if notes.is_empty() { "solder".to_owned() } else { format!("solder: {}", notes.join("; ")) }
+    match layout {
+        Layout::Terminal => notes.join("; "),
+        Layout::Piped if notes.is_empty() => "solder".to_owned(),
+        Layout::Piped => format!("solder: {}", notes.join("; ")),
+    }
 }
 
 /// Describes a requested level that the output does not have yet. It `waits` if the board has not

@@ -104,6 +104,7 @@ impl Device {
             is_virtual: self.spec.is_virtual(),
             number: self.number.as_ref().map(NumberState::range),
             alert: self.spec.alert,
+            active_low: self.spec.active_low,
             ..ListedDevice::default()
         };
 

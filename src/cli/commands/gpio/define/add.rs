@@ -104,7 +104,8 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
 
     // The old definition may be invalid, which is a reason to replace it.
     let old = files.settings().ok();
-    files.stage(&file, Some(&args.settings.to_toml(&file.name)));
+    let flags = args.settings.with_defaults(&old_table);
+    files.stage(&file, Some(&flags.to_toml(&file.name)));
     let new = files.settings().map_err(|error| explain_invalid(error, &file))?;
     let server = LocalServer::find(session, &files.unit, &new, board).await?;
     let devices = new.devices.as_ref().ok_or_else(|| DefineError::GpioOff.coded())?;
@@ -119,7 +120,7 @@ pub(crate) async fn run(args: &AddArgs, session: &Session) -> CliResult {
     } else {
         check_line(&file.name, devices)?;
         files.commit(&file)?;
-        print_dropped_settings(&old_table, &args.settings);
+        print_dropped_settings(&old_table, &flags);
         print_new_warnings(old.as_ref(), &new);
     }
 
