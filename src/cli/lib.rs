@@ -289,6 +289,9 @@ fn parse_and_run() -> CliResult {
         as_etcd::reject_proxy_commands(&args)?;
         as_etcd::imply_serve(&mut args);
     }
+    if args.get(1).is_some_and(|command| command == "serve") {
+        solder_daemon::tune_allocator_for_parsing();
+    }
 
     let command = values::use_config_parsers(command(as_etcdctl));
     // Rewrite what clap would not accept: typographic dashes, Go's `-flag` and `--switch=true`.

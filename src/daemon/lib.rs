@@ -83,6 +83,7 @@ pub use self::https::check_provided_files;
 use self::listeners::Listeners;
 pub use self::options::member_options;
 use self::reload::{CurrentSettings, Hooks, RunningConfig};
+pub use self::resources::tune_allocator_for_parsing;
 use self::shutdown::Shutdown;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;

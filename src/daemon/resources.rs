@@ -32,22 +32,37 @@ const ALLOCATOR_SETTINGS: [(libc::c_int, libc::c_int); 3] = [
     (libc::M_MXFAST, 0),
 ];
 
+/// Keeps the parser's long lists of flags out of the heap. Call this before parsing the server's
+/// arguments.
+///
+/// Those lists would leave a hole that fits LMDB's list of dirty pages. `calloc` would then zero
+/// that list, which makes 256 KiB resident that an idle server never uses.
+pub fn tune_allocator_for_parsing() {
+    #[cfg(target_env = "gnu")]
+    set_allocator_parameter(libc::M_MMAP_THRESHOLD, 64 << 10);
+}
+
 /// Makes glibc return freed memory to the system. Call this before starting other threads.
 ///
 /// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse
 /// those resident pages, although the lists stay allocated and are rarely written.
-#[allow(unsafe_code)]
 pub(super) fn tune_allocator() {
     #[cfg(target_env = "gnu")]
     for (name, bytes) in ALLOCATOR_SETTINGS {
-        // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
-        let is_accepted = unsafe { libc::mallopt(name, bytes) } != 0;
-        if !is_accepted {
-            log::debug!("the allocator rejected the setting {name}");
-        }
+        set_allocator_parameter(name, bytes);
     }
 
     return_free_pages();
+}
+
+#[cfg(target_env = "gnu")]
+#[allow(unsafe_code)]
+fn set_allocator_parameter(name: libc::c_int, bytes: libc::c_int) {
+    // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
+    let is_accepted = unsafe { libc::mallopt(name, bytes) } != 0;
+    if !is_accepted {
+        log::debug!("the allocator rejected the setting {name}");
+    }
 }
 
 /// Returns free heap pages to the system. Called after startup, to release the memory that only
