@@ -88,7 +88,11 @@ recover() {
     expect "tokens are still valid: laptop" "$1" solder recover --yes
     expect yes $laptop solder get checked
     expect "lamp is on" $laptop solder gpio set "$1/lamp" on
-    [[ $(on "$1" solder status) != *--fresh* ]] || fail "$1 advises discarding the only copy of the data"
+
+    # Only a lost board may be told to discard its data.
+    local status
+    status=$(on "$1" solder status | grep -vP "fix: let (?!$1 )\S+ join again") || true
+    [[ $status != *--fresh* ]] || fail "$1 advises discarding the only copy of the data: $status"
 }
 
 # kitchen is the only voter, so hall loses the quorum, and must recover with its copy of the data.
