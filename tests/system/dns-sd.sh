@@ -83,7 +83,8 @@ stop() {
     eventually "$1 has stopped" test ! -e "/proc/$pid"
 }
 
-browse() { on laptop avahi-browse --parsable --terminate --no-db-lookup "$@" >"$work/browse.log"; }
+# avahi-browse can wait forever while services disappear, so each attempt has a time limit.
+browse() { on laptop timeout 15 avahi-browse --parsable --terminate --no-db-lookup "$@" >"$work/browse.log"; }
 # laptop_resolves PATTERN: succeeds if the laptop resolves a service whose line in avahi-browse's output matches.
 laptop_resolves() { browse --all --resolve && grep -q "^=.*$1" "$work/browse.log"; }
 # laptop_lists COUNT TYPE: succeeds if the laptop sees exactly COUNT instances of the service type.
