@@ -93,7 +93,8 @@ fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
     if shows_version {
         row.push(format!("version {}", board.details.version.as_deref().unwrap_or("unknown")));
     }
-    row.push(wear);
+    // The failure is all that a board before version 0.3 may reveal of its version.
+    row.push(board.poll_failure.clone().unwrap_or(wear));
     row
 }
 
@@ -207,5 +208,13 @@ mod tests {
         let rows = board_rows(&boards);
         assert_eq!(rows[1][3], "version unknown");
         assert_eq!(rows[3][3], "version 0.2.0");
+    }
+
+    #[test]
+    fn explains_why_a_board_has_no_details() {
+        let failure = "it runs an older version".to_owned();
+        let board = BoardStatus { poll_failure: Some(failure.clone()), ..BoardStatus::default() };
+
+        assert!(board_rows(&[board])[0].contains(&failure));
     }
 }
