@@ -90,6 +90,7 @@ run 'dpkg --remove solder >/dev/null; ! systemctl --quiet is-active solder-backu
 install_solder "$board"
 run 'systemctl --quiet is-active solder-backup.timer'
 run 'dpkg --purge solder >/dev/null; ! find /etc /var/lib -name "*solder-backup*" | grep .'
+run 'test ! -e /run/solder'
 has_files 3 /var/backups/solder
 
 "$host" rm "$board" >/dev/null
