@@ -8,6 +8,7 @@
 
 use std::fs;
 
+use serde_json::json;
 use tempfile::TempDir;
 use test_support::program::write_script;
 use test_support::{Service, assert_contains, wait};
@@ -18,6 +19,7 @@ use super::{
     wait_for_condition,
 };
 use crate::cli::inspect::line_containing;
+use crate::cli::mock_server::{MockServer, Reply};
 
 /// The outputs of the board `shed` that have a safety setting. Only `lamp` has none.
 const SAFE_OUTPUTS: [&str; 3] = ["pump", "plug", "valve"];
@@ -223,6 +225,23 @@ fn removing_a_board_names_a_plain_output_and_switches_it_off() {
 
     assert_contains(&removal.stderr, "these outputs were on: shed/lamp\n");
     wait::until("the lamp is off", || relays.history("lamp").ends_with("off\n"));
+}
+
+#[test]
+fn removing_a_board_warns_if_its_outputs_are_unknown() {
+    // With 404, the server has no devices.
+    for (status, should_warn) in [(500, true), (404, false)] {
+        let members = Reply::ok(json!({"members": [{"ID": "7", "name": "shed"}]}));
+        let devices = Reply::Response { status, body: String::new() };
+        let removed = Reply::ok(json!({}));
+        let server = MockServer::with_replies(vec![members.clone(), members, devices, removed]);
+
+        let removal = server.cli().run("member remove shed");
+
+        assert!(removal.is_success(), "{removal:?}");
+        let has_warning = removal.stderr.contains("cannot tell whether any outputs were on");
+        assert_eq!(has_warning, should_warn, "{removal:?}");
+    }
 }
 
 #[test]

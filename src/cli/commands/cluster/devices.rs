@@ -54,19 +54,35 @@ pub(super) async fn warn_if_open_ended(prefix: &str, session: &Session) {
     );
 }
 
-/// Returns a member's outputs that were on at their last report. A failed lookup returns no
-/// outputs, because it must not prevent the member's removal.
-pub(super) async fn outputs_on(member: u64, session: &Session) -> Vec<String> {
-    let list = session.client.member_list(&Default::default()).await.unwrap_or_default();
-    let Some(board) = list.members.iter().find(|it| it.id == member) else { return Vec::new() };
+/// Returns a member's outputs that were on at their last report.
+pub(super) async fn outputs_on(member: u64, session: &Session) -> CliResult<Vec<String>> {
+    let list = session.client.member_list(&Default::default()).await?;
+    let Some(board) = list.members.iter().find(|it| it.id == member) else { return Ok(Vec::new()) };
     let prefix = format!("{}/", board.name);
 
-    let mut devices = overview(session).await.unwrap_or_default().devices;
+    let mut devices = match overview(session).await {
+        // etcd and version 0.1 have no devices.
+        Err(error) if error.code() == ErrorCode::Unsupported => return Ok(Vec::new()),
+        result => result?.devices,
+    };
     devices.retain(|name, device| {
         name.starts_with(&prefix)
             && device.kind == DeviceKind::Output
             && !device.is_virtual
             && Level::parse(&device.state).is_some_and(Level::is_on)
     });
-    devices.into_keys().collect()
+    Ok(devices.into_keys().collect())
+}
+
+/// Tells the operator which outputs of a removed board to check.
+pub(super) fn warn_about_outputs(outputs_on: CliResult<Vec<String>>) {
+    let problem = match outputs_on {
+        Ok(outputs) if outputs.is_empty() => return,
+        Ok(outputs) => format!("these outputs were on: {}", outputs.join(", ")),
+        Err(error) => format!("cannot tell whether any outputs were on: {error}"),
+    };
+    errln!(
+        "Warning: {problem}\nThe board switches them to their safe level when it learns of its \
+         removal. Check them if it is offline, or older than version 0.4"
+    );
 }

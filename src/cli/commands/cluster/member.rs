@@ -151,8 +151,9 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         found => found?,
     };
 
+    // A failed lookup must not prevent the removal.
     let outputs_on =
-        if session.as_etcdctl { Vec::new() } else { devices::outputs_on(id, session).await };
+        if session.as_etcdctl { Ok(Vec::new()) } else { devices::outputs_on(id, session).await };
 
     let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
     session.print_change(
@@ -166,13 +167,7 @@ async fn remove(member: &[String], stolen: bool, session: &Session) -> CliResult
         true,
     )?;
 
-    if !outputs_on.is_empty() {
-        errln!(
-            "Warning: these outputs were on: {}\nThe board switches them to their safe level when \
-             it learns of its removal. Check them if it is offline, or older than version 0.4",
-            outputs_on.join(", ")
-        );
-    }
+    devices::warn_about_outputs(outputs_on);
     if !session.as_etcdctl {
         warn_about_card(id, stolen, &response);
     }
