@@ -41,6 +41,11 @@ pub(crate) fn is_etcd_binary(binary: &Path) -> bool {
     binary.ends_with("etcd")
 }
 
+/// Returns whether the programs under test run in an emulator. See [`emulated`].
+pub fn is_emulated() -> bool {
+    env::var_os("SOLDER_RUNNER").is_some_and(|runner| !runner.is_empty())
+}
+
 /// Returns the words that run a program which was built for the tests' target.
 ///
 /// For another processor, `SOLDER_RUNNER` names the emulator, such as

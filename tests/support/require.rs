@@ -69,8 +69,7 @@ pub fn solder() {
 /// Requires that the server can load this machine's libraries with `LD_PRELOAD`.
 #[track_caller]
 pub fn preloading() {
-    let is_emulated = env::var_os("SOLDER_RUNNER").is_some();
-    if is_emulated || !cfg!(all(target_env = "gnu", target_pointer_width = "64")) {
+    if program::is_emulated() || !cfg!(all(target_env = "gnu", target_pointer_width = "64")) {
         missing("to preload a library", "Use a native 64-bit build with glibc");
     }
 }

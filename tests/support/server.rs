@@ -335,10 +335,16 @@ impl Server {
     /// Runs commands against this server. If it has a simulated machine, they run there, with the
     /// server's directory as their home and the default endpoint.
     pub fn cli(&self) -> Cli {
+        let mut cli = Cli::new();
+        if program::is_emulated() {
+            // An emulated debug build needs several seconds to create a key.
+            cli = cli.env("SOLDER_COMMAND_TIMEOUT", "60s").env("SOLDER_DIAL_TIMEOUT", "60s");
+        }
+
         if self.namespace.is_some() {
-            Cli::new().wrapper(&self.wrapper).env("HOME", &self.dir)
+            cli.wrapper(&self.wrapper).env("HOME", &self.dir)
         } else {
-            Cli::new().endpoint(self.address)
+            cli.endpoint(self.address)
         }
     }
 

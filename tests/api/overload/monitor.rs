@@ -1,11 +1,10 @@
 //! Measures a server's memory, and the latency of a normal client, while a test overloads it.
 
-use std::env;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use test_support::program::is_etcd;
+use test_support::program::{is_emulated, is_etcd};
 use test_support::usage::Usage;
 use test_support::{Client, Server, StopFlag};
 
@@ -73,7 +72,7 @@ impl Monitor {
 
 /// The limits do not apply to etcd, or under an emulator, whose memory and speed would be measured.
 fn limits_apply() -> bool {
-    !is_etcd() && env::var_os("SOLDER_RUNNER").is_none_or(|runner| runner.is_empty())
+    !is_etcd() && !is_emulated()
 }
 
 /// Repeats a put and a get, at least once. Returns the average latency of each such pair.

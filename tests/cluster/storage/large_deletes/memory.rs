@@ -5,13 +5,12 @@
 //! the memory-mapped database file. A `Sampler` repeats a measurement in the background. The suite
 //! can also run against a real etcd, to which the memory limit does not apply.
 
-use std::env;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::Server;
 use test_support::client::{CallError, Client};
-use test_support::program::is_etcd;
+use test_support::program::{is_emulated, is_etcd};
 use test_support::wait::until_ok;
 
 use super::keys::{
@@ -76,8 +75,7 @@ fn check_delete(server: &Server, delete: impl FnOnce(&mut Client) -> Result<Valu
     assert_delete_was_atomic(&key_counts, KEYS);
 
     // Under an emulator, most of the memory is the emulator's.
-    let is_emulated = env::var_os("SOLDER_RUNNER").is_some_and(|runner| !runner.is_empty());
-    if !is_etcd() && !is_emulated {
+    if !is_etcd() && !is_emulated() {
         assert!(peak_bytes <= MEMORY_BYTES_MAX, "the server used {peak_bytes} bytes");
     }
 }
