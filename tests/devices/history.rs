@@ -99,6 +99,8 @@ fn a_level_that_is_restored_after_a_crash_is_not_a_new_command() {
     let mut board = DeviceServer::start("yard", CONFIG, NOON);
     board.cli.ok("gpio set yard/valve on");
     board.cli.wait_for("get devices/yard/valve/reason", |reason| reason.contains("solder gpio"));
+    // This writes the reason to the database, from which the output is restored.
+    board.cli.ok("defrag");
 
     board.server.kill();
     board.server.start();
