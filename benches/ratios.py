@@ -41,6 +41,9 @@ ROWS = [
     Row("put", "gRPC put, 64", "put-c64"),
     Row("spread", "gRPC get of 100 000 keys, 1", "get-spread-c1"),
     Row("spread", "gRPC get of 100 000 keys, 64", "get-spread-c64"),
+    Row("mixed", "gRPC transaction, 16", "txn-c16"),
+    Row("mixed", "gRPC gets and puts, 64", "mixed-c64"),
+    Row("three", "three members, gRPC put, 16", "put-c16", nodes=3),
     Row("three", "three members, gRPC put, 64", "put-c64", nodes=3),
 ]
 
@@ -75,7 +78,7 @@ def format_row(row: Row, solders: list[Server], results: Results) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("solders", type=Server.parse, nargs="+", metavar="[LABEL=]BINARY")
-    parser.add_argument("--only", default="get,put,three", help="comma-separated groups: get, put, spread, three")
+    parser.add_argument("--only", default="get,put,three", help="comma-separated groups: get, put, spread, mixed, three")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1, help="the duration of each load")
     options = parser.parse_args()
