@@ -167,6 +167,8 @@ for seed in $(seq "${CUTS:-20}"); do
     serve kitchen
     until_true "kitchen is back" on kitchen solder put ready again
     until_true "kitchen's lamp has its level again" lamp_is kitchen "$level"
+    # The check above can see the change before the watcher does.
+    [ "$level" = 0 ] || until_true "the lamp's change is recorded" test -s "$changes"
     kill "$watcher"
     wait "$watcher" 2>/dev/null || true
     seen=$(paste -sd' ' "$changes")
