@@ -78,7 +78,7 @@ def format_row(row: Row, solders: list[Server], results: Results) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("solders", type=Server.parse, nargs="+", metavar="[LABEL=]BINARY")
-    parser.add_argument("--only", default="get,put,three", help="comma-separated groups: get, put, spread, mixed, three")
+    parser.add_argument("--only", default="get,put,three", help="groups, from: get,put,spread,mixed,three")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1, help="the duration of each load")
     options = parser.parse_args()
