@@ -178,11 +178,10 @@ enum Command {
     /// If you pass flags or environment variables, the command checks the settings that 'solder
     /// serve' would use, instead of those of the systemd service.
     CheckConfig(check_config::CheckConfigArgs),
-    /// Show which version this board's data and configuration need
+    /// Show which version this board's data needs
     ///
-    /// Lists the limits, rules, settings and services that older versions would ignore or reject.
-    /// The server may be running or stopped. The Debian package runs this command before a
-    /// downgrade. Run it yourself before you install an older archive or binary.
+    /// Also prints the steps to go back to an older version. The server may be running or stopped.
+    /// The Debian package refuses a downgrade that fails this check.
     CheckDowngrade(check_downgrade::CheckDowngradeArgs),
     /// Apply the edited config files to the running service
     ///

@@ -53,7 +53,7 @@ pub struct Definition {
     pub line: usize,
 }
 
-/// What a version of Solder that ignores `conf.d` would miss of one file there.
+/// What one file in `conf.d` defines.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DropIn {
     pub path: PathBuf,

@@ -44,11 +44,6 @@ pub(crate) fn parse(file: &str) -> Result<Vec<FileEntry>, FileError> {
     }
 }
 
-/// Tells whether only step 3 reads the file correctly.
-pub(crate) fn needs_yaml_parser(file: &str) -> bool {
-    parse_toml(file).is_err() && parse(file).ok() != parse_repaired(file).ok()
-}
-
 fn parse_repaired(file: &str) -> Result<Vec<FileEntry>, FileError> {
     let mut entries = parse_toml(&repair::to_toml(file))?;
 

@@ -49,7 +49,6 @@ mod integrations;
 mod key;
 mod keys;
 mod member;
-mod newer_settings;
 mod origin;
 mod peers;
 mod pieces;

@@ -158,7 +158,7 @@ fn services(
 }
 
 /// The table's name is the default for both `name` and `id`.
-pub(crate) fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
+fn parse_service(section: &Section<'_>) -> Result<Service, ConfigError> {
     let mut name = section.name;
     let mut fields = Vec::new();
     for entry in section.entries.iter().filter(|entry| !entry.is_placeholder()) {

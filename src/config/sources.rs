@@ -223,14 +223,14 @@ impl Sources {
         Ok((raw, reverted))
     }
 
-    pub(crate) fn flags(&self) -> Flags {
+    fn flags(&self) -> Flags {
         let names = KEYS.iter().flat_map(Key::names);
         Flags::from_pairs(names.map(|name| (name, self.flags.get(name).cloned())))
             .with_dialect(self.dialect)
     }
 
     /// Describes this machine, with the server's environment and current directory.
-    pub(crate) fn host(&self) -> Result<HostInfo, ConfigError> {
+    fn host(&self) -> Result<HostInfo, ConfigError> {
         Ok(HostInfo {
             environment: self.environment.clone(),
             current_dir: self.current_dir.clone(),

@@ -9,6 +9,7 @@ mod arguments;
 mod backup;
 mod check_config;
 mod check_config_files;
+mod check_downgrade;
 mod check_perf;
 mod demo;
 mod disk_space;

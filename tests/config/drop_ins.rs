@@ -184,9 +184,8 @@ fn a_variable_still_overrides_an_edited_file() {
     assert_eq!(changed, ["SOLDER_NAME", "SOLDER_VOTERS"]);
 }
 
-/// Older versions do not read `conf.d`.
 #[test]
-fn lists_what_a_downgrade_would_ignore() {
+fn lists_what_each_drop_in_defines() {
     let text = "data-dir = '/x'\non-alert = '/bin/true'\n[devices.pump]\nvirtual = true";
     let dir = config_dir(&[("solder.toml", "name = 'shed'"), ("conf.d/a.toml", text)]);
 

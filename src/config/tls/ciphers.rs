@@ -50,7 +50,7 @@ pub(super) fn cipher_suites(reader: &mut SettingsReader<'_>) -> Result<CipherSui
 }
 
 /// Warns if the operator has excluded TLS 1.3 or one of its suites. Members keep using them,
-/// because older versions speak nothing else.
+/// because peer connections support nothing else.
 pub(crate) fn warn_if_peers_exceed(reader: &mut SettingsReader<'_>, allowed: CipherSuites) {
     if allowed.intersection(CipherSuites::tls13()) != CipherSuites::tls13() {
         let warning = "--tls-max-version and --cipher-suites apply only to clients. Members \

@@ -1,7 +1,7 @@
 //! Access tokens with several prefixes, and running `solder access` twice.
 
 use serde_json::json;
-use test_support::{Cli, assert_contains, wait};
+use test_support::assert_contains;
 
 use super::{create_guest_token_with_flags, send_as_guest, start_kitchen_board};
 
@@ -108,8 +108,8 @@ fn rejects_flags_that_would_allow_more_than_they_suggest() {
 }
 
 #[test]
-fn the_list_and_the_downgrade_check_show_the_scope() {
-    let mut server = start_kitchen_board();
+fn the_list_shows_the_scope() {
+    let server = start_kitchen_board();
     server.cli().ok("access new plain --read-prefix a/");
     server.cli().ok(format!("access new app {APP_FLAGS}"));
 
@@ -118,16 +118,6 @@ fn the_list_and_the_downgrade_check_show_the_scope() {
         "app, mixed, read and write: app/ locks/app/; read: services/db/, until revoked\n\
          plain, read, a/, until revoked\n"
     );
-
-    let check = format!("check-downgrade 0.3.0 --data-dir {}", server.data_dir().display());
-    let is_reported = || Cli::new().run(&check).stderr.contains("app can only use keys");
-    wait::until("the token prevents a downgrade", is_reported);
-    server.terminate();
-    assert!(is_reported());
-
-    server.start();
-    server.cli().ok("access revoke app");
-    Cli::new().retry(&check);
 }
 
 #[test]

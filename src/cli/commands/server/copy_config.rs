@@ -150,7 +150,6 @@ impl Report for DropInReport {
     }
 }
 
-/// Tells the package's `prerm` script what a version without `conf.d` would ignore.
 fn list_drop_ins(printer: Printer) -> CliResult {
     for drop_in in next_start::sources()?.drop_ins()? {
         printer.print(&DropInReport {

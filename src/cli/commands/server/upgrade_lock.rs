@@ -15,7 +15,6 @@ use crate::support::console;
 use crate::support::error::needs_login;
 use crate::{CliError, CliResult, GlobalArgs, Session};
 
-/// Older packages take the same lock with `solder lock`.
 const NAME: &str = "solder/upgrade";
 
 /// The lease is never renewed. It outlasts one attempt, and the script's 30 s for the restart.

@@ -1,15 +1,15 @@
-//! `solder check-downgrade`: reports which version this board's data and configuration need. It
-//! reads only files, so it needs neither a running server nor a login.
+//! `solder check-downgrade`: reports which version this board needs, from the format of its data
+//! directory. It reads only files, so it needs neither a running server nor a login.
 
-#[cfg(feature = "gpio")]
-mod outputs;
 mod requirements;
 mod version;
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
+use solder_base::system::act_as_owner;
 use solder_cluster::board;
 use solder_config::{Flags, HostInfo, Sources};
 
@@ -54,18 +54,25 @@ impl Report for DowngradeReport {
 }
 
 pub(crate) fn run(args: &CheckDowngradeArgs, printer: Printer) -> CliResult {
-    let (sources, data_dir) = find_server(args)?;
-    if !board::has_data(&data_dir) {
+    let data_dir = find_data_dir(args)?;
+    let format = read_format(&data_dir).map_err(|error| CliError::file(&data_dir, &error))?;
+    if format.is_none() {
         errln!(
             "Warning: found no data in {}. To check another directory, use --data-dir",
             data_dir.display()
         );
     }
 
-    let mut requirements = requirements::find(&sources, &data_dir)
-        .map_err(|error| CliError::file(&data_dir, &error))?;
-    let needs = requirements.iter().map(|it| it.version).fold(Version::V0_2, Version::max);
+    let Some(requirement) = Requirement::of_format(format, &data_dir) else {
+        let message = format!(
+            "the data in {} is from a newer version of Solder. Run this command with that version",
+            data_dir.display()
+        );
+        return Err(CliError::other(message).with_code(ErrorCode::Unsupported));
+    };
+    let needs = requirement.version;
 
+    let mut requirements = vec![requirement];
     requirements.retain(|it| args.target.is_none_or(|target| target < it.version));
     let report = DowngradeReport { needs, requirements };
     match args.target {
@@ -77,24 +84,27 @@ pub(crate) fn run(args: &CheckDowngradeArgs, printer: Printer) -> CliResult {
     }
 }
 
-/// Returns the configuration and the data directory of the selected server, or else of the service.
-fn find_server(args: &CheckDowngradeArgs) -> CliResult<(Sources, PathBuf)> {
+fn read_format(data_dir: &Path) -> io::Result<Option<u32>> {
+    let _owner = act_as_owner(data_dir)?;
+    board::data_format(data_dir)
+}
+
+/// Returns the data directory of the selected server, or else of the service.
+fn find_data_dir(args: &CheckDowngradeArgs) -> CliResult<PathBuf> {
     let flags = Flags::from_pairs([
         ("config-file", args.config_file.clone()),
         ("data-dir", args.data_dir.clone()),
     ]);
     let host = HostInfo::detect()?;
     if !solder_config::has_explicit_settings(&flags, &host) {
-        let sources = next_start::sources()?;
-        let data_dir = service_data_dir(&sources);
-        return Ok((sources, data_dir));
+        return Ok(service_data_dir(&next_start::sources()?));
     }
 
-    // A mistyped path must not pass for a board without limits.
+    // A mistyped path must not pass for a board without data.
     let sources = Sources::read(&flags, &host, None)?;
     let data_dir = sources.program_settings()?.data_dir;
     data_dir.read_dir().map_err(|error| CliError::file(&data_dir, &error))?;
-    Ok((sources, data_dir))
+    Ok(data_dir)
 }
 
 /// The config file may be invalid, and in a chroot no systemd names the directory.

@@ -10,14 +10,12 @@ use solder_base::input;
 pub(super) struct Version(u32, u32, u32);
 
 impl Version {
-    /// The oldest version that reads this version's WAL and database.
-    pub(super) const V0_2: Version = Version(0, 2, 0);
-    pub(super) const V0_3: Version = Version(0, 3, 0);
     pub(super) const V0_4: Version = Version(0, 4, 0);
+    pub(super) const V0_5: Version = Version(0, 5, 0);
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected a version such as 0.3.0")]
+#[error("expected a version such as 0.4.0")]
 pub(super) struct ParseVersionError;
 
 impl FromStr for Version {
