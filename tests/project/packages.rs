@@ -1,7 +1,7 @@
 //! Checks the scripts and file lists of the Debian packages, without building or installing one.
 //!
-//! dpkg runs `postinst` after it installs a package, `prerm` before it removes or replaces the
-//! package, and `postrm` afterwards. The unit is `systemd/solder.service`.
+//! dpkg runs `preinst` and `postinst` around an installation, and `prerm` and `postrm` around the
+//! removal or replacement of a package. The unit is `systemd/solder.service`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,7 +34,7 @@ fn scripts_have_valid_syntax_and_exit_on_errors() {
         scripts += 1;
     }
     // Files without a known `#!` line are skipped, so check that no script was missed.
-    assert_eq!(scripts, 7);
+    assert_eq!(scripts, 8);
 }
 
 /// Returns the value of a setting in the systemd unit.

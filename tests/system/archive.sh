@@ -115,10 +115,17 @@ test_archive() {
 
     echo '# edited' >"$root/etc/solder/solder.toml"
     inside chown alice /usr/bin/solder /usr/share/solder
+    touch "$root/usr/lib/systemd/system/solder.service.d/version-check.conf" "$root/usr/share/solder/version-check"
     inside /home/alice/install 2>"$work/warnings"
+    check 'an upgrade deletes obsolete files' '' "$(find "$root"/usr/{lib/systemd,share/solder} -name 'version-check*')"
     check 'an upgrade keeps the config file' '# edited' "$(cat "$root/etc/solder/solder.toml")"
     check 'an upgrade gives files back to root' root "$(inside stat -c %U /usr/bin/solder)"
     check 'an upgrade reports a directory that root does not own' 1 "$(grep -c 'chown root:root /usr/share/solder ' "$work/warnings")"
+
+    # shellcheck disable=SC2016 # the stand-in for the old binary expands these
+    printf '#!/bin/sh\ncase $1 in --version) echo solder 0.4.0 ;; backup) echo old >"$3" ;; esac\n' >"$root/usr/bin/solder"
+    inside /home/alice/install
+    check 'an upgrade first saves a backup with the installed version' old "$(cat "$root"/var/backups/solder/before-upgrade-0.4.0-*)"
 }
 
 # writers_after_udev_rule SUBSYSTEM FILE GROUP: runs the udev rule for SUBSYSTEM on a fake device whose FILE has GROUP,

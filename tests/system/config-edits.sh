@@ -3,7 +3,7 @@
 #
 # Usage: tests/system/config-edits.sh PACKAGE.deb [OLD_PACKAGE.deb]
 #
-# With a package of version 0.2.0, it also tests a downgrade, its refusal while an output has a limit, and an upgrade.
+# With a package of the previous release, it also tests an upgrade and a refused downgrade, both with an invalid config file.
 # Requires root. The machine is a container run by tests/tools/debian-host.
 #
 # An output is a device that Solder switches. Here, a program writes each output's level to /var/lib/relay/NAME. When
@@ -63,13 +63,13 @@ scenario() {
 expect_refused() {
     local state='dpkg-query -Wf "\${Version} \${Status}" solder; systemctl show --property MainPID solder' before
     before=$(run "$state")
-    expect 'solder gpio limit OUTPUT --remove' $cellar sh -c "! $1 /root/old.deb"
+    expect 'sudo solder restore FILE' $cellar sh -c "! $1 /root/old.deb"
     [ "$(run "$state")" = "$before" ] || fail "$1 has changed the package or restarted the service"
 }
 
 "$host" rm $cellar >/dev/null 2>&1 || true
 boot
-"$host" push $cellar "$package" /root/solder.deb
+"$host" push $cellar "${old_package:-$package}" /root/solder.deb
 install_solder $cellar
 # `relay NAME LEVEL` records the level. If NAME.fail-once exists, it deletes that file and fails instead. The health
 # check of the service `web` uses the same program to show that it ran.
@@ -94,6 +94,15 @@ failsafe = "off"
 END
 chmod 644 /root/valid.toml
 SETUP
+
+if [ -n "$old_package" ]; then
+    "$host" push $cellar "$package" /root/solder.deb
+    scenario 'a typo, then an upgrade'
+    add_typo
+    expect 'solder: saved /var/backups/solder/' $cellar dpkg -i /root/solder.deb
+    expect off $cellar cat /var/lib/relay/pump
+    expect_fallback directon
+fi
 
 # The relay programs run through the socket, so it must stay available until the outputs are off.
 scenario 'stopping the command socket together with the service'
@@ -207,9 +216,7 @@ expect_safe
 
 if [ -n "$old_package" ]; then
     "$host" push $cellar "$old_package" /root/old.deb
-    scenario 'a limit, then a downgrade'
-    # A limit allows an output to be on only while a condition holds. Version 0.2.0 would ignore it.
-    run "solder gpio limit cellar/heater --while 'cellar/lamp on'"
+    scenario 'a downgrade'
     # The downgrade must be refused with or without the copy, and with or without a valid config file.
     expect_refused 'apt-get install -qy --allow-downgrades'
     # A service that has not started since the boot has no copy of its configuration.
@@ -221,39 +228,7 @@ if [ -n "$old_package" ]; then
     run 'mv /run/solder-config.json /root'
     expect_refused 'dpkg -i'
     run 'mv /root/solder-config.json /run'
-
-    say '== an old binary that is copied into place does not start either'
-    run "systemctl stop solder; cp /root/valid.toml $config; dpkg-deb -x /root/old.deb /root/old"
-    run 'mv /usr/bin/solder /root/new; cp /root/old/usr/bin/solder /usr/bin; ! systemctl start solder'
-    soon check-downgrade $cellar journalctl -u solder
-    run 'systemctl stop solder; mv /root/new /usr/bin/solder; systemctl start solder'
-    run 'solder gpio limit cellar/heater --remove'
-
-    say '== combined rules prevent a downgrade, whether or not the service runs'
-    run 'solder gpio combine cellar/heater all'
-    expect_refused 'dpkg -i'
-    run "systemctl stop solder; cp /root/valid.toml $config"
-    expect_refused 'dpkg -i'
-    run 'systemctl start solder'
-    soon latest $cellar solder gpio combine cellar/heater latest -w json
-    add_typo
-
-    say '== an override that has ended is no limit, even without a usable configuration'
-    # `off --keep` overrides all rules until the next command. Solder saves overrides and limits in guards.json, so that
-    # file exists, but the package's prerm script must allow the downgrade.
-    run 'solder gpio set cellar/lamp off --keep; solder gpio set cellar/lamp on; systemctl stop solder'
-    run 'test -e /var/lib/solder/past/guards.json; rm /run/solder-config.json; /var/lib/dpkg/info/solder.prerm upgrade 0.2.0'
-
-    # Without a limit, the downgrade must succeed despite the typo, and leave the outputs safe.
-    scenario 'a typo, then a downgrade'
-    add_typo
-    run 'dpkg -i /root/old.deb >/dev/null'
-    expect_safe
-
-    # The old version runs now. The upgrade must switch the pump off, and make a copy that matches the config file.
-    scenario 'an upgrade'
-    run 'dpkg -i /root/solder.deb >/dev/null; solder copy-config --check'
-    expect off $cellar cat /var/lib/relay/pump
+    run "cp /root/valid.toml $config"
 fi
 
 # The boot must finish, and the status file must say why the board waits. This erases the board, so it comes last.

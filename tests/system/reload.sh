@@ -3,7 +3,7 @@
 #
 # Usage: tests/system/reload.sh PACKAGE.deb [OLD_PACKAGE.deb]
 #
-# With a package of version 0.2.0, it also tests a downgrade and an upgrade with files in conf.d.
+# With a package of the previous release, it also tests an upgrade with files in conf.d.
 # Requires root. The machine is a container run by tests/tools/debian-host.
 #
 # Outputs, the devices that Solder switches, are programs here. Solder runs them through solder-command.socket, outside
@@ -74,7 +74,7 @@ set_up() {
     "$host" rm $shed
     # The machine gets the address 10.88.0.211.
     "$host" up $shed 211 >/dev/null
-    "$host" push $shed "$package" /root/solder.deb
+    "$host" push $shed "${old_package:-$package}" /root/solder.deb
     run "groupadd -fr i2c; install -d -m 777 $relays; mkdir -m 755 /etc/solder"
     # `relay NAME LEVEL` blocks while NAME.hold exists, and shows that by creating NAME.waiting. It fails if NAME.broken
     # exists.
@@ -263,7 +263,7 @@ test_power_cut() {
 }
 
 # An import moves solder.toml from the boot partition to /etc/solder. If that file defines the pump a second time, the
-# status file must name the conflicting file in conf.d. Leaves conf.d/board.toml for test_downgrade.
+# status file must name the conflicting file in conf.d.
 test_import() {
     say '== a config file on the boot partition is checked together with conf.d'
     run "mkdir -p /boot/firmware; cp $conf_d/pump.toml /boot/firmware/solder.toml; systemctl restart solder"
@@ -275,36 +275,18 @@ test_import() {
     run 'test ! -e /boot/firmware/solder.toml; ! grep -E "^(board|gpio)" /etc/solder/solder.toml'
 }
 
-# Version 0.2.0 does not read conf.d, so a downgrade loses the settings and the outputs that are defined there.
-test_downgrade() {
-    # In a container, only a newly mounted /proc has the boot ID that the service sees. With another
-    # ID, Solder would take the recorded levels for those of an earlier boot.
-    local downgrade='unshare --mount-proc dpkg -i /root/old.deb'
-    "$host" push $shed "$old_package" /root/old.deb
-    say '== a downgrade is refused if it would lose a setting, or leave an output on'
-    expect_error "board in $conf_d/board.toml" "$downgrade"
-    write_lines $conf_d/door.toml '[devices.door]' 'command = "/usr/local/bin/relay door"' 'run-at-startup = false'
-    run "rm $conf_d/board.toml; solder gpio add lamp --command '/usr/local/bin/relay lamp'"
-    switch_on lamp
-    run "touch $relays/lamp.broken"
-    expect_error 'may still be on' "$downgrade"
-    run "systemctl --quiet is-active solder; rm $relays/lamp.broken"
+test_upgrade() {
+    say '== after an upgrade, a reload retires an output that the previous release has loaded'
+    define_output fan fan
+    reload
+    "$host" push $shed "$package" /root/solder.deb
+    install_solder $shed
+    run 'solder copy-config --check; systemctl --quiet is-active solder-reload.path'
 
-    say '== a downgrade switches the outputs in conf.d off, and an upgrade brings them back'
-    switch_on lamp
-    switch_on pump
-    expect $conf_d/pump.toml $shed sh -c "$downgrade"
-    expect_relay lamp off
-    expect_relay new off
-    run "test ! -e $relays/door"
-    switch_on heater
-    run '! systemctl --quiet is-active solder-reload.path'
-
-    run 'dpkg -i /root/solder.deb >/dev/null; systemctl --quiet is-active solder-reload.path'
-    soon off $shed solder gpio get shed/lamp
-    expect_relay lamp off
-    expect_relay new off
-    expect_pump_uses new
+    switch_on fan
+    run "rm $conf_d/fan.toml"
+    reload
+    expect_relay fan off
 }
 
 test_mistakes() {
@@ -328,6 +310,7 @@ test_mistakes() {
 }
 
 set_up
+if [ -n "$old_package" ]; then test_upgrade; fi
 switch_on heater
 # Save the heater's list of levels. The reloads below never change the heater, so the list must stay the same.
 run "cp $relays/heater /root/heater"
@@ -344,5 +327,4 @@ run "cmp $relays/heater /root/heater"
 for step in retiring before-commit after-commit; do test_killed_server $step; done
 test_power_cut
 test_import
-if [ -n "$old_package" ]; then test_downgrade; fi
 say passed

@@ -5,7 +5,7 @@
 #
 # The first five failovers (the default) are a power cut, a cut cable, a unit crash, a failed check, and a cut cable
 # while the unit ignores SIGTERM. Ten failovers also kill, freeze and stop the singleton. Checks of settings, manual
-# commands, the previous release and authentication follow. The machines share one clock, so their timestamps show
+# commands and authentication follow. The machines share one clock, so their timestamps show
 # whether two of them ever ran the unit or had the address at the same time.
 #
 # Requires root. The machines are containers run by tests/tools/debian-host.
@@ -76,8 +76,11 @@ set_up_board() {
     on "$1" systemctl -q enable --now addresses
 }
 
+# sg3 runs the previous release until test_previous_release.
 install_packages() {
-    "$host" push "$1" "$package" /root/solder.deb
+    local first_package=$package
+    [ "$1" != sg3 ] || first_package=$(tests/tools/previous-package)
+    "$host" push "$1" "$first_package" /root/solder.deb
     "$host" push "$1" "$work"/iputils-arping_*.deb /root/arping.deb
     on "$1" dpkg -i /root/arping.deb >/dev/null
     install_solder "$1"
@@ -590,47 +593,23 @@ test_local_name() {
     say 'the .local name follows the holder'
 }
 
-downgrade() { on "$1" dpkg --force-unsafe-io -i /root/previous.deb >"$work/downgrade" 2>&1; }
-
-# Downgrades the holder, which is refused while it uses what the old version lacks. The old version's singleton, a
-# script, must then share the lock with the new singletons, and survive an upgrade.
+# The previous release's singleton must share the lock with the new singletons, and survive an upgrade.
 test_previous_release() {
-    local board=$holder reason
-    "$host" push "$board" "$(tests/tools/previous-package)" /root/previous.deb
-    # The old version lacks these settings, so remove them from the singleton that must keep running.
-    sed -i '/^CHECK\|^PORT/d' "$machines_dir/$board$settings_file"
-    # A health check of a singleton and a service with an ID each prevent the downgrade. A drain causes a warning.
-    echo CHECK=dns | write_file "$board" /etc/solder/singleton/unused
-    on "$board" solder service add camera --port 81 --id second --check off >/dev/null
-    on "$board" solder service add printer --port 631 --check off >/dev/null
-    on "$board" solder service drain printer >/dev/null
-
-    ! downgrade "$board" || fail 'the downgrade was not refused'
-    for reason in singleton/unused '  second'; do
-        grep -qF "$reason" "$work/downgrade" || fail "no refusal with '$reason': $(cat "$work/downgrade")"
-    done
-    on "$board" rm /etc/solder/singleton/unused
-    on "$board" solder service remove second >/dev/null
-    # Earlier tests have left the settings of other singletons.
-    sed -i '/^CHECK\|^PORT\|^START_TIMEOUT/d' "$machines_dir/$board"/etc/solder/singleton/*
-
-    expect_failover 'downgrade' downgrade "$board"
-    grep -qF 'ignores drains' "$work/downgrade" || fail "no warning about drains: $(cat "$work/downgrade")"
-    wait_until_healthy
-    # A drained singleton goes to the end of the queue, so the lock eventually reaches the downgraded board.
+    local board=sg3
+    # A drained singleton goes to the end of the queue, so the lock eventually reaches that board.
     while [ "$holder" != "$board" ]; do
         expect_failover 'drain in a mixed cluster' drain_holder my-web-a-b
         expect cleared "$old_holder" solder service undrain my-web-a-b
         wait_until_healthy
     done
-    # The old version does not publish its board's name.
-    soon '"holder":null,"is_running":true' "$standby" curl -s localhost:2379/singletons
 
-    # An upgrade must leave the old script running as the holder. When that script is killed, the unit must still move.
+    # An upgrade must leave the old process running as the holder. When that process is killed, the unit must still move.
+    "$host" push "$board" "$package" /root/solder.deb
     on "$board" dpkg --force-unsafe-io -i /root/solder.deb >/dev/null
     wait_until_healthy
     [ "$holder" = "$board" ] || fail 'the upgrade moved the unit'
-    expect_failover_ignoring_sigterm 'kill -9 of the old script after the upgrade' signal_main_process "$board" "$singleton" KILL
+    expect_failover 'kill -9 of the old singleton after the upgrade' signal_main_process "$board" "$singleton" KILL
+    repair_old_holder
 }
 
 # With authentication enabled, a failover must work for a user that may only read and write the keys under singleton/.
@@ -673,6 +652,7 @@ boot_machines
 form_cluster
 start_client
 start_singletons
+test_previous_release
 test_idle_holder
 for ((round = 0; round < failovers; round++)); do run_failover_round "$round"; done
 if [ "$failovers" -gt 0 ]; then print_failover_summary; fi
@@ -687,7 +667,6 @@ test_manual_starts
 test_settings
 test_second_interface
 test_down_everywhere
-test_previous_release
 test_authentication
 assert_no_overlaps
 test_overlap_check

@@ -27,4 +27,12 @@
       ansible.builtin.command: apt-get install --yes --quiet -o DPkg::Lock::Timeout=300 {{ solder_package_copy }}
       environment:
         DEBIAN_FRONTEND: noninteractive
+      register: solder_apt
       changed_when: true
+
+    - name: Show the package's messages, such as the path of its backup
+      ansible.builtin.debug:
+        msg: "{{ messages }}"
+      vars:
+        messages: "{{ (solder_apt.stdout_lines + solder_apt.stderr_lines) | select('match', 'solder: ') | list }}"
+      when: messages | length > 0

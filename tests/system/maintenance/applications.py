@@ -1,7 +1,7 @@
 """What people build on a cluster, and expect back from a backup: limits, services, a singleton, a template and clients.
 
 The steps that destroy SD cards (see steps.py) call `set_up` first, `check` after the recovery, and then `remove`. The
-other steps run without these applications, because a board with a limit refuses a downgrade to the previous release.
+other steps run without these applications, because they switch the pumps, which the limits keep off.
 """
 
 from functools import partial

@@ -84,8 +84,7 @@ class Board(Machine):
 
     def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool = False) -> None:
         super().__init__(lab, name, number, has_data_partition)
-        # Whether the board runs the previous release.
-        self.is_downgraded = False
+        self.has_previous_release = False
         # Whether `solder status` should list the board, even if it is offline.
         self.is_member = True
         # Whether the board's server should respond to requests.
@@ -136,19 +135,19 @@ class Board(Machine):
         self.run(f"dpkg --force-unsafe-io --install {SHARED_DIR}/{package}.deb")
         # A later power cut must not lose the installed files.
         self.sync()
-        self.is_downgraded = package == "previous"
+        self.has_previous_release = package == "previous"
 
-    def install_on_new_card(self, hostname: str) -> None:
+    def install_on_new_card(self, hostname: str, package: str = "current") -> None:
         """Boots a fresh Debian, and installs what no backup contains: Solder, and the singleton's service."""
         self.flash()
         self.power_on(hostname)
-        self.install("current")
+        self.install(package)
         self.config_before_typo = None
         self.write("/etc/systemd/system/radio.service", RADIO_UNIT)
 
-    def set_up_new_card(self) -> None:
+    def set_up_new_card(self, package: str = "current") -> None:
         """Installs Solder with the devices on a new card. The board is then a separate cluster."""
-        self.install_on_new_card(self.name)
+        self.install_on_new_card(self.name, package)
 
         self.path("/usr/local/bin/relay").touch(0o755)
         self.write("/usr/local/bin/relay", RELAY_PROGRAM)
@@ -193,7 +192,7 @@ class House:
     def set_up(self) -> None:
         self.set_weather(is_cold=False)
         for board in self.boards:
-            board.set_up_new_card()
+            board.set_up_new_card("previous")
 
         first = self.boards[0]
         first.is_serving = True

@@ -29,7 +29,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="run.sh")
     parser.add_argument("--debian-root", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("current", type=Path, help="the package to test")
-    parser.add_argument("previous", type=Path, help="the package to downgrade to")
+    parser.add_argument("previous", type=Path, help="the package that the boards start with")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--steps", type=int, help="default: each kind of step once")
     parser.add_argument(
@@ -67,7 +67,7 @@ def maintain(house: House, arguments: argparse.Namespace) -> None:
 def print_logs(house: House) -> None:
     for board in house.boards:
         if board.is_powered:
-            print(f"== {board.name}{' (downgraded)' if board.is_downgraded else ''}")
+            print(f"== {board.name}{' (previous release)' if board.has_previous_release else ''}")
             print(board.attempt("journalctl --unit 'solder*' --no-hostname --lines 60").stdout)
 
 

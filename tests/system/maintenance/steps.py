@@ -2,8 +2,8 @@
 
 maintain.py draws the steps from STEPS, and passes each the house (three Debian containers in one cluster), the board to
 act on, and the seeded generator. Every board has three outputs, which are relays that Solder switches. Commands switch
-the heater and the pump, and a thermostat rule runs the boiler while the weather is cold. A step may leave a
-board with a typo in its config file or with the previous release, so every step must be able to start from there.
+the heater and the pump, and a thermostat rule runs the boiler while the weather is cold. A board may
+have a typo in its config file or still run the previous release, so every step must be able to start from there.
 
 A step must also update the model in house.py, because the checks in invariants.py compare the boards with it:
 
@@ -86,12 +86,8 @@ def after_restart(house: House, board: Board) -> None:
 
 
 def ensure_upgraded(house: House, board: Board) -> None:
-    """Installs the current release if the board is downgraded.
-
-    Call this before a step that checks behavior which the previous release lacks. For example, that release does not
-    report a cluster split, and after a restore it switches on the outputs that were on in the backup.
-    """
-    if board.is_downgraded:
+    """Installs the current release if necessary, so that the step tests that release."""
+    if board.has_previous_release:
         board.install("current")
         after_restart(house, board)
         check_all(house)
@@ -142,15 +138,9 @@ def crash(house: House, board: Board, random: Random) -> None:
 
 
 def upgrade(house: House, board: Board, random: Random) -> None:
-    """Upgrades a downgraded board if there is one. Otherwise, reinstalls the current package."""
-    board = next((other for other in house.boards if other.is_downgraded), board)
+    """Upgrades a board with the previous release if there is one. Otherwise, reinstalls the current package."""
+    board = next((other for other in house.boards if other.has_previous_release), board)
     board.install("current")
-    after_restart(house, board)
-
-
-def downgrade(house: House, board: Board, random: Random) -> None:
-    board.fix_typo()
-    board.install("previous")
     after_restart(house, board)
 
 
@@ -264,16 +254,10 @@ def restore(house: House, board: Board, random: Random) -> None:
 
     for other in house.boards:
         # The restored board is a new cluster, and the other two still form the old cluster. Both sides must notice.
-        if not other.is_downgraded:
-            eventually(partial(check_reports, other, "cluster-split"))
+        eventually(partial(check_reports, other, "cluster-split"))
 
     for other in house.others(board):
         other.fix_typo()
-        if other.is_downgraded:
-            # A joining board receives the restored data, which includes its outputs' levels at the time of the backup.
-            # The previous release would apply those levels, so the manual requires an upgrade first.
-            other.run("systemctl stop solder")
-            other.install("current")
         other.join(board, "--fresh")
         other.requested -= {"heater", "pump"}
 
@@ -345,7 +329,6 @@ STEPS: dict[Step, int] = {
     edit_config: 5,
     crash: 6,
     upgrade: 5,
-    downgrade: 5,
     reboot: 2,
     cut_power: 3,
     cut_all_power: 2,
