@@ -17,7 +17,8 @@ pub use self::owner::{
 };
 pub use self::priority::lower_priority;
 pub use self::sockets::{
-    ListenAddress, explain_bind_error, host_name, is_own_address, listen, listen_freebind,
+    ListenAddress, PortReservation, explain_bind_error, host_name, is_own_address, listen,
+    listen_freebind,
 };
 pub use self::storage::{
     UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile, disable_copy_on_write,

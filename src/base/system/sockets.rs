@@ -58,6 +58,28 @@ pub fn listen_freebind(address: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
+/// Keeps the kernel from choosing a loopback port for another socket, until this is dropped. A
+/// server that names the port can still [`listen`] on it, even in another process.
+///
+/// The socket is bound with `SO_REUSEADDR`, and never listens.
+#[derive(Debug)]
+pub struct PortReservation {
+    pub address: SocketAddr,
+    _socket: OwnedFd,
+}
+
+impl PortReservation {
+    /// Reserves `port`, or a free port if it is 0.
+    pub fn new(port: u16) -> io::Result<PortReservation> {
+        let socket = tcp_socket(AddressFamily::INET)?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
+
+        let address = rustix::net::getsockname(&socket)?.try_into()?;
+        Ok(PortReservation { address, _socket: socket })
+    }
+}
+
 fn tcp_socket(family: AddressFamily) -> Result<OwnedFd, Errno> {
     socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)
 }

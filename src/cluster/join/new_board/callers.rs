@@ -76,6 +76,8 @@ fn listen_nonblocking(url: &PeerUrl) -> io::Result<TcpListener> {
 mod tests {
     use std::net::TcpStream;
 
+    use solder_base::system::PortReservation;
+
     use super::*;
 
     fn network(url: &str) -> PeerNetwork {
@@ -90,9 +92,8 @@ mod tests {
 
     #[test]
     fn a_connection_from_this_board_itself_is_ignored() {
-        let free = TcpListener::bind("127.0.0.1:0")
-            .and_then(|free| free.local_addr())
-            .expect("a free port");
+        let reservation = PortReservation::new(0).expect("a free port");
+        let free = reservation.address;
         let url = format!("https://{free}");
 
         let mut callers = CallerListener::bind(&network(&url));

@@ -3,12 +3,13 @@
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
 use std::{env, io};
+
+use solder_base::system::PortReservation;
 
 use super::house;
 use crate::commands::server::serve::PARENT_PID_VAR;
@@ -32,6 +33,8 @@ pub(super) struct DemoLayout {
     pub(super) dir: PathBuf,
     binary: PathBuf,
     ports: Vec<MemberPorts>,
+    /// These keep the ports free before a member has started, and while it is cut off.
+    reservations: Vec<PortReservation>,
     pub(super) keep_dir: bool,
     /// True unless the directory holds the data of an earlier demo.
     pub(super) is_new: bool,
@@ -47,7 +50,14 @@ impl DemoLayout {
         let is_new = !dir.join(PORTS_FILE).exists();
 
         // From here on, an error removes a temporary directory.
-        let mut layout = DemoLayout { dir, binary, ports: Vec::new(), keep_dir, is_new };
+        let mut layout = DemoLayout {
+            dir,
+            binary,
+            ports: Vec::new(),
+            reservations: Vec::new(),
+            keep_dir,
+            is_new,
+        };
         layout.ports = layout.load_or_pick_ports(members)?;
         if cfg!(feature = "gpio") {
             layout.write_configs().map_err(|error| CliError::file(&layout.dir, &error))?;
@@ -68,7 +78,7 @@ impl DemoLayout {
         self.dir.join(format!("{}.toml", member_name(index)))
     }
 
-    fn load_or_pick_ports(&self, members: usize) -> CliResult<Vec<MemberPorts>> {
+    fn load_or_pick_ports(&mut self, members: usize) -> CliResult<Vec<MemberPorts>> {
         let path = self.dir.join(PORTS_FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
@@ -91,11 +101,16 @@ impl DemoLayout {
             ))
             .with_code(ErrorCode::Usage));
         }
+
+        for port in ports.iter().flat_map(|ports| [ports.client, ports.peer]) {
+            // If the port is in use, its member reports that.
+            self.reservations.extend(PortReservation::new(port));
+        }
         Ok(ports)
     }
 
     /// Picks the ports of a new demo and saves them at `path`. The directory must be empty.
-    fn pick_ports(&self, members: usize, path: &Path) -> CliResult<Vec<MemberPorts>> {
+    fn pick_ports(&mut self, members: usize, path: &Path) -> CliResult<Vec<MemberPorts>> {
         let file_error = |error: io::Error| CliError::file(path, &error);
 
         let is_empty = fs::read_dir(&self.dir).map_err(file_error)?.next().is_none();
@@ -105,10 +120,22 @@ impl DemoLayout {
                 .with_code(ErrorCode::AlreadyExists));
         }
 
-        let ports = free_ports(members)
-            .map_err(|error| CliError::other(format!("no free ports: {error}")))?;
+        let mut ports = Vec::new();
+        for _ in 0..members {
+            let client = self.reserve_free_port()?;
+            let peer = self.reserve_free_port()?;
+            ports.push(MemberPorts { client, peer });
+        }
         fs::write(path, format_ports(&ports)).map_err(file_error)?;
         Ok(ports)
+    }
+
+    fn reserve_free_port(&mut self) -> CliResult<u16> {
+        let reservation = PortReservation::new(0)
+            .map_err(|error| CliError::other(format!("no free ports: {error}")))?;
+        let port = reservation.address.port();
+        self.reservations.push(reservation);
+        Ok(port)
     }
 
     pub(super) fn members(&self) -> usize {
@@ -239,22 +266,6 @@ fn parse_ports(text: &str) -> Option<Vec<MemberPorts>> {
     if ports.is_empty() { None } else { Some(ports) }
 }
 
-/// Picks free ports. All listeners stay open until the end, so the ports are distinct.
-fn free_ports(members: usize) -> io::Result<Vec<MemberPorts>> {
-    let mut listeners = Vec::new();
-    let mut ports = Vec::new();
-    for _ in 0..members {
-        let client = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let peer = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        ports.push(MemberPorts {
-            client: client.local_addr()?.port(),
-            peer: peer.local_addr()?.port(),
-        });
-        listeners.extend([client, peer]);
-    }
-    Ok(ports)
-}
-
 /// Quotes a word for a shell, unless it has no special characters.
 fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
@@ -267,6 +278,12 @@ fn shell_quote(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
+    use rustix::io::Errno;
+    use rustix::net::{self, AddressFamily, SocketType};
+    use solder_base::system::listen;
+
     use super::*;
 
     #[test]
@@ -275,6 +292,20 @@ mod tests {
             vec![MemberPorts { client: 1, peer: 2 }, MemberPorts { client: 3, peer: 65535 }];
 
         assert_eq!(parse_ports("1 2\n3 65535\n"), Some(expected));
+    }
+
+    #[test]
+    fn the_ports_are_reserved_before_the_members_start() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = DemoLayout::create(Some(dir.path().to_owned()), 2).unwrap();
+
+        for port in layout.ports.iter().flat_map(|ports| [ports.client, ports.peer]) {
+            let address = SocketAddr::from(([127, 0, 0, 1], port));
+            let other_socket = net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+
+            assert_eq!(net::bind(&other_socket, &address), Err(Errno::ADDRINUSE));
+            listen(address).expect("a member can use its port");
+        }
     }
 
     #[test]
