@@ -105,7 +105,7 @@ fn is_list(key: &[u8]) -> bool {
     BoardList::board_from_key(key).is_some()
 }
 
-/// The member list may not have this board's name yet, and the keys may have its former name.
+/// A board that is still joining is not a member yet, and the keys may have its former name.
 fn member_names(cluster: &Cluster) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = cluster.named_members().into_values().collect();
     names.insert(cluster.name());

@@ -132,10 +132,8 @@ pub async fn singletons(cluster: &Cluster) -> Result<Vec<SingletonState>, Error>
     let (mut rows, _) = cluster.read_local(KeyRange::prefix(PREFIX.as_bytes())).await?;
     rows.sort_by_key(|row| row.create);
 
-    // A new board accepts writes before it has published its name to the cluster.
-    let mut members: Members =
+    let members: Members =
         cluster.named_members().into_iter().map(|(id, name)| (name, id)).collect();
-    members.insert(cluster.name(), cluster.id());
 
     let keys = rows.iter().map(|row| (&row.key[..], &row.value[..], row.create));
     let units = collect_reports(keys, &members);

@@ -6,7 +6,7 @@ use test_support::http::Connection;
 use test_support::{Server, assert_contains, require, wait};
 
 #[test]
-fn a_singleton_is_listed_before_its_board_has_published_its_name() {
+fn a_singleton_is_listed_and_drained_before_its_board_has_published_its_name() {
     require::solder();
     // A new board publishes its name at its first Raft tick, which these flags delay.
     let server = Server::new()
@@ -20,15 +20,31 @@ fn a_singleton_is_listed_before_its_board_has_published_its_name() {
 
     let response = connection.send("GET", "/singletons", &[], b"");
     let singletons: Value = serde_json::from_slice(&response.body).unwrap();
-    // The member list does not have the name `hall` yet, but the board must not be left out.
     assert_eq!(singletons[0]["boards"]["hall"], "it failed", "{singletons}");
+
+    server.cli().ok("service drain web");
+    assert_eq!(get(&server, "/singletons")[0]["drained"], json!(["hall"]));
+}
+
+#[test]
+fn a_renamed_board_uses_its_new_name_before_it_has_published_it() {
+    let mut server = start_standby();
+    server.wait_for_log("the cluster now uses feature level");
+    server.terminate();
+    server.set_args(&["--name=porch", "--no-mdns"]);
+    server.start();
+
+    put(&server, "/kv/singleton/.boards/My_Web.service/porch", "");
+    server.cli().ok("service drain my-web");
+
+    assert_eq!(get(&server, "/singletons")[0]["drained"], json!(["porch"]));
+    assert_contains(&server.cli().ok("member list"), "porch");
 }
 
 /// Starts the board `hall`, which can run `My_Web.service`.
 fn start_standby() -> Server {
     require::solder();
     let server = Server::new().args("--name=hall --no-mdns").started();
-    server.cli().wait_for("member list", |members| members.contains("hall"));
     put(&server, "/kv/singleton/.boards/My_Web.service/hall", "");
     server
 }

@@ -43,6 +43,8 @@ pub(crate) struct MemberTable {
     initial_voters: BTreeMap<NodeId, MemberRow>,
     /// Names from `--initial-cluster`, for members that have not published their names yet.
     configured_names: BTreeMap<NodeId, String>,
+    /// This member and its name. Until that name is published, the row has none or an earlier one.
+    own_name: Option<(NodeId, String)>,
 }
 
 impl MemberTable {
@@ -81,6 +83,7 @@ impl MemberTable {
 
         self.initial_voters = before.initial_voters;
         self.configured_names = before.configured_names;
+        self.own_name = before.own_name;
     }
 
     /// If the entry adds a member, remembers that member's row until the entry is applied.
@@ -175,10 +178,20 @@ impl MemberTable {
 
     /// The member's name, or an empty string if it is unknown.
     pub(crate) fn name(&self, id: NodeId) -> &str {
+        if let Some((me, name)) = &self.own_name
+            && *me == id
+        {
+            return name;
+        }
+
         match self.latest_row(id) {
             Some(row) if !row.name.is_empty() => &row.name,
             _ => self.configured_names.get(&id).map_or("", String::as_str),
         }
+    }
+
+    pub(crate) fn set_own_name(&mut self, me: NodeId, name: String) {
+        self.own_name = Some((me, name));
     }
 
     pub(crate) fn set_configured_names(

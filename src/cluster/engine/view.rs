@@ -32,7 +32,7 @@ impl Engine {
     }
 
     pub(crate) fn name(&self) -> String {
-        self.saved_identity(|identity| identity.name.clone())
+        self.member_table().name(self.id()).to_owned()
     }
 
     /// The identity at startup. See `saved_identity` for fields that can change later.
@@ -56,7 +56,7 @@ impl Engine {
         &self.options
     }
 
-    /// The options, updated with the current name, client URLs and timeouts.
+    /// The options, updated with the current client URLs and timeouts.
     pub(crate) fn current_options(&self) -> Ref<'_, Options> {
         Ref::map(self.state(), |state| &state.options)
     }

@@ -11,12 +11,12 @@ impl Member {
 
     /// This board's name and client URLs, both as configured and as published.
     pub fn names_and_urls(&self) -> Vec<String> {
-        let members = self.membership().local_members();
-        let published = members.into_iter().find(|info| info.id == self.id()).unwrap_or_default();
+        let published = self.engine.member_row(self.id()).unwrap_or_default();
 
         let mut all = vec![self.name(), published.name];
         all.extend(published.client_urls);
         all.extend_from_slice(&self.engine.options().client_urls);
+        all.extend_from_slice(&self.engine.current_options().client_urls);
         all
     }
 

@@ -50,18 +50,20 @@ impl<'a> MembershipHandle<'a> {
     }
 
     /// The members according to the local table. Until this member has published its row, its own
-    /// name and URLs come from its options.
+    /// URLs come from its options.
     pub(crate) fn local_members(self) -> Vec<MemberInfo> {
         let mut members = self.engine.member_table().infos(&self.engine.membership());
 
-        if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id())
-            && own.name.is_empty()
-        {
-            let options = self.engine.options();
-            own.name.clone_from(&options.name);
-            own.client_urls.clone_from(&self.engine.current_options().client_urls);
-            if own.peer_urls.is_empty() {
-                own.peer_urls.clone_from(&options.peer_urls);
+        if let Some(own) = members.iter_mut().find(|member| member.id == self.engine.id()) {
+            let has_published = !own.name.is_empty();
+            own.name = self.engine.name();
+
+            if !has_published {
+                let options = self.engine.current_options();
+                own.client_urls.clone_from(&options.client_urls);
+                if own.peer_urls.is_empty() {
+                    own.peer_urls.clone_from(&options.peer_urls);
+                }
             }
         }
         members
@@ -77,7 +79,9 @@ impl<'a> MembershipHandle<'a> {
     pub async fn wait_until_listed(self) {
         let is_listed = |row: MemberRow| {
             let options = self.engine.current_options();
-            row.has_served() && row.name == options.name && row.client_urls == options.client_urls
+            row.has_served()
+                && row.name == self.engine.name()
+                && row.client_urls == options.client_urls
         };
 
         let id = self.engine.id();

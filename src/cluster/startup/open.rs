@@ -95,7 +95,7 @@ pub fn open_on<D: Disk + Send + 'static>(
 /// also records this process start in `member.toml`, so that peers can later tell if the disk was
 /// replaced by an older copy. Without `backend`, it opens the directory's database.
 fn assemble<D: Disk + Send + 'static>(
-    mut options: Options,
+    options: Options,
     dir: DataDir,
     identity: Identity,
     backend: Option<Arc<dyn Backend>>,
@@ -116,7 +116,8 @@ fn assemble<D: Disk + Send + 'static>(
     let mut member_table = load_member_table(&options, &rows)?;
 
     let identity = board_name::resolve_name(&options, &dir, identity, &member_table);
-    options.name.clone_from(&identity.name);
+    member_table.set_own_name(member, identity.name.clone());
+    logging::set_member_names(member_table.names());
     if let Some(row) = member_table.row(member) {
         warn_if_peer_urls_are_ignored(&options, member, row);
     }
@@ -152,15 +153,13 @@ fn assemble<D: Disk + Send + 'static>(
     })
 }
 
-/// Reads the members and gives their names to the logger. Fails if the cluster's feature level is
-/// too new.
+/// Reads the members. Fails if the cluster's feature level is too new.
 fn load_member_table(
     options: &Options,
     rows: &[(NodeId, Bytes)],
 ) -> Result<MemberTable, OpenError> {
     let mut member_table = MemberTable::new(rows);
     member_table.set_configured_names(configured_names(options));
-    logging::set_member_names(member_table.names());
 
     check_level(member_table.cluster.level)?;
     Ok(member_table)

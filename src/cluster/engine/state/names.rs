@@ -11,10 +11,7 @@ use super::alarms::WHOLE_CLUSTER;
 impl EngineState {
     /// A member's name for display. Includes the id if the name is missing or not unique.
     pub(crate) fn display_name(&self, id: NodeId) -> String {
-        let name = match self.member_table.name(id) {
-            "" if id == self.id() => &self.options.name,
-            name => name,
-        };
+        let name = self.member_table.name(id);
         if name.is_empty() {
             return format!("member {id}");
         }
@@ -30,13 +27,7 @@ impl EngineState {
             return "the whole cluster".to_owned();
         }
 
-        // This member may not have published its name yet.
-        let name = if member == self.id() {
-            &self.options.name
-        } else {
-            self.member_table.row(member).map_or("", |row| &row.name)
-        };
-
+        let name = self.member_table.name(member);
         if name.is_empty() {
             format!("member {member}")
         } else {

@@ -75,7 +75,7 @@ impl EngineState {
 
     /// Changes this member's name and schedules its publication.
     pub(crate) fn publish_name(&mut self, name: String) {
-        self.options.name = name;
+        self.member_table.set_own_name(self.id(), name);
         self.peers.published.proposed_at = None;
     }
 
@@ -86,7 +86,8 @@ impl EngineState {
             return None;
         }
 
-        let Options { name, client_urls, peer_urls, .. } = &self.options;
+        let name = self.member_table.name(member);
+        let Options { client_urls, peer_urls, .. } = &self.options;
         let Some(row) = self.own_row().filter(|row| !row.peer_urls.is_empty()) else {
             // The data was written before members had rows.
             return Some(Command::UpdateMember { member, peer_urls: peer_urls.clone() });
@@ -94,12 +95,12 @@ impl EngineState {
 
         let level = self.level_to_publish();
         let incarnation = self.identity.incarnation;
-        let is_published = row.name == *name
+        let is_published = row.name == name
             && row.client_urls == *client_urls
             && row.level == level
             && row.incarnation == incarnation;
         if !is_published {
-            let name = name.clone();
+            let name = name.to_owned();
             let client_urls = client_urls.clone();
             return Some(Command::Publish { member, name, client_urls, level, incarnation });
         }
