@@ -119,13 +119,17 @@ impl AgentHandle {
         self.call(DeviceAgent::cancel_retirement).await;
     }
 
-    /// Replaces the retired devices, and adds the new devices. Returns once `reports` has them.
+    /// Replaces the retired devices, and adds the new devices. Returns once `reports` has them,
+    /// and the history has the new names.
     pub async fn reconfigure(&self, new: DeviceSettings) {
         let devices = new.devices.clone();
         let Some(preparing) = self.call(|agent, _| agent.prepare(devices)).await else { return };
         let preparation = preparing.await;
 
-        self.call(|agent, _| agent.reconfigure(new, preparation)).await;
+        let reconfigured = self.call(|agent, _| agent.reconfigure(new, preparation)).await;
+        if let Some(moving_history) = reconfigured.flatten() {
+            moving_history.await;
+        }
     }
 }
 
@@ -136,6 +140,8 @@ impl DeviceAgent {
         let mut names = self.free_lines_taken_by(new);
         names.extend(changes.changed.iter().chain(&changes.removed).cloned());
 
+        // The history is recorded in batches, and the next batch would miss these devices' levels.
+        self.history.observe(self, now);
         self.controller.retire(now, &names);
         self.retiring = Retiring { names, caller: Some((caller, changes)) };
     }
@@ -186,9 +192,14 @@ impl DeviceAgent {
         }
     }
 
-    fn reconfigure(&mut self, new: DeviceSettings, preparation: Preparation) {
+    /// Returns the work that moves the saved history of renamed devices.
+    fn reconfigure(
+        &mut self,
+        new: DeviceSettings,
+        preparation: Preparation,
+    ) -> Option<impl Future<Output = ()> + use<>> {
         if self.is_stopping() {
-            return;
+            return None;
         }
 
         // The store may not have the names of an earlier reload yet, so it cannot tell what the
@@ -196,7 +207,8 @@ impl DeviceAgent {
         let lines = self.lines.hardware.lines().unwrap_or_default();
         let noted = preparation.migration.as_ref().map(KeyMigration::noted).unwrap_or_default();
         let renamed = renames_between(&self.configured_devices(), &new.devices, lines, &noted);
-        self.spawn(self.history.rename(&renamed), |_, _, ()| ());
+        self.history.observe(self, self.now());
+        let moving_history = self.history.rename(&renamed);
 
         self.close_retired_devices(&new.devices);
         self.clock.reconfigure(&new);
@@ -221,6 +233,7 @@ impl DeviceAgent {
         self.run_controller();
         self.refresh_line_list();
         self.check_capacity();
+        Some(moving_history)
     }
 
     /// All old lines close before any new line opens, because devices may swap their lines.

@@ -104,6 +104,24 @@ fn everything_follows_a_renamed_virtual_device() {
     wait_for_key(&cli, "office/stove", "on");
 }
 
+/// The history is recorded in batches, so the second of two quick changes has to wait.
+#[test]
+#[ignore = "slow"]
+fn the_history_has_the_last_change_before_each_rename() {
+    let (_service, cli) = start();
+
+    for (round, [old, new]) in [["window", "sash"], ["sash", "window"]].repeat(5).iter().enumerate()
+    {
+        cli.ok(format!("gpio set office/target {}", 10 + round));
+        cli.ok(format!("gpio set office/{old} on"));
+        cli.ok(format!("gpio rename {old} {new}"));
+
+        let history = cli.json(format!("gpio history office/{new}"));
+        let changes = history["changes"].to_string();
+        assert_eq!(changes.matches("\"on\"").count(), round + 1, "{history}");
+    }
+}
+
 #[test]
 #[ignore = "slow"]
 fn a_drop_in_follows_its_device_unless_the_reload_fails() {

@@ -42,6 +42,7 @@ pub use self::changes::StateChange;
 use self::changes::{EntryLimits, REPETITION_WINDOW_S};
 use self::files::ClockHeader;
 use self::observer::Phase;
+use super::agent::DeviceAgent;
 use super::clock::unix_time_of_zero;
 use super::handle::AgentHandle;
 
@@ -238,14 +239,15 @@ impl HistoryRecorder {
 
     /// Records the current state of the devices, without waiting for the next batch.
     pub async fn catch_up(&self, agent: &AgentHandle) {
-        // This runs on the agent, so that concurrent callers cannot record reports out of order.
         let recorder = self.clone();
-        let recording = agent.call(move |agent, now| {
-            let phase = if agent.is_stopping() { Phase::Stopping } else { Phase::Running };
-            let reports = agent.controller.reports(now);
-            recorder.0.buffer.borrow_mut().record(recorder.now(), &reports, phase);
-        });
-        recording.await;
+        agent.call(move |agent, now| recorder.observe(agent, now)).await;
+    }
+
+    /// This runs on the agent, so that concurrent callers cannot record reports out of order.
+    pub(super) fn observe(&self, agent: &DeviceAgent, now: Duration) {
+        let phase = if agent.is_stopping() { Phase::Stopping } else { Phase::Running };
+        let reports = agent.controller.reports(now);
+        self.0.buffer.borrow_mut().record(self.now(), &reports, phase);
     }
 
     async fn next_event(&self, changes: &Receiver<()>, interval_end: Duration) -> RecorderEvent {
@@ -281,7 +283,11 @@ impl HistoryRecorder {
 
         let recorder = self.clone();
         let names = names.clone();
-        async move { recorder.with_files(move |files| files.rename(&names)).await }
+        async move {
+            if !names.is_empty() {
+                recorder.with_files(move |files| files.rename(&names)).await;
+            }
+        }
     }
 
     /// Returns the current Unix time, and a sensor's values in the interval that has not ended yet.
