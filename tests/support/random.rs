@@ -5,6 +5,7 @@
 //! | `SEED=17` | Runs only this seed |
 //! | `SEEDS=0..5000` | Runs these seeds |
 //! | `ROUNDS=50` | Sets the length of a test with real servers |
+//! | `THOROUGH=1` | Makes the run thorough, without adding the ignored tests |
 //!
 //! A [thorough](is_thorough) run uses about three times as many seeds and rounds.
 
@@ -26,9 +27,11 @@ pub fn env_number<T: FromStr>(name: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// Returns whether this run includes the ignored tests, as `cargo test -- --include-ignored` does.
+/// Returns whether this run includes the ignored tests, as `cargo test -- --include-ignored` does,
+/// or `THOROUGH` is set.
 pub fn is_thorough() -> bool {
-    env::args_os().any(|arg| arg == "--include-ignored" || arg == "--ignored")
+    env::var_os("THOROUGH").is_some()
+        || env::args_os().any(|arg| arg == "--include-ignored" || arg == "--ignored")
 }
 
 /// Returns `ROUNDS` if it is set. Otherwise, a thorough run uses the second number.
