@@ -76,9 +76,7 @@ fn member_greeting() -> Greeting {
         incarnation: 9,
         your_incarnation: 7,
         has_leader: true,
-        reports_conditions: false,
-        reports_retention: false,
-        serves_board_calls: false,
+        supports_all_messages: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     }
