@@ -181,12 +181,9 @@ fn parse_conditions(text: &str) -> Result<Vec<Gate>, AutomationError> {
     })
 }
 
-/// Writes conditions so that version 0.2 either understands them or rejects the rule.
-///
-/// That version takes any text with one `/` and a level at its end for a device and its state. Such
-/// a device would be unknown, and `if-unknown on` would then switch the output on.
+/// Writes conditions in their released spelling, so that repeating a command leaves a stored rule
+/// unchanged. Windows come last, and a single comparison never ends in a level.
 fn write_conditions(f: &mut fmt::Formatter<'_>, gates: &[Gate]) -> fmt::Result {
-    // A window never ends in a level, so windows come last.
     let mut ordered: Vec<&Gate> = gates.iter().collect();
     ordered.sort_by_key(|gate| gate.windows().is_some());
     for gate in ordered {

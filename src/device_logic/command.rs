@@ -114,7 +114,7 @@ impl fmt::Display for Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum StoredCommand {
     Action(Action),
-    /// The output's board resolves it to a level. Boards before version 0.4.0 reject it.
+    /// The output's board resolves it to a level.
     #[display("toggle")]
     Toggle,
     /// Makes a free line an input.

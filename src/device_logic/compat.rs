@@ -1,105 +1,47 @@
-//! Reads the board lists of older versions, and decides what those versions support.
+//! Reads the board lists and reports that older versions have left in the store.
 //!
-//! The field `protocol` of a [`BoardList`] grows with the features of the board's version. *Early
-//! 0.2.0* is the first of the two releases with that version number.
+//! A board's list stays until the board runs again, which can be days after the other boards were
+//! upgraded. Until then, nothing shows that the board has been upgraded too. So the field
+//! `protocol` of its [`BoardList`] decides what it may be given.
+//!
+//! *Early 0.2.0* is the first of the two releases with that version number.
 
-use super::{
-    Automation, BoardList, Form, Gate, Gesture, ListedLine, Priority, Report, Test, Trigger,
-};
+use super::{Automation, BoardList, Form, Gesture, ListedLine, Priority, Report, Trigger};
 
-/// A feature that older versions lack. It is displayed as the CLI names it.
+/// What a board with an old list might ignore. It is displayed as the CLI names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Feature {
-    #[display("--if-unknown")]
-    IfUnknown,
-    #[display("--on")]
-    Gestures,
-    #[display("--pause")]
-    Pausing,
-    #[display("thresholds")]
-    Thresholds,
-    #[display("schedules")]
-    Schedules,
     #[display("limits")]
     Limits,
-    #[display("`gpio combine`")]
-    Combining,
     #[display("--keep or auto")]
     Overrides,
-    /// Any condition other than a single on/off condition on a threshold or a schedule.
-    #[display("--while of this kind")]
-    Conditions,
-    #[display("wires from outputs")]
-    OutputWires,
-    #[display("--set")]
-    SetWires,
     /// The output's board resolves a toggle.
     #[display("toggle")]
     Toggles,
-    #[display("named rules")]
-    NamedRules,
-    #[display("conditions with `for`, `within` or a second device")]
-    RichConditions,
+    /// Combine modes, and every automation but a plain wire from an input.
+    #[display("rules")]
+    Rules,
 }
 
 impl Feature {
-    /// Returns the first [`BoardList::PROTOCOL`] with this feature.
+    /// Returns the first [`BoardList::PROTOCOL`] with all of this feature.
     pub(super) fn first_protocol(self) -> u64 {
         match self {
-            Feature::IfUnknown => 1,
-            Feature::Gestures | Feature::Pausing | Feature::Thresholds | Feature::Schedules => 2,
-            Feature::Limits
-            | Feature::Combining
-            | Feature::Overrides
-            | Feature::Conditions
-            | Feature::OutputWires
-            | Feature::SetWires => 4,
+            Feature::Limits | Feature::Overrides => 4,
             Feature::Toggles => 5,
-            Feature::NamedRules | Feature::RichConditions => 6,
+            Feature::Rules => 6,
         }
     }
 }
 
 impl Automation {
-    /// Returns the features that a board needs in order to parse this automation.
-    pub(super) fn features(&self) -> Vec<Feature> {
-        let mut features = Vec::new();
-        match &self.form {
-            Form::Named(_) => features.push(Feature::NamedRules),
-            Form::Threshold(_) => features.push(Feature::Thresholds),
-            Form::Schedule(_) => features.push(Feature::Schedules),
-            Form::Wire(wire) => {
-                if matches!(wire.trigger, Trigger::Set(_)) {
-                    features.push(Feature::SetWires);
-                }
-                if wire.gesture != Gesture::Press {
-                    features.push(Feature::Gestures);
-                }
-                if wire.if_unknown.is_some() {
-                    features.push(Feature::IfUnknown);
-                }
-            }
-        }
-
-        match (&self.form, self.gates.as_slice()) {
-            (_, [])
-            | (Form::Threshold(_) | Form::Schedule(_), [Gate { test: Test::Level { .. }, .. }]) => {
-            }
-            _ => features.push(Feature::Conditions),
-        }
-        features.extend(self.gates.iter().find_map(Gate::feature));
-        if self.is_paused {
-            features.push(Feature::Pausing);
-        }
-        features
-    }
-}
-
-impl Gate {
-    /// Returns the feature that a board needs for this condition, beyond [`Feature::Conditions`].
-    pub(super) fn feature(&self) -> Option<Feature> {
-        let is_rich = self.timer.is_some() || self.devices().count() > 1;
-        is_rich.then_some(Feature::RichConditions)
+    /// Tells whether this is a wire that even a board without a `protocol` can run.
+    pub(super) fn is_plain_wire(&self) -> bool {
+        let Form::Wire(wire) = &self.form else { return false };
+        !matches!(wire.trigger, Trigger::Set(_))
+            && wire.gesture == Gesture::Press
+            && wire.if_unknown.is_none()
+            && self.gates.is_empty()
     }
 }
 

@@ -42,8 +42,8 @@ pub struct Control {
     /// A window is waiting for the board's clock to be set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_clock: bool,
-    /// Since 0.4.0: the rules want "off" only because a condition's `for` has begun again, after a
-    /// restart, an edit or an outage. Its cause may never have ended, so this is no all-clear.
+    /// The rules want "off" only because a condition's `for` has begun again, after a restart, an
+    /// edit or an outage. Its cause may never have ended, so this is no all-clear.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
     /// The setting `longest-on`, if it will switch the output off before its override's timer ends.
@@ -114,7 +114,7 @@ pub enum Blocked {
     Interlock,
     #[display("its limit cannot be read")]
     UnreadableLimit,
-    /// Since 0.4.0. This ends without a person, once the board is stable.
+    /// This ends without a person, once the board is stable.
     #[display("its board may be in a restart loop")]
     RestartLoop,
     #[display("its board gives a reason that this version of Solder does not know")]

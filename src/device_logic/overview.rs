@@ -1,5 +1,5 @@
 //! A summary of all boards and devices in one response, for the CLI and other programs. Clients
-//! check a new rule, limit or command against it before they send that.
+//! check a new rule or limit against it before they send that.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::report::is_zero;
 use super::rule::RULES_MAX;
 use super::wiring::{Inventory, WiringCheck};
 use super::{
-    Action, Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState,
-    Feature, Form, KeyPart, Level, Limit, ListedLine, PendingLevel, WiringError, feedback,
+    Automation, BoardList, Combine, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Feature,
+    Form, KeyPart, Level, Limit, ListedLine, PendingLevel, WiringError, feedback,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -22,13 +22,12 @@ pub struct Overview {
     /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// Since 0.3.0: the server's `BoardList::PROTOCOL`.
+    /// The server's `BoardList::PROTOCOL`. An older `solder` command checks it.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<Orphan>,
-    /// Since 0.4.0: all commands that wait for their board, by `board/name`. The name need not be
-    /// in `devices`.
+    /// All commands that wait for their board, by `board/name`. The name need not be in `devices`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub waiting: BTreeMap<String, PendingLevel>,
 }
@@ -101,22 +100,52 @@ impl Overview {
         part: &KeyPart,
         automation: &Automation,
     ) -> Result<(), WiringError> {
-        let check = WiringCheck { inventory: self, output };
         let stored = self.stored_automation(output, part);
         let only_pauses =
             stored.is_some_and(|stored| Automation { is_paused: true, ..stored } == *automation);
 
-        if !only_pauses {
-            check.automation(part, automation)?;
-            feedback::check(&self.devices, output, part, &automation.to_string())?;
-            feedback::check_latch(&self.devices, output, part, automation)?;
-            if let Form::Named(options) = &automation.form {
-                self.check_named_rule(output, part, options.level)?;
-            }
+        if only_pauses {
             return Ok(());
         }
-        if self.boards.contains_key(&output.board) {
-            check.require(output, Feature::Pausing)?;
+
+        self.check_boards(output, part, automation)?;
+        WiringCheck { inventory: self, output }.automation(part, automation)?;
+        feedback::check(&self.devices, output, part, &automation.to_string())?;
+        feedback::check_latch(&self.devices, output, part, automation)?;
+        if let Form::Named(options) = &automation.form {
+            self.check_named_rule(output, part, options.level)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that no board would ignore its part of an automation.
+    fn check_boards(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> Result<(), WiringError> {
+        let (Some(input), Form::Wire(wire)) = (part.input(), &automation.form) else {
+            return self.require(output, Feature::Rules);
+        };
+
+        let is_from_output = self.kind(input) == Some(DeviceKind::Output);
+        if is_from_output || !automation.is_plain_wire() {
+            self.require(output, Feature::Rules)?;
+        }
+
+        // The input's board times the gestures, and counts the presses of an output.
+        if wire.gesture.counter_index().is_some() || (is_from_output && wire.trigger.is_command()) {
+            self.require(input, Feature::Rules)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the board of a device supports a feature. Other checks reject an unknown device.
+    fn require(&self, device: &DeviceName, feature: Feature) -> Result<(), WiringError> {
+        let board = self.boards.get(&device.board);
+        if self.kind(device).is_some() && !board.is_some_and(|board| board.supports(feature)) {
+            return Err(WiringError::Unsupported { board: device.board.clone(), feature });
         }
         Ok(())
     }
@@ -198,29 +227,15 @@ impl Overview {
     /// Checks that the devices of a limit exist and fit it, and that the output's board enforces
     /// it.
     pub fn check_limit(&self, output: &DeviceName, limit: &Limit) -> Result<(), WiringError> {
+        self.require(output, Feature::Limits)?;
         WiringCheck { inventory: self, output }.limit(limit)?;
         feedback::check(&self.devices, output, &KeyPart::Limit, &limit.to_string())
     }
 
     /// Checks that the device is an output whose board can combine rules.
     pub fn check_combine(&self, output: &DeviceName) -> Result<(), WiringError> {
-        WiringCheck { inventory: self, output }.combine()
-    }
-
-    /// Rejects `keep` and `auto` for a board that does not know them.
-    pub fn check_action(&self, output: &DeviceName, action: Action) -> Result<(), WiringError> {
-        if matches!(action, Action::Keep(_) | Action::Auto) {
-            WiringCheck { inventory: self, output }.require(output, Feature::Overrides)?;
-        }
-        Ok(())
-    }
-
-    /// Tells whether the server that sent this overview may support a feature.
-    pub fn server_supports(&self, feature: Feature) -> bool {
-        /// Servers up to this protocol leave `Overview::protocol` at zero.
-        const LAST_UNREPORTED_PROTOCOL: u64 = 3;
-
-        self.protocol.max(LAST_UNREPORTED_PROTOCOL) >= feature.first_protocol()
+        WiringCheck { inventory: self, output }.output_kind()?;
+        self.require(output, Feature::Rules)
     }
 
     fn stored_automation(&self, output: &DeviceName, part: &KeyPart) -> Option<Automation> {
@@ -246,11 +261,6 @@ impl Inventory for Overview {
     fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName> {
         let Some(state) = self.devices.get(&output.to_string()) else { return Vec::new() };
         state.wires.keys().filter_map(|input| DeviceName::parse(input)).collect()
-    }
-
-    fn has_feature(&self, board: &str, feature: Feature) -> bool {
-        self.server_supports(feature)
-            && self.boards.get(board).is_some_and(|board| board.supports(feature))
     }
 
     fn has_location(&self, board: &str) -> bool {

@@ -28,8 +28,7 @@ pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the result from a board of early 0.2.0 or older may still be in transit after a
-/// withdrawal.
+/// How long the result of a command without a claim may still be in transit after a withdrawal.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a client waits for the result of a safe command while the store is full.
@@ -152,7 +151,7 @@ impl RemoteCommand {
             Withdrawal::Unclaimed if self.confirmation == Confirmation::Answer => {
                 NextStep::ReportWithdrawn
             }
-            // Early 0.2.0 and older act without claiming.
+            // The board executes such a command, for example a press, without claiming it.
             Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
             Withdrawal::TooLate => NextStep::Wait(self.execution_timeout),
             Withdrawal::Failed => NextStep::ReportUnconfirmed,

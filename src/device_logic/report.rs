@@ -1,7 +1,6 @@
 //! The JSON values that a board publishes about its devices.
 //!
-//! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1.
-//! Fields marked "After early 0.2.0" are also unknown to the first of the two 0.2.0 releases.
+//! Missing fields default to empty or zero. The store can still have the values of any release.
 
 use std::collections::BTreeMap;
 
@@ -27,71 +26,68 @@ pub(super) const SENSOR: &str = "sensor";
 pub struct Report {
     /// The state of the hardware: `on`, `off`, a percentage, a measurement, or `unknown`.
     pub state: String,
-    /// Since 0.3.0: the hardware may no longer have this level, so limits do not rely on it. Either
-    /// the output's program has failed since, or the report shows a press that has already ended.
+    /// The hardware may no longer have this level, so limits do not rely on it. Either the output's
+    /// program has failed since, or the report shows a press that has already ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub uncertain: bool,
-    /// Since 0.4.0: the trust in a virtual switch. See [`Report::shown_state`].
+    /// The trust in a virtual switch. See [`Report::shown_state`].
     #[serde(skip_serializing_if = "is_zero")]
     pub trust: Trust,
-    /// Since 0.4.0: a virtual switch is on until a rule or a timer of its board switches it off.
+    /// A virtual switch is on until a rule or a timer of its board switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
     #[serde(flatten)]
     pub device: ListedDevice,
-    /// How often an input has come on since its board started. Since 0.3.0: also an output.
+    /// How often an input or an output has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
-    /// After early 0.2.0: counts the reports whose presses were old when they were published. Wires
-    /// do not act on such presses.
+    /// Counts the reports whose presses were old when they were published. Wires do not act on such
+    /// presses.
     #[serde(skip_serializing_if = "is_zero")]
     pub late: u64,
-    /// After early 0.2.0: how many short, long and double presses there were. They are counted only
-    /// while a wire uses one of them.
+    /// How many short, long and double presses there were. They are counted only while a wire uses
+    /// one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// After early 0.2.0: the thresholds and the schedule of an output, by
-    /// `KeyPart::automation_id`. Since 0.3.0: also its follow and hold wires.
+    /// The automations of an output, apart from its buttons, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
-    /// Since 0.3.0: why an output has its level. `None` if only the last command matters.
+    /// Why an output has its level. `None` if only the last command matters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<Control>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
-    /// After early 0.2.0: the results of commands, by their revision. Each result appears in at
-    /// least one report.
+    /// The results of commands, by their revision. Each result appears in at least one report.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<u64, Outcome>,
-    /// Since 0.2.0: the requested level, if the hardware has a different level.
+    /// The requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
-    /// Since 0.2.0: why the hardware does not have the requested level, unless the reason is an
-    /// error.
+    /// Why the hardware does not have the requested level, unless the reason is an error.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub why: String,
-    /// Since 0.2.0: when the hardware entered this state, if the board knows the time.
+    /// When the hardware entered this state, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
-    /// Since 0.2.0: what caused this state: an access token, a user, a wire, a rule or a program.
+    /// What caused this state: an access token, a user, a wire, a rule or a program.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub by: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
-    /// Since 0.2.0: a problem that does not affect the state, such as an ignored wire.
+    /// A problem that does not affect the state, such as an ignored wire.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub note: String,
-    /// After early 0.2.0: the device changes so often that its reports or its wires are delayed.
+    /// The device changes so often that its reports or its wires are delayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
     /// When the report was made, if the board knows the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time: String,
-    /// Since 0.4.0: lets other boards tell how late the report has arrived.
+    /// Lets other boards tell how late the report has arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<ReportClock>,
 }
@@ -113,7 +109,7 @@ impl Report {
     /// The state that users see, which is `unknown` for a virtual switch whose inputs are unknown.
     ///
     /// `state` still has the level to which its rules have fallen back. An output that follows the
-    /// switch needs that level in order to go off, also on a board with an older version.
+    /// switch needs that level in order to go off.
     pub fn shown_state(&self) -> &str {
         if self.trust.is_known() { &self.state } else { UNKNOWN }
     }
@@ -135,26 +131,26 @@ impl Report {
 #[serde(default)]
 pub struct BoardList {
     pub lines: Vec<ListedLine>,
-    /// Since 0.2.0: the board's member id, in hexadecimal.
+    /// The board's member id, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub member: String,
-    /// Since 0.3.0: the random ID of the board's data directory, in hexadecimal.
+    /// The random ID of the board's data directory, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
-    /// Since 0.2.0: the current hostname, if the board was named after its host and the host has
-    /// been renamed since.
+    /// The current hostname, if the board was named after its host and the host has been renamed
+    /// since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
-    /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
+    /// `None` in a list of version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<BTreeMap<String, ListedDevice>>,
-    /// After early 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
+    /// [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
-    /// After early 0.2.0: the board has the setting `location`.
+    /// The board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub located: bool,
-    /// After early 0.2.0: the sensors that the kernel had when Solder started.
+    /// The sensors that the kernel had when Solder started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensors: Vec<String>,
 }
@@ -219,37 +215,37 @@ pub struct ListedDevice {
     pub unit: String,
     /// `input` or `output`.
     pub direction: String,
-    /// Since 0.2.0: `sensor` for inputs whose state is a number instead of a level.
+    /// `sensor` for inputs whose state is a number instead of a level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
-    /// After early 0.2.0: it is an output that only pulses.
+    /// It is an output that only pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub momentary: bool,
-    /// After early 0.2.0: it is a sensor that counts pulses.
+    /// It is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// Since 0.3.0: it has no hardware. Its `line` is `virtual`.
+    /// It has no hardware. Its `line` is `virtual`.
     #[serde(rename = "virtual", skip_serializing_if = "std::ops::Not::not")]
     pub is_virtual: bool,
-    /// Since 0.4.0: it is a virtual number, which older versions take for a sensor.
+    /// It is a virtual number. Its `kind` is `sensor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number: Option<NumberRange>,
-    /// Since 0.4.0: it is a virtual switch that raises an alert while it is on.
+    /// It is a virtual switch that raises an alert while it is on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub alert: bool,
-    /// Since 0.4.0: "on" is a low voltage.
+    /// "on" is a low voltage.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub active_low: bool,
-    /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
+    /// The device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
-    /// Since 0.4.0: the setting `longest-on` of an output.
+    /// The setting `longest-on` of an output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,
-    /// Since 0.3.0: the safe level of an output, unless that is "off".
+    /// The safe level of an output, unless that is "off".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub safe: String,
     /// In a report, an empty line means that the device does not exist. The report's `error` then

@@ -44,10 +44,10 @@ pub struct DeviceState {
     /// It is a virtual switch that raises an alert while it is on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub alert: bool,
-    /// "On" is a low voltage. Boards before version 0.4.0 do not report it.
+    /// "On" is a low voltage.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub active_low: bool,
-    /// The output's setting `longest-on`. Boards before version 0.4.0 do not report it.
+    /// The output's setting `longest-on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_on_ms: Option<u64>,
     /// The device's class in Home Assistant, such as `light` or `door`.
@@ -94,7 +94,7 @@ pub struct DeviceState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     /// Why an output has its level. `None` if only the last command matters, or if the board is
-    /// offline or runs an older version.
+    /// offline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub control: Option<Control>,
 }

@@ -93,8 +93,8 @@ pub enum WiringError {
 
     // Boards.
     #[error(
-        "{board} or this server runs an older version of Solder, which has no {feature}. Upgrade \
-         it first"
+        "{board} last ran an older version of Solder, so it cannot be given {feature}. Upgrade it, \
+         and start it"
     )]
     Unsupported { board: String, feature: Feature },
     #[error(
@@ -111,8 +111,6 @@ pub(super) trait Inventory {
 
     /// Returns the devices that switch this output through a wire.
     fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName>;
-
-    fn has_feature(&self, board: &str, feature: Feature) -> bool;
 
     fn has_location(&self, board: &str) -> bool;
 }
@@ -134,14 +132,8 @@ impl WiringCheck<'_> {
         }
         self.output_kind()?;
 
-        for feature in automation.features() {
-            self.require(self.output, feature)?;
-        }
-        if let Some(input) = part.input() {
-            self.input_features(input, &automation.form)?;
-            if let Some(cycle) = self.find_cycle(input) {
-                return Err(WiringError::Cycle(cycle));
-            }
+        if let Some(cycle) = part.input().and_then(|input| self.find_cycle(input)) {
+            return Err(WiringError::Cycle(cycle));
         }
 
         if let Form::Schedule(windows) = &automation.form {
@@ -154,7 +146,6 @@ impl WiringCheck<'_> {
 
     pub(super) fn limit(&self, limit: &Limit) -> Result<(), WiringError> {
         self.output_kind()?;
-        self.require(self.output, Feature::Limits)?;
         self.gates(&limit.gates)
     }
 
@@ -166,20 +157,7 @@ impl WiringCheck<'_> {
         Ok(())
     }
 
-    pub(super) fn combine(&self) -> Result<(), WiringError> {
-        self.output_kind()?;
-        self.require(self.output, Feature::Combining)
-    }
-
-    /// Checks that the board of a device supports a feature.
-    pub(super) fn require(&self, device: &DeviceName, feature: Feature) -> Result<(), WiringError> {
-        if !self.inventory.has_feature(&device.board, feature) {
-            return Err(WiringError::Unsupported { board: device.board.clone(), feature });
-        }
-        Ok(())
-    }
-
-    fn output_kind(&self) -> Result<(), WiringError> {
+    pub(super) fn output_kind(&self) -> Result<(), WiringError> {
         match self.inventory.kind(self.output) {
             Some(DeviceKind::Output) => Ok(()),
             Some(_) => Err(WiringError::NotAnOutput(self.output.clone())),
@@ -206,26 +184,6 @@ impl WiringCheck<'_> {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Checks the features that depend on a wire's input.
-    fn input_features(&self, input: &DeviceName, rule: &Form) -> Result<(), WiringError> {
-        let Form::Wire(wire) = rule else { return Ok(()) };
-
-        // The input's board times the gestures.
-        if wire.gesture.counter_index().is_some() {
-            self.require(input, Feature::Gestures)?;
-        }
-
-        if self.inventory.kind(input) == Some(DeviceKind::Output) {
-            self.require(self.output, Feature::OutputWires)?;
-
-            // Older boards report the level of an output, but do not count its presses.
-            if wire.trigger.is_command() {
-                self.require(input, Feature::OutputWires)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the shortest cycle that a wire from `input` closes. `feedback` finds the cycles
@@ -262,9 +220,6 @@ impl WiringCheck<'_> {
     }
 
     fn gate(&self, gate: &Gate) -> Result<(), WiringError> {
-        if let Some(feature) = gate.feature() {
-            self.require(self.output, feature)?;
-        }
         for window in gate.windows().unwrap_or_default() {
             self.location(window)?;
         }

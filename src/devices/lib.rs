@@ -35,7 +35,6 @@ mod locations;
 mod markers;
 pub mod mqtt;
 mod names;
-mod newer_features;
 mod paced_watch;
 pub mod pigpio;
 mod pigpio_calls;
@@ -74,7 +73,6 @@ pub use self::markers::Marker;
 pub use self::names::{
     NameError, parse_device_name, parse_line_name, resolve_device, validate_name,
 };
-pub use self::newer_features::{NewerFeatures, newer_features};
 pub use self::reload::{DeviceChanges, RetireError};
 pub use self::rename::RenameNotes;
 pub use self::settings::{

@@ -7,7 +7,7 @@
 //!
 //! The keys have no lease, so any board can drain an offline board, and a drain survives reboots.
 //! Every catalog applies the drains itself. The drained board also follows them with `OwnDrains`
-//! and publishes its instances as unhealthy, for etcd clients and older versions.
+//! and publishes its instances as unhealthy, for etcd clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -53,8 +53,7 @@ pub use self::names::{
 pub use self::probe::{CheckError, IpNetwork, ParseNetworkError, Probe};
 pub use self::restored_drains::RestoredDrains;
 pub use self::saved::{
-    FILE as SERVICES_FILE, ServicesFileError, add_saved_instances, newer_instance_ids,
-    saved_instance_ids,
+    FILE as SERVICES_FILE, ServicesFileError, add_saved_instances, saved_instance_ids,
 };
 pub use self::settings::ServiceSettings;
 pub use self::singletons::{

@@ -9,8 +9,6 @@
 //!   instance       services/NAME/BOARD              services/NAME/BOARD/ID
 //!   registration   /_solder/services/NAME/MEMBER    /_solder/instances/NAME/MEMBER/ID
 //! ```
-//!
-//! Versions before 0.3 ignore the keys on the right.
 
 use solder_base::input::percent::decode_path;
 use solder_base::input::{self, percent_encode};

@@ -1,12 +1,9 @@
 //! Tests virtual numbers on real servers. The board `m0` has the *set points* `target` and `damp`,
 //! and the *reading* `temp`, which has a `max-age`.
 
-use std::fs;
-
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use test_support::http::{Connection, Response};
-use test_support::{Cli, Cluster, assert_contains, require, wait};
+use test_support::{Cluster, assert_contains, require, wait};
 
 use super::commands::without_delay_note;
 use super::fixture::reload::ReloadFixture;
@@ -193,22 +190,6 @@ fn a_reload_keeps_a_set_point_that_is_still_in_range() {
 
     restart_after_power_cut(&mut board.cluster);
     assert_eq!(state(&board.cluster, "target"), "25");
-}
-
-#[test]
-fn numbers_alerts_and_minimum_times_prevent_a_downgrade() {
-    require::solder();
-    let dir = TempDir::new().unwrap();
-    let config = format!("{DEVICES}leak = {{ virtual = true, alert = true, min-on = '1m' }}");
-    fs::write(dir.path().join("solder.toml"), config).unwrap();
-
-    let cli = Cli::new().current_dir(dir.path());
-    let stderr = cli.fails("check-downgrade 0.3.0 --config-file solder.toml --data-dir .");
-
-    for item in ["the virtual number temp", "`alert` of device leak", "`min-on` of device leak"] {
-        assert_contains(&stderr, item);
-    }
-    assert!(!stderr.contains("frost"), "{stderr}");
 }
 
 #[test]

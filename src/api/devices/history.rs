@@ -8,7 +8,7 @@
 //! Each entry starts with a Unix time. A measurement then has the last, lowest and highest value of
 //! its interval. A change has the new state and its cause.
 //!
-//! Since 0.4.0, `events` lists the changes together with the holds. Each is an object with `at_s`
+//! `events` lists the changes together with the holds. Each event is an object with `at_s`
 //! and the fields of [`StateChange`]. Older clients reject a longer entry in `changes`. A working
 //! sensor also has `running`, the measurement of the interval that has not ended yet.
 
@@ -78,15 +78,10 @@ pub(crate) async fn own_history(api: &Api, name: &str, hours: u32) -> ApiResult<
     Ok(response)
 }
 
-/// Fetches the history from the device's board. `here=true` forbids forwarding the request again.
+/// Fetches the history from the device's board.
 async fn forward(api: &Api, device: &DeviceName, hours: u32) -> ApiResult<Value> {
     let call = BoardCall::DeviceHistory { name: device.name.clone(), hours };
-
-    let full_name = format!("{}/{}", device.board, device.name);
-    let escaped: String = full_name.bytes().map(|byte| format!("%{byte:02x}")).collect();
-    let path = format!("/page/past?device={escaped}&hours={hours}&here=true");
-
-    let response = peers::get_from_board(&api.member, &device.board, &call, &path).await;
+    let response = peers::get_from_board(&api.member, &device.board, &call).await;
     response.map_err(|error| ApiError::new(Code::Unavailable, error.to_string()))
 }
 

@@ -21,7 +21,7 @@ use serde_json::json;
 use solder_base::blocking::unblock;
 use solder_base::input;
 use solder_base::signal::within;
-use solder_device_logic::{Action, Feature, Level, Overview};
+use solder_device_logic::Overview;
 use solder_devices::{Command, IfOffline, sensor_names};
 use solder_http::{BodyError, Closed, decode_path};
 
@@ -151,8 +151,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let reply = send_command(api, caller, &target.device, &command, &sender, when).await?;
 
     // The notes read the store, which must not delay the command.
-    let mut notes = target.dangling_notes(api, caller).await?;
-    notes.extend(old_board_note(&target, &command));
+    let notes = target.dangling_notes(api, caller).await?;
     let mut response = json!({
         "device": target.device.to_string(),
         "state": reply.state.to_string(),
@@ -170,24 +169,6 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         response["control"] = json!(control);
     }
     send_json(exchange, response).await
-}
-
-/// Warns that `off for` may not last its whole time, if the output has rules and an older board.
-fn old_board_note(target: &CommandTarget, command: &Command) -> Option<String> {
-    let Command::Action(Action::Timed(Level::OFF, _)) = command else { return None };
-    let device = &target.device;
-    let board = target.overview.boards.get(&device.board)?;
-    let state = target.state()?;
-
-    let has_rules = !state.wires.is_empty() || state.schedule.is_some();
-    if board.supports(Feature::Overrides) || !has_rules {
-        return None;
-    }
-    Some(format!(
-        "{} runs an older version of Solder, so a rule can switch {device} on before the time is \
-         up. Upgrade the board, or pause the rules",
-        device.board
-    ))
 }
 
 /// Reads the text of the command from the query or the body, and appends `?for=` or `?keep`.

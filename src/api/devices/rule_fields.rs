@@ -1,8 +1,7 @@
 //! Converts between the text of a rule or a limit and the fields of the web UI's rule editor, so
 //! that the web UI neither parses nor writes that text.
 //!
-//! A threshold, a schedule or a wire keeps its form. As a named rule it would lose options, and
-//! older boards could not run it.
+//! A threshold, a schedule or a wire keeps its form. As a named rule it would lose options.
 
 use serde::{Deserialize, Serialize};
 use solder_device_logic::{

@@ -136,7 +136,6 @@ fn rule_fix(output: &str, rule: &str, broken: &BrokenAutomation) -> String {
         MissingOutputBoard(board) | MissingBoard(DeviceName { board, .. }) => {
             return rejoin_fix(board, &removal);
         }
-        Miswired(WiringError::Unsupported { board, .. }) => format!("upgrade Solder on {board}"),
         Miswired(WiringError::NoLocation { board }) => format!("set `location` on {board}"),
         Miswired(WiringError::NotAnOutput(_)) => "make the device an output".to_owned(),
         _ => format!("write the rule again with `{command} --while CONDITION`"),

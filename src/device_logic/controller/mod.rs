@@ -78,11 +78,8 @@ use self::publishing::ReportPublisher;
 use self::reload::RetiredDevices;
 pub use self::reload::{Reconfiguration, Retirement};
 use self::saved::Stamp;
-pub use self::saved::{
-    Guard, Guards, NewerRules, OffOverride, SavedOutputs, SavedRules, SavedState,
-};
+pub use self::saved::{Guard, Guards, OffOverride, SavedOutputs, SavedRules, SavedState};
 use self::storage::{GuardFile, PendingReplies, RestartRecord, StateFiles};
-pub use self::storage::{newer_rules, outputs_in, v0_4_rules};
 use crate::{DeviceName, KeyRow, Level, ListedLine};
 
 /// The state machine of all devices of one board. Its times count from its creation.

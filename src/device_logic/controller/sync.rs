@@ -26,7 +26,6 @@ impl Controller {
     /// Replaces the cached keys, and loads the automations in them.
     pub(super) fn load_keys(&mut self, now: Duration, rows: &[KeyRow]) {
         self.keys = KeyCache::default();
-        self.guards.learn_outputs(rows);
         for row in rows {
             self.cache_row(row);
         }

@@ -116,7 +116,7 @@ impl DeviceRegistry {
             None => {}
         }
 
-        if state.needs_combine() && self.supports(&output.board, Feature::Combining) {
+        if state.needs_combine() && self.supports(&output.board, Feature::Rules) {
             problems.push(ControlProblem::Uncombined);
         }
         problems
@@ -211,9 +211,8 @@ impl DeviceRegistry {
     ) -> Result<(), BrokenAutomation> {
         let check = WiringCheck { inventory: self, output };
         match state.combine.as_deref().map(Combine::parse) {
-            // Older boards ignore the key, which has the effect of `latest`.
             None | Some(Ok(Combine::Latest)) => Ok(()),
-            Some(Ok(_)) => check.combine().map_err(BrokenAutomation::Miswired),
+            Some(Ok(_)) => check.output_kind().map_err(BrokenAutomation::Miswired),
             Some(Err(error)) => Err(BrokenAutomation::InvalidCombine(error)),
         }
     }
@@ -276,10 +275,6 @@ impl Inventory for DeviceRegistry {
     fn wire_inputs(&self, output: &DeviceName) -> Vec<DeviceName> {
         let Some(state) = self.state(output) else { return Vec::new() };
         state.active_automations().filter_map(|(part, _)| part.input().cloned()).collect()
-    }
-
-    fn has_feature(&self, board: &str, feature: Feature) -> bool {
-        self.supports(board, feature)
     }
 
     /// A board that has not published its list yet may have a location.

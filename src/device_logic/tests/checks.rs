@@ -5,8 +5,8 @@ use solder_base::types::{KeyRev, LeaseId};
 
 use super::device;
 use crate::{
-    Action, Automation, Blocked, BoardList, BrokenAutomation, ControlProblem, DeviceRegistry,
-    Feature, KeyPart, KeyRow, Level, Limit, Overview, WiringError,
+    Automation, Blocked, BoardList, BrokenAutomation, ControlProblem, DeviceRegistry, Feature,
+    KeyPart, KeyRow, Limit, Overview, WiringError,
 };
 
 /// Two offline boards, `new` and `old`. Each has the outputs `a`, `b` and `c`, the input `door` and
@@ -69,30 +69,35 @@ fn a_broken_rule_can_be_paused() {
 }
 
 #[test]
-fn rejects_new_features_for_old_boards_and_servers() {
+fn a_board_with_an_old_list_gets_no_new_rules_or_limits() {
     let overview = cluster(&[]).overview();
-    let old_server = Overview { protocol: 0, ..overview.clone() };
     let unsupported = |feature| Err(WiringError::Unsupported { board: "old".into(), feature });
 
-    for (source, rule, feature) in [
-        ("old/door", "set off", Feature::SetWires),
-        ("old/b", "follow", Feature::OutputWires),
-        ("old/door", "toggle on change while old/b on", Feature::Conditions),
-        ("old/temp", "below 1 until 2 while 1 to 2", Feature::Conditions),
-        ("schedule", "1 to 2 while old/b on while old/c on", Feature::Conditions),
+    for (source, rule) in [
+        ("old/door", "set off"),
+        ("old/b", "follow"),
+        ("old/door", "toggle while old/b on"),
+        ("old/temp", "below 1 until 2"),
+        ("schedule", "1 to 2"),
     ] {
         assert_eq!(check(&overview, source, "new/a", rule), Ok(()), "{rule}");
-        assert_eq!(check(&overview, source, "old/a", rule), unsupported(feature), "{rule}");
-        assert!(check(&old_server, source, "new/a", rule).is_err(), "{rule}");
+        assert_eq!(check(&overview, source, "old/a", rule), unsupported(Feature::Rules), "{rule}");
     }
-    assert_eq!(check(&old_server, "schedule", "old/a", "1 to 2 while old/door on"), Ok(()));
+    assert_eq!(check(&overview, "old/b", "new/a", "toggle"), unsupported(Feature::Rules));
+    assert_eq!(check(&overview, "new/door", "old/a", "toggle"), Ok(()));
 
     let output = device("old/a");
     let limit = Limit::parse("old/door off").unwrap();
     assert_eq!(overview.check_limit(&output, &limit), unsupported(Feature::Limits));
-    assert_eq!(overview.check_combine(&output), unsupported(Feature::Combining));
-    assert_eq!(overview.check_action(&output, Action::Auto), unsupported(Feature::Overrides));
-    assert_eq!(overview.check_action(&output, Action::Level(Level::ON)), Ok(()));
+    assert_eq!(overview.check_combine(&output), unsupported(Feature::Rules));
+}
+
+#[test]
+fn a_stored_rule_of_a_board_with_an_old_list_is_valid_and_can_be_paused() {
+    let registry = cluster(&[("old/a/schedule", "1 to 2")]);
+
+    assert_eq!(problems(&registry), []);
+    assert_eq!(check(&registry.overview(), "schedule", "old/a", "paused 1 to 2"), Ok(()));
 }
 
 #[test]
@@ -103,7 +108,6 @@ fn reports_keys_that_cannot_work() {
         ("new/a/wire/new/temp", "follow", "needs a threshold"),
         ("new/a/wire/new/b", "toggle on long-press", "no short, long or double presses"),
         ("new/a/wire/new/a", "follow", "cycle (loop): new/a -> new/a"),
-        ("old/a/wire/new/door", "set off", "older version"),
         ("new/a/schedule", "sunset to 23:00", "needs its location"),
         ("new/door/schedule", "1 to 2", "not an output"),
         ("new/gone/schedule", "paused 1 to 2", "this output, which does not exist"),

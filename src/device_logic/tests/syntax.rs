@@ -3,7 +3,7 @@
 use super::device;
 use crate::{
     Automation, AutomationError, DeviceName, Gate, KeyPart, Limit, TimeOfDay, inputs_of,
-    parse_level, rename_in_conditions,
+    rename_in_conditions,
 };
 
 fn wire_key() -> KeyPart {
@@ -114,30 +114,14 @@ fn rules_keep_their_text() {
     }
 }
 
-/// A copy of how version 0.2 parses the text after the first `while`.
-fn v0_2_accepts_condition(rule: &str) -> bool {
-    let (_, condition) = rule.split_once(" while ").expect("a condition");
-    condition.rsplit_once([' ', '=']).is_some_and(|(name, level)| {
-        parse_level(level).is_ok() && DeviceName::parse(name.trim_end_matches([' ', '='])).is_some()
-    })
-}
-
 #[test]
-fn v0_2_rejects_new_conditions_instead_of_misreading_them() {
-    let conditions =
-        ["a/b off", "06:00 to 22:00", "a/t above 0", "a/t below 0 until 1", "a/t above -0"];
-    let mut lists: Vec<String> = conditions.map(str::to_owned).into();
-    for first in conditions {
-        lists.extend(conditions.map(|second| format!("{first} while {second}")));
-    }
-
-    for list in lists {
-        let original = rule(&format!("below 5 until 6 if-unknown on while {list}")).unwrap();
-        let stored = original.to_string();
-        assert_eq!(v0_2_accepts_condition(&stored), list == "a/b off", "{stored}");
-
-        let stored_gates = rule(&stored).unwrap().gates;
-        assert!(original.gates.iter().all(|gate| stored_gates.contains(gate)), "{stored}");
+fn conditions_keep_their_released_spelling() {
+    for (given, stored) in [
+        ("06:00 to 22:00 while a/b off", "a/b off while 06:00 to 22:00"),
+        ("a/t below 0 until 1", "a/t below 0 until 1.0"),
+    ] {
+        let rule = rule(&format!("below 5 until 6 while {given}")).unwrap();
+        assert_eq!(rule.to_string(), format!("below 5 until 6 while {stored}"));
     }
 }
 

@@ -7,7 +7,7 @@
 //! 3. The board publishes the result in `info`, which this server watches.
 //!
 //! If the board does not respond, this server withdraws the command by restoring the previous value
-//! of `set`. `Delivery` lists the variations for older boards, offline boards and a full store.
+//! of `set`. `Delivery` lists the variations for old board lists, offline boards and a full store.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -55,12 +55,12 @@ pub(super) enum Payload {
     Press(Level),
 }
 
-/// How a command is written to the keys. This depends on the version of the receiving board.
+/// How a command is written to the keys. This depends on the `protocol` in the board's list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     /// On a lease. The board claims and answers the command.
     Claimed,
-    /// On a lease, but not claimed. This is for presses, and for early 0.2.0.
+    /// On a lease, but not claimed. This is for presses, and for a list without a `protocol`.
     Leased,
     /// Without a lease, and withdrawn if the board does not respond.
     Unleased,
@@ -71,7 +71,7 @@ pub(super) enum Delivery {
 }
 
 impl Delivery {
-    /// Chooses the best delivery that the board's version supports.
+    /// Chooses the best delivery that the board's list allows.
     pub(super) fn choose(registry: &DeviceRegistry, request: &CommandRequest) -> Delivery {
         let board = &request.device.board;
         let may_lease = !matches!(request.command, Command::Input(_));

@@ -8,8 +8,7 @@
 //!   [1766600300,"pump",["off"],"a limit",{"wanted_by":"rule morning"}]                a hold
 //! ```
 //!
-//! Version 0.3 ignores the object. It must not take a hold for a change, so the state of a hold is
-//! in a list, which makes that version skip the line.
+//! The state of a hold is in a list.
 //!
 //! The lowest and highest value are omitted if both equal the last value. Readers skip invalid
 //! lines, because a power cut may truncate the last line or fill it with zeros.

@@ -231,8 +231,8 @@ fn auto_button_fields(topics: &Topics, device: &DeviceName, name: &str) -> Value
         "name": format!("{name} Auto"),
         "command_topic": topics.device(device, TopicPart::Set),
         "payload_press": "auto",
-        // Home Assistant ignores this field of a button. Without it, a publisher of version 0.2
-        // would mistake the button for the device's main entity, and change that entity's ID.
+        // Home Assistant ignores this field of a button. `entity_of_component` needs it to
+        // distinguish the button from the device's main entity.
         "state_topic": topics.device(device, TopicPart::Attributes),
     })
 }

@@ -20,7 +20,7 @@ pub(super) fn split_tags(text: &str) -> Vec<String> {
     tags
 }
 
-pub(super) fn is_label(text: &str) -> bool {
+fn is_label(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 

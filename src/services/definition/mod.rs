@@ -160,21 +160,6 @@ impl Definition {
         Ok(InstanceId { service, id })
     }
 
-    /// Returns whether the definition has a setting that version 0.3 rejects in `services.toml`.
-    pub fn needs_version_0_4(&self) -> bool {
-        let is_newer = |check: &CheckDefinition| {
-            let method = check.method.to_ascii_uppercase();
-            !matches!(&*method, "" | "GET" | "HEAD" | "OPTIONS" | "POST")
-                || !check.notes.is_empty()
-                || check.failures_before_warning.is_some()
-                || check.successes.is_some()
-                || !check.body.expose().is_empty()
-                || check.tls_server_name.is_some()
-                || check.disables_redirects
-        };
-        self.consul.is_some() || self.checks.iter().any(is_newer)
-    }
-
     /// Names the settings that this definition has and `replacement` omits.
     pub fn settings_dropped_by(&self, replacement: &Definition) -> Vec<&'static str> {
         let kept = replacement.given_settings();

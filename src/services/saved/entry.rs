@@ -1,12 +1,12 @@
 //! Converts between one instance and its TOML tables.
 //!
-//! Versions before 0.3 read only `services`, so every definition that they can run is stored there.
-//! `instances` has the definitions that `services` cannot hold exactly, and takes precedence.
+//! Solder writes a table in `instances`. Versions before 0.5 also wrote tables in `services`. If an
+//! instance has both, `instances` takes precedence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use toml::{Table, Value};
 
 use crate::{Definition, DefinitionError, Service};
@@ -39,16 +39,9 @@ struct Definitions {
 
 impl SavedEntry {
     pub(crate) fn new(service: &Service) -> SavedEntry {
-        let id = &service.id.id;
-        let definition = service.definition();
+        let table = Table::try_from(service.definition()).expect("a definition always serializes");
         let mut entry = SavedEntry::default();
-
-        if let Some(pairs) = definition.released_pairs() {
-            entry.merge_table("services", id, to_table(pairs));
-        }
-        if !entry.parse(id).is_ok_and(|parsed| parsed == *service) {
-            entry.merge_table("instances", id, to_table(definition));
-        }
+        entry.merge_table("instances", &service.id.id, table);
         entry
     }
 
@@ -90,10 +83,6 @@ pub(super) fn table_id(line: &[u8]) -> Option<String> {
     let (_, mut tables) = sections.pop_first()?;
     let (id, nested) = tables.pop_first()?;
     nested.is_empty().then_some(id)
-}
-
-fn to_table(value: impl Serialize) -> Table {
-    Table::try_from(value).expect("a definition always serializes")
 }
 
 fn format_pairs(table: &Table) -> Vec<String> {

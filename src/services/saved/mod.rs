@@ -4,9 +4,10 @@
 //! format = 1
 //!
 //! # + 5be0cd19137e2179
-//!  [services.web]
-//!  check = "/health"
-//!  port = "8080"
+//!  [instances.web]
+//!  checks = [{ check = "/health" }]
+//!  name = "web"
+//!  port = 8080
 //!
 //! # + 1f83d9abfb41bd6b
 //!  [instances.web-2]
@@ -15,8 +16,7 @@
 //!  tags = ["traefik.enable=true"]
 //! ```
 //!
-//! The file is a log of [records](record), and also the TOML document that older versions read. So
-//! a downgrade or a copy of the file needs no preparation.
+//! The file is a log of [records](record), and also a TOML document that an operator can edit.
 //!
 //! Solder never destroys what it cannot read. It writes an invalid entry back, copies a damaged
 //! file to a backup, and does not replace an unreadable or newer file.
@@ -39,7 +39,6 @@ use solder_base::system::{create_temporary, if_exists, rename_durably, with_suff
 pub(super) use self::entry::{EntryError, SavedEntry};
 pub(super) use self::reader::FileContents;
 pub(super) use self::writer::FileLayout;
-use crate::Definition;
 
 pub const FILE: &str = solder_cluster::board::record::SERVICES_FILE;
 const FORMAT: i64 = 1;
@@ -124,17 +123,6 @@ pub fn add_saved_instances(data_dir: &Path, copy: &[u8]) -> Result<(), ServicesF
         back_up(data_dir)?;
     }
     write(data_dir, contents.entries, None).map(drop)
-}
-
-/// Returns the IDs of the saved instances whose definitions are too new for some older version.
-pub fn newer_instance_ids(
-    data_dir: &Path,
-    is_newer: fn(&Definition) -> bool,
-) -> Result<Vec<String>, ServicesFileError> {
-    let mut entries = read(data_dir)?.entries;
-    entries
-        .retain(|id, entry| entry.parse(id).is_ok_and(|service| is_newer(&service.definition())));
-    Ok(entries.into_keys().collect())
 }
 
 /// Saves `entries` durably. With the `layout` from the previous call, writes only the changes.

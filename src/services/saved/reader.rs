@@ -19,7 +19,7 @@ pub(crate) struct FileContents {
     pub(crate) entries: SavedEntries,
     /// The first line of the first part that had to be skipped.
     pub(crate) damaged_line: Option<usize>,
-    /// A write was interrupted, so older versions would not see the same entries.
+    /// A write was interrupted, so the file may have other entries when it is read as plain TOML.
     pub(crate) is_interrupted: bool,
 }
 

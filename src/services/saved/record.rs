@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   # + 5be0cd19137e2179      `+`, or `-` once the instance is removed; the entry's SHA-256
-//!    [services.web]           each line starts with a space, or with `#` if the record is hidden
-//!    port = "8080"
+//!    [instances.web]          each line starts with a space, or with `#` if the record is hidden
+//!    port = 8080
 //!                             an empty line ends the record
 //! ```
 //!
-//! The last record of an instance counts, hidden or not. Hiding is for versions before 0.4, which
-//! read the file as plain TOML, and must see exactly the current entries.
+//! The last record of an instance counts, hidden or not. Hiding keeps the file valid as plain TOML,
+//! with exactly the current entries. It also distinguishes a torn append from a damaged record.
 //!
 //! The checksum covers neither the sign nor the first column. A change of state overwrites only
 //! those bytes with other values, so a record is still valid if a power cut interrupts the change.

@@ -20,8 +20,8 @@ fn file(records: &[(&str, u16, RecordState)]) -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Parses the whole file as TOML, as versions before 0.4 do.
-fn read_as_released(data_dir: &Path) -> SavedEntries {
+/// Parses the whole file as TOML, without regard to its records.
+fn read_as_toml(data_dir: &Path) -> SavedEntries {
     let mut document: toml::Table =
         toml::from_slice(&fs::read(data_dir.join(FILE)).unwrap()).unwrap();
     assert_eq!(document.remove("format"), Some(1.into()));
@@ -36,40 +36,54 @@ fn read_as_released(data_dir: &Path) -> SavedEntries {
 }
 
 #[test]
-fn definitions_round_trip_and_older_versions_see_only_those_they_can_run() {
+fn definitions_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let mut entries = SavedEntries::new();
     let mut services = Vec::new();
 
-    for (name, json, is_released) in [
-        ("empty", json!({}), true),
-        ("Web", json!({"port": 80, "check": "/health", "tags": ["V2"]}), true),
-        ("ldap", json!({"meta": {"base": "dc=home,dc=lan", "x": "1"}}), true),
-        ("web", json!({"id": "a \"b\".c", "interval": "1500ms"}), false),
-        ("node_exporter", json!({}), false),
-        ("tagged", json!({"tags": ["a,b", "line\nbreak"]}), false),
-        ("long", json!({"meta": {"text": "x".repeat(300)}}), false),
-        ("pihole", json!({"check": "dns"}), false),
-        ("nas", json!({"address": "nas.lan"}), false),
+    for (name, json) in [
+        ("empty", json!({})),
+        ("Web", json!({"port": 80, "check": "/health", "tags": ["V2"]})),
+        ("ldap", json!({"meta": {"base": "dc=home,dc=lan", "x": "1"}})),
+        ("web", json!({"id": "a \"b\".c", "interval": "1500ms"})),
+        ("node_exporter", json!({})),
+        ("tagged", json!({"tags": ["a,b", "line\nbreak"]})),
+        ("long", json!({"meta": {"text": "x".repeat(300)}})),
+        ("pihole", json!({"check": "dns"})),
+        ("nas", json!({"address": "nas.lan"})),
     ] {
         let service = service(name, &json);
-        let entry = SavedEntry::new(&service);
-        assert_eq!(entry.0.contains("[services."), is_released, "{}", entry.0);
-
-        entries.insert(service.id.id.clone(), entry);
+        entries.insert(service.id.id.clone(), SavedEntry::new(&service));
         services.push(service);
     }
     write(dir.path(), entries, None).unwrap();
 
     let entries = read(dir.path()).unwrap().entries;
-    assert_eq!(read_as_released(dir.path()), entries);
+    assert_eq!(read_as_toml(dir.path()), entries);
     for service in services {
         assert_eq!(entries[&service.id.id].parse(&service.id.id).unwrap(), service);
     }
 }
 
 #[test]
-fn changes_rarely_rewrite_the_file_and_older_versions_see_each_change() {
+fn reads_the_services_table_of_older_versions() {
+    let text = r#"
+        format = 1
+        [services.web]
+        port = "80"
+        check = "/health"
+        tags = "v2,blue"
+        meta = 'base="dc=home,dc=lan",x=1'
+    "#;
+    let meta = json!({"base": "dc=home,dc=lan", "x": "1"});
+    let expected = json!({"port": 80, "check": "/health", "tags": ["v2", "blue"], "meta": meta});
+
+    let entries = reader::read(text.as_bytes()).unwrap().entries;
+    assert_eq!(entries["web"].parse("web").unwrap(), service("web", &expected));
+}
+
+#[test]
+fn changes_rarely_rewrite_the_file_and_plain_toml_shows_each_change() {
     let dir = tempfile::tempdir().unwrap();
     let names: Vec<String> = (0..100).map(|number| format!("web{number}")).collect();
     let mut entries: SavedEntries =
@@ -89,7 +103,7 @@ fn changes_rarely_rewrite_the_file_and_older_versions_see_each_change() {
         let contents = read(dir.path()).unwrap();
         assert!(!contents.is_interrupted && contents.damaged_line.is_none());
         assert_eq!(contents.entries, entries);
-        assert_eq!(read_as_released(dir.path()), entries);
+        assert_eq!(read_as_toml(dir.path()), entries);
     }
     assert_eq!(rewrites, 1);
 }

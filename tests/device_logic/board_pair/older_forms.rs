@@ -1,6 +1,5 @@
 //! Where wires, thresholds and schedules meet commands, pauses and each other.
 
-use solder_device_logic::controller::v0_4_rules;
 use solder_device_logic::{Level, OutputRules};
 
 use super::SHED;
@@ -71,15 +70,4 @@ fn min_off_of_a_threshold_also_restrains_the_schedule() {
 
     assert!(!runs_at(&mut pair, "pool", 19.0));
     assert!(pair.is_on_after("pump", secs(290)));
-}
-
-#[test]
-fn paused_rule_under_all_forbids_a_downgrade() {
-    let mut pair = setup(OutputRules::default());
-    pair.put(SCHEDULE, "11:00 to 18:00");
-    pair.put(THRESHOLD, "paused below 20 until 21");
-    for (mode, obstacles) in [("any", 0), ("all", 1)] {
-        pair.put("shed/pump/combine", mode);
-        assert_eq!(v0_4_rules(pair.store.snapshot().iter()).len(), obstacles, "{mode}");
-    }
 }

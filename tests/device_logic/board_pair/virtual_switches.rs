@@ -52,7 +52,7 @@ fn failed_sensor_makes_the_switch_unknown_and_stops_its_follower() {
             assert!(!pair.is_on_after("heater", secs(3)));
             assert_eq!(frost(&pair), "unknown");
 
-            // Older versions ignore the trust. Their limits trip, and their wires go off.
+            // A client that ignores the trust sees an uncertain "off".
             let report = pair.report("hall/frost");
             assert!(report.uncertain && report.state == "off");
 

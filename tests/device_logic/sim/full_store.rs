@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// Boards that run older versions ignore alarms, and trust whatever level a key has.
+    /// Other clients may ignore alarms, and trust whatever level a key has.
     fn check_no_float_is_published(&mut self) {
         for board_id in self.board_ids() {
             let published = self.store.text(&format!("devices/b{board_id}/float"));

@@ -4,7 +4,6 @@
 //! command `off --keep`. Boards also record their guards on disk, so that `solder fail-safe` can
 //! respect them after the server has exited.
 
-mod downgrades;
 mod fail_safe;
 mod left_on;
 mod pigpio;

@@ -10,7 +10,7 @@ use solder_client::rpc::RequestOp;
 use solder_device_logic::{Combine, DeviceName, DeviceState, Feature, KeyPart, Overview};
 
 use super::output_key::OutputKey;
-use super::{lookup, output_state, quote, rejected, requests, require_current_server};
+use super::{lookup, output_state, quote, rejected, requests};
 use crate::support::prompt;
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session, store};
 
@@ -50,7 +50,6 @@ fn serialize_mode<S: Serializer>(mode: &Combine, serializer: S) -> Result<S::Ok,
 
 pub(super) async fn run(args: CombineArgs, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
-    require_current_server(overview, "`gpio combine`")?;
     let output = lookup(&args.output, overview)?;
     overview.check_combine(&output).map_err(rejected)?;
 
@@ -110,7 +109,7 @@ pub(super) fn is_needed_after(key: &OutputKey, value: &str, overview: &Overview)
 /// fall back to `latest`.
 pub(super) fn is_lost_by_removal(key: &OutputKey, overview: &Overview) -> bool {
     let Some(state) = state_after(key, None, overview) else { return false };
-    let is_named = key.part.rule_name().is_some() && supports_named_rules(&key.output, overview);
+    let is_named = key.part.rule_name().is_some();
     is_named && state.combine.is_none() && state.conflicting_mode().is_some()
 }
 
@@ -121,7 +120,7 @@ fn state_after(key: &OutputKey, value: Option<&str>, overview: &Overview) -> Opt
 }
 
 pub(super) fn supports_named_rules(output: &DeviceName, overview: &Overview) -> bool {
-    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::NamedRules))
+    overview.boards.get(&output.board).is_some_and(|board| board.supports(Feature::Rules))
 }
 
 /// Says what the other rules do under `all` or `latest`, now that the rule in `key` is withdrawn.

@@ -48,7 +48,7 @@ enum Mode {
     DuringCrash { signal: i32 },
     /// A script. Nothing is switched.
     ListGuards,
-    /// The package before a downgrade to a version that ignores `conf.d`.
+    /// A script that is about to take the files in `conf.d` out of use.
     DropIns,
 }
 
@@ -137,7 +137,7 @@ fn drive_during_crash(printer: Printer) -> CliResult {
     drive_outputs(&sources.program_settings()?, printer)
 }
 
-/// Drives even a plain lamp, because nothing can switch it after the downgrade.
+/// Drives even a plain lamp, because nothing can switch it once its file is out of use.
 fn drive_drop_ins(printer: Printer) -> CliResult {
     let sources = match ConfigCopy::current() {
         Some(copy) => copy.sources,

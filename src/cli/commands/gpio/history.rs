@@ -16,12 +16,9 @@ use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 struct HistoryResponse {
     /// The fields of each [`Measurement`].
     measured: Vec<(UnixTime, f64, f64, f64)>,
-    /// The interval that has not ended yet. Boards before version 0.4.0 do not send it.
+    /// The interval that has not ended yet.
     running: Option<(UnixTime, f64, f64, f64)>,
-    /// The time, state and cause of each change.
-    changes: Vec<(UnixTime, String, String)>,
-    /// Replaces `changes`. Boards before version 0.4.0 do not send it.
-    events: Option<Vec<Event>>,
+    events: Vec<Event>,
 }
 
 #[derive(Default, Serialize)]
@@ -132,12 +129,9 @@ impl Report for HistoryReport {
 
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
     let device = lookup(name, &requests::overview(session).await?)?.to_string();
-    let HistoryResponse { mut measured, running, changes, events } =
-        fetch(&device, session).await?;
+    let HistoryResponse { mut measured, running, events } = fetch(&device, session).await?;
     measured.extend(running);
 
-    let to_event = |(time, state, by)| Event { time, state, by, ..Event::default() };
-    let events = events.unwrap_or_else(|| changes.into_iter().map(to_event).collect());
     let is_empty = measured.is_empty() && events.is_empty();
     session.hint_if(is_empty, &format!("{device} has no history yet"));
 

@@ -16,10 +16,7 @@ use solder_device_logic::{
 
 use super::automations::{LIMIT_SOURCE, ORPHAN_STATUS};
 use super::output_key::{OutputKey, conflict};
-use super::{
-    conditions, is_current_server, is_orphan, lookup, lookup_stored, output_state, rejected,
-    requests, require_current_server,
-};
+use super::{conditions, is_orphan, lookup, lookup_stored, output_state, rejected, requests};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 /// Long enough for a board to save the limit on a slow SD card, and to report that over Wi-Fi.
@@ -106,11 +103,6 @@ impl Report for LimitList<'_> {
 
 pub(super) async fn run(args: LimitArgs, session: &Session) -> CliResult {
     let overview = &requests::overview(session).await?;
-
-    // Removal works through any server, so that a user can clean up after a downgrade.
-    if !args.remove {
-        require_current_server(overview, "limits")?;
-    }
 
     match args.output.as_deref() {
         Some(name) if args.remove => remove_conditions(name, &args.gates, overview, session).await,
@@ -294,11 +286,9 @@ pub(super) async fn remove(key: &OutputKey, overview: &Overview, session: &Sessi
     session.printer().print_change(&report, changed)
 }
 
-/// Whether the output exists, and both its board and the server are new enough to report limits.
+/// Whether the output exists, and its board reports limits.
 fn can_confirm(output: &DeviceName, overview: &Overview) -> bool {
-    output_state(output, overview).is_ok()
-        && is_current_server(overview)
-        && board_enforces_limits(output, overview)
+    output_state(output, overview).is_ok() && board_enforces_limits(output, overview)
 }
 
 fn board_enforces_limits(output: &DeviceName, overview: &Overview) -> bool {

@@ -12,7 +12,6 @@
 
 mod automations;
 mod combine;
-mod compat;
 mod conditions;
 mod conversion;
 mod define;
@@ -322,23 +321,6 @@ pub(crate) async fn run(mut command: GpioCommand, session: &Session) -> CliResul
             automations::run(command.unwrap_or(RulesCommand::List(list)), session).await
         }
     }
-}
-
-/// Servers before version 0.3 report no protocol. They also omit limits and overrides.
-fn is_current_server(overview: &Overview) -> bool {
-    overview.protocol != 0
-}
-
-fn require_current_server(overview: &Overview, feature: &str) -> CliResult {
-    if is_current_server(overview) { Ok(()) } else { Err(outdated_server(feature)) }
-}
-
-fn outdated_server(feature: impl Display) -> CliError {
-    CliError::other(format!(
-        "the server runs an older version of Solder, which has no {feature}. Upgrade that server, \
-         or use another board"
-    ))
-    .with_code(ErrorCode::Unsupported)
 }
 
 /// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error,

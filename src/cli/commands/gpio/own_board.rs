@@ -9,7 +9,7 @@ use solder_base::signal::within;
 use solder_device_logic::Overview;
 
 use super::{lookup, requests};
-use crate::{CliError, CliResult, Session};
+use crate::{CliResult, Session};
 
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -43,13 +43,12 @@ pub(super) async fn read_all_or_own(session: &Session) -> CliResult<Overview> {
     }
 }
 
-/// Returns the server's own board. The result is empty if the server is older than version 0.4.
+/// Returns the server's own board.
 pub(super) async fn read_own(session: &Session) -> CliResult<Overview> {
     let timeout = session.client.options().command_timeout;
     match session.client.page_of_led("GET", "/devices?local", timeout).await {
         Ok(body) => requests::parse_overview(&body),
-        Err(error) if requests::is_not_understood(&error) => Ok(Overview::default()),
-        Err(error) => Err(CliError::from(error).of_read()),
+        Err(error) => Err(requests::request_error(error).of_read()),
     }
 }
 

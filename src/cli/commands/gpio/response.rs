@@ -55,20 +55,6 @@ impl CommandResponse {
         }
     }
 
-    /// The response for a state that the board has reported through the cluster.
-    pub(super) fn confirmed(device: String, state: String) -> CommandResponse {
-        CommandResponse {
-            device,
-            state,
-            unit: None,
-            pending: false,
-            pulsed: false,
-            shared: true,
-            quorum: true,
-            control: None,
-        }
-    }
-
     /// The setting `longest-on`, if it ends a timed command early.
     fn longest_on(&self) -> Option<Duration> {
         self.control.as_ref()?.longest_on_ms.map(Duration::from_millis)

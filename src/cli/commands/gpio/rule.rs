@@ -6,16 +6,14 @@ use clap::Args;
 use serde::Serialize;
 use solder_base::input;
 use solder_device_logic::{
-    Automation, AutomationStatus, DeviceName, Feature, Form, Gate, IfUnknown, KeyPart, Level,
-    Overview, Rule, RuleOptions, parse_level,
+    Automation, AutomationStatus, DeviceName, Form, Gate, IfUnknown, KeyPart, Level, Overview,
+    Rule, RuleOptions, parse_level,
 };
 
 use super::automations::{self, Entry, Listing};
 use super::edit::{self, ChangeArgs};
 use super::output_key::OutputKey;
-use super::{
-    conditions, is_orphan, lookup, lookup_stored, outdated_server, output_state, requests,
-};
+use super::{conditions, is_orphan, lookup, lookup_stored, output_state, requests};
 use crate::{CliError, CliResult, ErrorCode, Format, Output, Report, Session};
 
 #[derive(Args)]
@@ -79,12 +77,7 @@ pub(super) async fn run(args: RuleArgs, session: &Session) -> CliResult {
         ));
     }
 
-    // Removal works through any server, so that a user can clean up after a downgrade.
     let overview = &requests::overview(session).await?;
-    if !args.change.remove && !overview.server_supports(Feature::NamedRules) {
-        return Err(outdated_server(Feature::NamedRules));
-    }
-
     match (&args.output, &args.name) {
         (Some(output), Some(name)) if args.is_edit() => {
             let output = args.change.lookup(output, overview)?;

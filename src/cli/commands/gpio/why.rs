@@ -26,7 +26,7 @@ use super::automations::{describe_progress, with_readings};
 use super::get::DeviceReport;
 use super::list::describe_cause;
 use super::own_board::{self, KnownDevices};
-use super::{conditions, limit, lookup, output_state, require_current_server, with_unit};
+use super::{conditions, limit, lookup, output_state, with_unit};
 use crate::{CliResult, Format, Output, Report, Session};
 
 const PRIORITIES: [(Priority, &str); 5] = [
@@ -40,7 +40,6 @@ const PRIORITIES: [(Priority, &str); 5] = [
 pub(super) async fn run(name: &str, session: &Session) -> CliResult {
     let KnownDevices { ref overview, has_all_boards } =
         own_board::read_for(&[name], session).await?;
-    require_current_server(overview, "`gpio why`")?;
 
     let output = &lookup(name, overview)?;
     let state = output_state(output, overview)?;

@@ -190,7 +190,6 @@ pub(super) async fn run(args: &DrainArgs, action: DrainAction<'_>, session: &Ses
             (server, board)
         }
     };
-    server.require_support("drains").await?;
 
     let target = find_target(args, &board, session).await?;
     let before = visible_drains(&server, &board, &target, session).await;
@@ -235,8 +234,8 @@ fn owner_warning(board: &str, outcome: Option<CliResult>) -> Option<String> {
         Some(Ok(())) => None,
         Some(Err(error)) => Some(format!("cannot tell whether {board} has applied this: {error}")),
         None => Some(format!(
-            "{board} has not confirmed this, so templates, .local names and older boards may not \
-             follow yet. Check that the board is online and runs Solder 0.3 or later"
+            "{board} has not confirmed this, so templates and .local names may not follow yet. \
+             Check that the board is online"
         )),
     }
 }

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use std::{io, iter};
 
 use async_io::Timer;
-use serde_json::json;
 use solder_base::input::percent_encode;
 use solder_base::system::is_own_address;
 use solder_client::client::{
@@ -71,12 +70,12 @@ impl LocalBoard<'_> {
         self.send("GET", "/self/board", "").await
     }
 
-    /// Fails if the server is older than 0.3, and so would reject or misread `feature`.
-    pub(super) async fn require_support(&self, feature: &str) -> CliResult {
+    /// Fails if the server is older than 0.3. It would ignore `?id=`, and remove another instance.
+    async fn require_instance_ids(&self) -> CliResult {
         let (status, _) = self.exchange("GET", "/drains", "").await?;
         if status == 404 {
             return Err(CliError::other(format!(
-                "{} does not support {feature}. Upgrade it to Solder 0.3 or later",
+                "{} does not support --id. Upgrade it first",
                 self.endpoint
             ))
             .with_code(ErrorCode::Unsupported));
@@ -85,18 +84,10 @@ impl LocalBoard<'_> {
     }
 
     /// Adds or replaces an instance, and prints the board's warnings. Returns whether that was a
-    /// change, which is assumed for a board with version 0.3 or older.
+    /// change.
     pub(super) async fn add(&self, description: &Description) -> CliResult<bool> {
-        let body = match description.definition.released_pairs() {
-            Some(pairs) => json!(pairs).to_string(),
-            None => {
-                self.require_support("this service's name or options").await?;
-                description.json.to_string()
-            }
-        };
-
         let path = format!("/services/{}", description.definition.name);
-        let response = self.send("PUT", &path, &body).await?;
+        let response = self.send("PUT", &path, &description.json.to_string()).await?;
         for warning in response.lines().skip(1) {
             errln!("{warning}");
         }
@@ -160,7 +151,7 @@ impl LocalBoard<'_> {
     ) -> CliResult<String> {
         let mut path = format!("/services/{}{suffix}", id.service);
         if !id.is_default() {
-            self.require_support("--id").await?;
+            self.require_instance_ids().await?;
             let separator = if path.contains('?') { '&' } else { '?' };
             path += &format!("{separator}id={}", percent_encode(&id.id, &[]));
         }
@@ -174,7 +165,7 @@ impl LocalBoard<'_> {
             200 => Ok(text),
             // The generic response for an unknown path, as opposed to an error about this service.
             404 if text.starts_with("404") => Err(CliError::other(format!(
-                "{} runs a version of Solder without services",
+                "{} runs a version of Solder that lacks this command",
                 self.endpoint
             ))
             .with_code(ErrorCode::Unsupported)),

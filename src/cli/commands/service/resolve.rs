@@ -1,7 +1,7 @@
 //! `service resolve`: prints the addresses of a service's healthy instances.
 //!
-//! Tags are filtered here, because servers before 0.3 ignore `?tag=`. `--wait` polls instead of
-//! watching keys, because a board without a leader finds healthy instances without a write.
+//! `--wait` polls instead of watching keys, because a board without a leader finds healthy
+//! instances without a write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -245,22 +245,6 @@ fn parse_address(text: &str) -> Result<Ipv4Addr, SettingError> {
     address.parse().map_err(|_| SettingError::Address(text.to_owned()))
 }
 
-/// Describes the settings of this board's singletons that versions before 0.3.0 reject.
-pub(crate) fn newer_settings() -> Vec<String> {
-    let mut found = Vec::new();
-    for file in fs::read_dir(DIRECTORY).into_iter().flatten().flatten() {
-        let content = fs::read(file.path()).unwrap_or_default();
-        for line in input::decode_text(&content).unwrap_or_default().lines() {
-            let Some((name, _)) = line.split_once('=') else { continue };
-            let name = name.trim().to_ascii_uppercase();
-            if name.starts_with("CHECK") || name == "PORT" || name == "START_TIMEOUT" {
-                found.push(format!("`{name}`, in {}", file.path().display()));
-            }
-        }
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

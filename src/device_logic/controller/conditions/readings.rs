@@ -29,7 +29,7 @@ pub(crate) enum Reading {
 impl Reading {
     pub(crate) fn from_report(report: &Report) -> Reading {
         match Reading::parse(&report.state) {
-            // For a virtual switch, `uncertain` only repeats its trust for older versions.
+            // For a virtual switch, `uncertain` only repeats its trust.
             Reading::Level(level) if report.uncertain && report.trust == Trust::Current => {
                 Reading::Uncertain(level)
             }

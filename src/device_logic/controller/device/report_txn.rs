@@ -148,7 +148,7 @@ impl Device {
     fn next_set(&self, keys: &DeviceKeys) -> Option<StoredCommand> {
         let action = match self.mailbox.claim().map(|claim| claim.command) {
             Some(Claimed::Number(value)) => return Some(StoredCommand::Number(value)),
-            // Older versions read this key too, and know neither `keep` nor `auto`.
+            // Clients read a level from this key, and may know neither `keep` nor `auto`.
             Some(Claimed::Action(Action::Keep(level))) => Action::Level(level),
             Some(Claimed::Action(Action::Auto)) => self.output.as_ref()?.intent_as_action(),
             Some(Claimed::Action(action) | Claimed::Toggle(action)) => action,

@@ -137,7 +137,7 @@ impl Device {
         }
     }
 
-    /// See `Report::uncertain`. It is all that older versions understand of the trust.
+    /// See `Report::uncertain`. It also warns the clients that do not read `trust`.
     fn is_uncertain(&self) -> bool {
         let status = &self.status;
         status.level.is_some() && (status.fault.is_some() || !status.trust.satisfies_limit(true))

@@ -27,8 +27,8 @@ pub(crate) struct Progress {
     pub(crate) note: Option<Note>,
 }
 
-/// The form from which a rule was translated. Older versions read the saved state and the reports
-/// of thresholds and schedules, so those keep their format.
+/// The form from which a rule was translated. The saved state and the reports of thresholds and
+/// schedules keep their released format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RuleKind {
     Named,

@@ -1,7 +1,7 @@
 //! The format of the guard file. A *guard* is what must hold an output off from the first moment
 //! after a power cut. `storage::guard_file` writes and applies it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -42,15 +42,7 @@ pub struct Guard {
     pub incarnation: String,
     /// The name by which the limit refers to this board. It is empty before version 0.4.0.
     pub board: String,
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub newer_rules: NewerRules,
-    /// Those of `newer_rules` that version 0.3.0 lacks too.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub v0_4_rules: NewerRules,
 }
 
 /// By output name.
 pub type Guards = BTreeMap<String, Guard>;
-
-/// A description of each rule, for the operator.
-pub type NewerRules = BTreeSet<String>;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::guard::{Guard, Guards, NewerRules, OffOverride};
+pub use self::guard::{Guard, Guards, OffOverride};
 pub(super) use self::guard::{NO_VERSION, UNREADABLE_LIMIT};
 pub(super) use self::stamp::Stamp;
 use crate::report::is_zero;
@@ -81,7 +81,7 @@ pub struct SavedRules {
     /// The output's saved level comes from a command, and lasts until the rules change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overridden: bool,
-    /// Since 0.4.0: the Unix time at which a window of a named rule will end that override.
+    /// The Unix time at which a window of a named rule will end that override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overridden_until: Option<i64>,
 }

@@ -7,7 +7,6 @@ mod restart_record;
 mod state_files;
 
 pub(super) use self::guard_file::GuardFile;
-pub use self::guard_file::{newer_rules, outputs_in, v0_4_rules};
 pub(super) use self::replies::{PendingReplies, unsaved_reply};
 pub(super) use self::restart_record::RestartRecord;
 pub(super) use self::state_files::StateFiles;

@@ -72,7 +72,7 @@ fn take_interval_and_thresholds(
         (Some(interval), None) => Ok(CheckDefinition {
             interval: Some(interval),
             failures: Some(failures.into()),
-            // Values without an effect are left out, so that version 0.3 can read the definition.
+            // Values without an effect are left out, so that equivalent definitions are equal.
             failures_before_warning: failures_before_warning.filter(|&count| count < failures),
             successes: successes.filter(|&count| count > 1),
             ..CheckDefinition::default()

@@ -4,16 +4,13 @@
 //! write at a time. The result of a command waits until the file has its override.
 
 mod carried_limits;
-mod newer_rules;
 mod reconcile;
 
-use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
 use solder_base::types::Bytes;
 
-pub use self::newer_rules::{newer_rules, outputs_in, v0_4_rules};
 use crate::controller::common::Deadlines;
 use crate::controller::device::{Device, OffUpdate};
 use crate::controller::interface::{Config, Effect};
@@ -28,8 +25,6 @@ pub(crate) struct GuardFile {
     stamp: Stamp,
     board: String,
     wanted: Guards,
-    /// The outputs in the last snapshot of the keys, including those of other boards.
-    known_outputs: BTreeSet<DeviceName>,
     /// When carried limits may be written to the cluster again.
     write_back_at: Duration,
     /// The content of the file. `None`: it is damaged.

@@ -56,9 +56,6 @@ impl GuardFile {
     /// Gives an output its limit from its key. Its guard applies instead if that has a carried
     /// limit, or before the sync if it is newer.
     pub(crate) fn load_limit(&mut self, name: &str, devices: &mut Devices, board: BoardView) {
-        if devices.output(name).is_some() {
-            self.record_newer_rules(name, devices, board);
-        }
         let Some(output) = devices.output_mut(name) else {
             return;
         };
@@ -96,10 +93,7 @@ impl GuardFile {
     pub(crate) fn prune(&mut self, devices: &Devices, keys: &KeyCache) {
         self.wanted.retain(|name, guard| {
             if devices.get(name).is_some_and(|device| device.output().is_some()) {
-                return guard.limit.is_some()
-                    || guard.off.is_some()
-                    || guard.version != NO_VERSION
-                    || !guard.newer_rules.is_empty();
+                return guard.limit.is_some() || guard.off.is_some() || guard.version != NO_VERSION;
             }
 
             guard.reconcile_carried_limit(keys.device(name), true);
@@ -107,11 +101,9 @@ impl GuardFile {
                 return true;
             }
 
-            // If the output returns to the config, its limit and its rules return from their keys.
+            // If the output returns to the config, its limit returns from its key.
             guard.limit = None;
             guard.limit_revision = 0;
-            guard.newer_rules.clear();
-            guard.v0_4_rules.clear();
             guard.off.is_some() && keys.device(name).rows().keys().any(KeyPart::is_automation)
         });
     }
