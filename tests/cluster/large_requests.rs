@@ -1,15 +1,13 @@
 //! Requests that exceed the defaults of `--max-request-bytes` and `--max-txn-ops`.
 //!
-//! Version 0.2 cannot replicate such requests. So a cluster accepts them only once all members are
-//! newer, and the first such request rules out a downgrade. Each member tells the cluster which
-//! requests it supports by publishing a number, its *feature level*.
+//! A cluster accepts them only once all members have published a sufficient *feature level*.
+//! A board that has been offline since an upgrade may not have done so.
 
-use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use test_support::client::{CallError, b64, revision};
-use test_support::{Cli, Cluster, Server, golden, require, wait};
+use test_support::{Cluster, Server, golden, require, wait};
 
 const HIGH_LIMITS: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=20000"];
 const DEFAULT_MAX_TXN_OPS: usize = 128;
@@ -43,17 +41,6 @@ fn rejected_txn(server: &Server, ops: &[Value]) -> String {
     })
 }
 
-fn forbids_downgrade(server: &Server) -> bool {
-    let identity = fs::read_to_string(server.data_dir().join("member.toml")).unwrap();
-    identity.contains("has_large_requests = true")
-}
-
-/// Returns the WAL entries in which members have published their name and feature level.
-fn publish_entries(server: &Server) -> Vec<String> {
-    let dump = Cli::new().run(["wal", "dump", server.data_dir().to_str().unwrap()]).stdout;
-    dump.lines().filter(|line| line.contains("publish ")).map(str::to_owned).collect()
-}
-
 #[test]
 #[ignore = "slow"]
 fn rejects_large_requests_until_all_members_are_upgraded() {
@@ -71,25 +58,16 @@ fn rejects_large_requests_until_all_members_are_upgraded() {
     let error = rejected_txn(cluster.server("new"), &over_default_limit);
     golden::assert_message("old member", &error);
 
-    // The upgrade and the higher limits alone still allow a downgrade.
     cluster.stop_and_assert_success("old");
     cluster.set_env("old", VERSION_VARIABLE, CURRENT_VERSION);
     cluster.start_all();
     wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &put_ops(DEFAULT_MAX_TXN_OPS)));
-    assert!(!forbids_downgrade(cluster.server("new")));
 
     // A member with default limits replicates a large request, but does not accept one from a
     // client.
     let response = wait::until_ok(TIMEOUT, || txn(cluster.server("new"), &put_ops(1500)));
     cluster.assert_same_data_at(revision(&response).unwrap());
-    wait::until("a downgrade is ruled out", || forbids_downgrade(cluster.server("old")));
     assert_eq!(rejected_txn(cluster.server("old"), &over_default_limit), TOO_MANY_OPS);
-
-    cluster.stop_and_assert_success("old");
-    cluster.set_env("old", VERSION_VARIABLE, VERSION_0_2);
-    // The member has stored a large request, so version 0.2 must refuse to start.
-    cluster.spawn("old");
-    golden::assert_message("downgrade", &cluster.wait_for_exit_error("old"));
 }
 
 #[test]
@@ -118,32 +96,10 @@ fn large_value_survives_a_crash_a_transfer_and_a_restore() {
 
     let found = wait::until_ok(TIMEOUT, || restored.client().with_timeout(TIMEOUT).get(b"large"));
     assert!(found.kvs[0].value == value, "the restored value differs");
-    wait::until("a downgrade is ruled out", || forbids_downgrade(&restored));
-}
-
-/// A leader of version 0.2 raises the cluster's level to the lowest level that the members have
-/// published, but ignores its own level while it removes itself. It supports only levels up to 4,
-/// so it could then choose a level that it does not support. Newer members therefore publish level
-/// 4 until some member has higher request limits.
-#[test]
-fn members_with_default_limits_publish_a_level_that_older_versions_support() {
-    require::solder();
-    let mut cluster = Cluster::named(&["first", "second"]);
-    cluster.configure_all();
-    cluster.start_all();
-
-    for name in ["first", "second"] {
-        wait::until("the member has published its level", || {
-            publish_entries(cluster.server(0)).iter().any(|entry| entry.contains(name))
-        });
-    }
-
-    let entries = publish_entries(cluster.server(0));
-    assert!(entries.iter().all(|entry| entry.contains(" level=4 ")), "{entries:#?}");
 }
 
 #[test]
-fn default_limits_never_rule_out_a_downgrade() {
+fn default_limits_also_apply_to_a_rewritten_request() {
     require::solder();
     let server = Server::new().started();
 
@@ -154,5 +110,4 @@ fn default_limits_never_rule_out_a_downgrade() {
     ops.push(json!({"request_delete_range": {"key": b64(b"!"), "range_end": b64(b"a")}}));
 
     assert_eq!(rejected_txn(&server, &ops), TOO_MANY_OPS);
-    assert!(!forbids_downgrade(&server));
 }

@@ -158,7 +158,7 @@ impl Command {
     pub const LARGE_LEVEL: u32 = 5;
 
     /// The level that a cluster adopts when all its members support the level `supported`.
-    /// `LARGE_LEVEL` waits until a command needs it, because it rules out a downgrade to 0.2.
+    /// `LARGE_LEVEL` waits until a command needs it, because it raises the memory limits.
     pub fn automatic_level(supported: u32) -> u32 {
         if supported == Command::LARGE_LEVEL { Command::AUTH_LEVEL } else { supported }
     }

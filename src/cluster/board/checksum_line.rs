@@ -8,7 +8,7 @@
 //! ```
 //!
 //! As in a Hamming code, a flipped bit changes the XOR by its own position. The line is a comment,
-//! so older versions ignore it, and drop it when they rewrite the file. It comes first, so that a
+//! so versions without checksums can still read the file's format. It comes first, so that a
 //! truncated file still has it.
 
 use solder_base::tls::sha256;

@@ -38,7 +38,7 @@ use solder_raft_store::store::FileLock;
 
 use super::checksum_line::Integrity;
 use super::file::RememberedFile;
-use super::identity::{Identity, IdentityDamage};
+use super::identity::{Identity, IdentityDamage, decode_format};
 use super::open_error::{OpenError, UnusableStore};
 use super::record;
 use super::swap;
@@ -176,12 +176,20 @@ impl DataDir {
         Ok(identity)
     }
 
+    /// Rewrites `member.toml` in the current format. After a failure or a power cut, the file is
+    /// either unchanged or complete.
+    pub(crate) fn raise_format(&self) -> Result<(), OpenError> {
+        self.write(&read_identity(&self.path)?)
+            .map_err(|error| OpenError::CannotRaiseFormat { path: self.path.clone(), error })
+    }
+
     /// Records another process start of this member. Peers remember the latest start, and so notice
     /// if this disk is later replaced by an older copy. The start must therefore be durable before
     /// they learn of it. If the write fails, for example on a full disk, the member runs without a
     /// start count.
     pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
         identity.starts.record_start(random_id());
+        identity.follows_older_version = false;
 
         if let Err(error) = self.write(&identity) {
             log::warn!(
@@ -266,9 +274,17 @@ pub fn incarnation(data_dir: &Path) -> Option<u64> {
     read_identity(data_dir).ok().map(|identity| identity.incarnation)
 }
 
-/// Tells whether the member's cluster has accepted a large request. Works while the member runs.
-pub fn has_large_requests(data_dir: &Path) -> bool {
-    read_identity(data_dir).is_ok_and(|identity| identity.has_large_requests)
+/// The format of a data directory, or `None` if it has no member. Works while the member runs.
+pub fn data_format(data_dir: &Path) -> io::Result<Option<u32>> {
+    let format = match if_exists(fs::read(data_dir.join(MEMBER)))? {
+        Some(bytes) => decode_format(&bytes),
+        None if has_store(data_dir) => Err(IdentityDamage::Missing),
+        None => return Ok(None),
+    };
+
+    format.map(Some).map_err(|damage| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBER} is damaged ({damage})"))
+    })
 }
 
 /// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the

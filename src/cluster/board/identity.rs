@@ -10,8 +10,13 @@ use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
 use super::checksum_line::{self, Integrity};
 use super::open_error::OpenError;
 
-/// The format that this version writes, and the newest that it reads.
-pub(super) const FORMAT: u32 = 1;
+/// The format of the data directory that this version writes, and the newest that it reads.
+/// Versions before 0.5 have format 1. Each version refuses a newer format, because it would ignore
+/// what it does not know in the data, such as a limit on an output.
+pub const DATA_FORMAT: u32 = 2;
+
+/// Versions 0.3 and 0.4 may have written this field.
+const UNUSED_FIELD: &str = "has_large_requests";
 
 const FILE_HEADER: &str = "# This member's identity, written by Solder. Do not edit it, and do not \
                            copy it to another board.\n";
@@ -34,15 +39,16 @@ pub(crate) struct Identity {
     pub(crate) incarnation: u64,
     /// Since version 0.3, saved device state is *stamped* with `incarnation`, so that a board can
     /// tell its own state from state that it has inherited. If this is true, state without a stamp
-    /// is inherited. Older versions write no stamps, and drop this field when they start.
+    /// is inherited.
     pub(crate) has_always_stamped: bool,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(crate) converting_to: Option<ClusterId>,
     /// A `force-new-cluster` setting in the config file or the environment has already taken
     /// effect. Starting without the setting resets this.
     pub(crate) is_forced: bool,
-    /// The cluster has `Command::LARGE_LEVEL`. `solder check-downgrade` reads this field.
-    pub(crate) has_large_requests: bool,
+    /// A version before 0.4 was the last to open the store. This is saved until the store has been
+    /// opened again, because a power cut may follow the raising of the format.
+    pub(crate) follows_older_version: bool,
     /// When this member founded its cluster, alone or with others, in Unix seconds by its own
     /// clock. 0: it did not, or the time is unknown.
     pub(crate) founded_s: u64,
@@ -60,7 +66,6 @@ struct IdentityFile {
     member_id: String,
     name: String,
     host_name: Option<String>,
-    /// Version 0.1 ignores this field and the next, and drops them when it writes this file.
     former_name: Option<String>,
     replaces: Option<String>,
     /// Absent in directories of 0.1.0.
@@ -69,7 +74,7 @@ struct IdentityFile {
     /// `Identity::converting_to`.
     becomes: Option<String>,
     is_forced: Option<bool>,
-    has_large_requests: Option<bool>,
+    follows_older_version: Option<bool>,
     /// Absent where `Identity` has 0.
     founded_s: Option<u64>,
     /// Each start as `number-mark`, a counter and a random value in hexadecimal. Absent in
@@ -110,17 +115,17 @@ impl Identity {
         let has_founding_time = (1..=i64::MAX as u64).contains(&self.founded_s);
 
         let file = IdentityFile {
-            format: FORMAT,
+            format: DATA_FORMAT,
             cluster_id: self.cluster.to_string(),
             member_id: self.member.to_string(),
             name: self.name.clone(),
             host_name: self.host_name.clone(),
             former_name: self.former_name.clone(),
             replaces: self.replaces.clone(),
-            incarnation: Some(format!("{:x}", self.incarnation)),
+            incarnation: (self.incarnation != 0).then(|| format!("{:x}", self.incarnation)),
             has_always_stamped: self.has_always_stamped.then_some(true),
             becomes: self.converting_to.map(|cluster| cluster.to_string()),
-            has_large_requests: self.has_large_requests.then_some(true),
+            follows_older_version: self.follows_older_version.then_some(true),
             is_forced: self.is_forced.then_some(true),
             founded_s: has_founding_time.then_some(self.founded_s),
             starts: starts.collect(),
@@ -138,7 +143,8 @@ impl Identity {
 
         let (text, integrity) = checksum_line::verify(bytes);
         let FormatHeader { format } = toml::from_slice(&text).map_err(malformed)?;
-        if format != FORMAT && integrity != Integrity::Unknown {
+        let is_supported = (1..=DATA_FORMAT).contains(&format);
+        if !is_supported && integrity != Integrity::Unknown {
             return Err(OpenError::UnsupportedFormat { path: path.to_owned(), format });
         }
         if integrity == Integrity::Damaged {
@@ -147,11 +153,15 @@ impl Identity {
 
         // Only older versions write no checksum, and this version knows all that they write.
         let file: IdentityFile = toml::from_slice(&text).map_err(malformed)?;
-        let is_recognized = format == FORMAT && file.unknown_fields.is_empty();
+        let is_recognized =
+            is_supported && file.unknown_fields.keys().all(|name| name == UNUSED_FIELD);
         if integrity == Integrity::Unknown && !is_recognized {
             return Err(damaged(IdentityDamage::Unrecognized));
         }
-        Ok((Identity::from_file(file).map_err(damaged)?, integrity))
+
+        let mut identity = Identity::from_file(file).map_err(damaged)?;
+        identity.follows_older_version |= integrity == Integrity::Unknown;
+        Ok((identity, integrity))
     }
 
     fn from_file(file: IdentityFile) -> Result<Identity, IdentityDamage> {
@@ -176,11 +186,20 @@ impl Identity {
             incarnation,
             has_always_stamped: file.has_always_stamped.unwrap_or(false),
             converting_to,
-            has_large_requests: file.has_large_requests.unwrap_or(false),
+            follows_older_version: file.follows_older_version.unwrap_or(false),
             is_forced: file.is_forced.unwrap_or(false),
             founded_s: file.founded_s.unwrap_or(0),
             starts: parse_starts(&file.starts).ok_or(IdentityDamage::InvalidStarts)?,
         })
+    }
+}
+
+/// Reads only the format of `member.toml`, which may be newer than this version.
+pub(super) fn decode_format(bytes: &[u8]) -> Result<u32, IdentityDamage> {
+    let (text, _) = checksum_line::verify(bytes);
+    match toml::from_slice(&text) {
+        Ok(FormatHeader { format }) => Ok(format),
+        Err(error) => Err(IdentityDamage::Malformed(Box::new(error))),
     }
 }
 
@@ -207,7 +226,7 @@ fn parse_starts(entries: &[String]) -> Option<StartHistory> {
 mod tests {
     use super::*;
 
-    const FILE: &str = r#"format = 1
+    const FILE: &str = r#"format = 2
 cluster_id = "c000000000000001"
 member_id = "a000000000000002"
 name = "hall"
@@ -218,13 +237,22 @@ starts = ["1-ab"]
 
     #[test]
     fn the_file_format_is_stable() {
+        let text = format!("# checksum: 02669d5a6dfde2a8-00000119\n{FILE_HEADER}{FILE}");
         let (identity, _) =
-            Identity::decode(Path::new("member.toml"), FILE.as_bytes()).expect("a valid file");
+            Identity::decode(Path::new("member.toml"), text.as_bytes()).expect("a valid file");
 
         assert_eq!(identity.converting_to, Some(ClusterId(0xc000_0000_0000_0004)));
-        assert_eq!(
-            identity.encode(),
-            Ok(format!("# checksum: 2bb9aec9ffe727f9-0000011a\n{FILE_HEADER}{FILE}"))
-        );
+        assert_eq!(identity.encode(), Ok(text));
+    }
+
+    #[test]
+    fn reads_the_file_of_version_0_4() {
+        let body = FILE.replace("format = 2", "format = 1") + "has_large_requests = true\n";
+        let text = checksum_line::prepend(&body);
+
+        let (identity, _) =
+            Identity::decode(Path::new("member.toml"), text.as_bytes()).expect("a valid file");
+
+        assert!(identity.encode().is_ok_and(|text| text.ends_with(FILE)));
     }
 }

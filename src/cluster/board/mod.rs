@@ -26,17 +26,16 @@ pub use self::addresses::{
 };
 pub use self::cluster_address::service_address;
 pub use self::data_dir::{
-    DataDir, auto_tls_dir, cluster, has_data, has_large_requests, incarnation, is_in_use,
-    lock_data_dir, member_id, member_name, tls_dir,
+    DataDir, auto_tls_dir, cluster, data_format, has_data, incarnation, is_in_use, lock_data_dir,
+    member_id, member_name, tls_dir,
 };
 pub use self::device_keys::DeviceKeys;
 pub use self::hardware::Hardware;
-pub use self::identity::IdentityDamage;
+pub use self::identity::{DATA_FORMAT, IdentityDamage};
 pub use self::open_error::{OpenError, UnusableStore};
 pub use self::options::{
     AutoCompaction, AutopilotOptions, Bootstrap, Formation, HttpsOptions, InitialCluster,
     LimitOptions, MembershipOptions, NamingOptions, Options, PeerNetwork, QuotaRecovery,
     REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
-pub use self::repair_log::unrepaired_damage;
 pub use self::secret::random_secret;

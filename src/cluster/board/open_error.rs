@@ -10,7 +10,7 @@ use solder_raft_store::snapshot::SnapshotError;
 use solder_raft_store::store::StoreError;
 use solder_raft_store::wal::{WalDamage, WalError};
 
-use super::identity::{FORMAT, IdentityDamage};
+use super::identity::{DATA_FORMAT, IdentityDamage};
 
 /// Why a member does not start: one line with the problem, the file, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -41,10 +41,16 @@ pub enum OpenError {
     #[error("{path} is damaged or missing. To repair it, start Solder with `auto-repair = true`")]
     IdentityRepairOff { path: PathBuf },
     #[error(
-        "{path} has format {format}, but this version of Solder supports format {FORMAT}. Install \
-         the version that wrote the file, or a newer version"
+        "{path} has format {format}, but this version of Solder supports formats up to \
+         {DATA_FORMAT}. Install the newer version again. To go back, restore a backup from before \
+         the upgrade with `sudo solder restore FILE`"
     )]
     UnsupportedFormat { path: PathBuf, format: u32 },
+    #[error(
+        "cannot upgrade the data in {path}: {error}. The data is unchanged. Make sure that the \
+         disk is writable and has free space, and start Solder again"
+    )]
+    CannotRaiseFormat { path: PathBuf, error: io::Error },
     #[error(
         "the cluster uses feature level {cluster_level}, but this version of Solder supports only \
          levels up to {supported}. Install the version that the other members run"

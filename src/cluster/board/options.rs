@@ -72,8 +72,6 @@ pub struct RecoveryOptions {
     pub auto_repair: bool,
     /// Set by `startup::check_identity`, so that the running member reports that repair.
     pub was_identity_repaired: bool,
-    /// A version before 0.4 was the last to run in the data directory. Startup sets this.
-    pub follows_older_version: bool,
 }
 
 impl Default for RecoveryOptions {
@@ -84,7 +82,6 @@ impl Default for RecoveryOptions {
             device_keys: None,
             auto_repair: true,
             was_identity_repaired: false,
-            follows_older_version: false,
         }
     }
 }

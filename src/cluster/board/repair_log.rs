@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::checked_file::CheckedFile;
-use super::data_dir::incarnation;
 
 const FILE: &str = "repair.toml";
 
@@ -57,11 +56,6 @@ pub(crate) enum Evidence {
     Crashes,
     /// The data differs from the majority's. The majority may be wrong, so the file is kept.
     Comparison,
-}
-
-/// Describes the recorded damage of a directory's database. Works while its member runs.
-pub fn unrepaired_damage(data_dir: &Path) -> Option<String> {
-    Some(RepairLog::load(data_dir, incarnation(data_dir)?).get().store?.what)
 }
 
 pub(crate) struct RepairLog {

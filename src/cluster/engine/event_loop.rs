@@ -56,9 +56,6 @@ impl Engine {
     /// Passes the pending events to `on_event`, which may call the engine.
     pub(crate) fn deliver_events(&self, on_event: impl Fn(&EngineEvent)) {
         while let Some(event) = self.with_state(|state| state.outbox.events.pop_front()) {
-            if matches!(event, EngineEvent::MembersChanged) {
-                self.record_large_level();
-            }
             on_event(&event);
         }
     }

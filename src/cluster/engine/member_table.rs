@@ -220,12 +220,6 @@ impl MemberTable {
         membership.members().map(level).min().unwrap_or(0)
     }
 
-    /// The highest feature level that any member has published.
-    pub(crate) fn highest_level(&self, membership: &Membership) -> u32 {
-        let rows = membership.members().filter_map(|id| self.rows.get(&id));
-        rows.map(|row| row.level).max().unwrap_or(0)
-    }
-
     /// The member list to send to boards that request it. A row that this version cannot read is
     /// sent as an empty row.
     pub(crate) fn entries(&self, membership: &Membership) -> Vec<ListedMember> {

@@ -1,10 +1,11 @@
-//! Checks `member.toml` before anything acts on it, and repairs it from local data.
+//! Checks `member.toml` before anything acts on it, repairs it, and raises its format.
 //!
 //! | the file | what happens |
 //! |---|---|
 //! | has one flipped bit | its checksum corrects the bit |
 //! | is otherwise damaged, or missing | it is rebuilt from the WAL and the store |
 //! | has no checksum, as before version 0.4 | it is compared with the WAL and the store |
+//! | has an older format | it is rewritten, so that older versions refuse the directory |
 //!
 //! An intact file of another member is never replaced. Opening the store or the WAL rejects it.
 
@@ -17,8 +18,10 @@ use solder_raft_store::wal::{self, StoreCheckpoint, WalDirectory};
 
 use crate::board::checked_file::CheckedFile;
 use crate::board::checksum_line::{Integrity, differs_by_one_bit};
-use crate::board::data_dir::{MEMBER, SAVED_ACCESS, inspect_identity, lock_data_dir, random_id};
-use crate::board::identity::Identity;
+use crate::board::data_dir::{
+    MEMBER, SAVED_ACCESS, data_format, has_data, inspect_identity, lock_data_dir, random_id,
+};
+use crate::board::identity::{DATA_FORMAT, Identity};
 use crate::board::open_error::OpenError;
 use crate::board::options::Options;
 use crate::board::store_crashes::{in_store, keeps_crashing};
@@ -29,12 +32,16 @@ use crate::engine::member_table::MemberTable;
 /// detect a rollback by the term and the log.
 const STARTS_PER_ENTRY: u64 = 1 << 24;
 
-/// Repairs `member.toml` if it is damaged, and notes that in `options`. Blocks. The caller must not
-/// hold the data directory's lock.
+/// Repairs `member.toml` if it is damaged, and notes that in `options`. Raises an older format, so
+/// this must succeed before anything else writes to the directory. Blocks. The caller must not hold
+/// the data directory's lock.
 pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
-    // Locking would create a directory that does not exist yet.
-    if let Ok(None | Some((_, Integrity::Intact))) = inspect_identity(&options.data_dir) {
-        return Ok(());
+    let has_current_format = matches!(data_format(&options.data_dir), Ok(Some(DATA_FORMAT)));
+    match inspect_identity(&options.data_dir) {
+        // Locking would create a directory that does not exist yet.
+        Ok(None) => return Ok(()),
+        Ok(Some((_, Integrity::Intact))) if has_current_format => return Ok(()),
+        _ => {}
     }
 
     let dir = lock_data_dir(&options.data_dir)?;
@@ -42,9 +49,17 @@ pub fn check_identity(options: &mut Options) -> Result<(), OpenError> {
         // An older version has run, which does not keep this copy up to date.
         let copy = CheckedFile::new(dir.path(), SAVED_ACCESS);
         copy.remove().map_err(|error| OpenError::io(copy.path(), "cannot be removed", error))?;
-        options.recovery.follows_older_version = true;
     }
-    let Some(identity) = find_replacement(options)? else { return Ok(()) };
+
+    // Look for damage first, because a new checksum would hide it. A repair raises the format too.
+    let Some(identity) = find_replacement(options)? else {
+        // Locking may have finished an interrupted removal of the member.
+        if !has_current_format && has_data(dir.path()) {
+            dir.raise_format()?;
+            log::info!("the data now has format {DATA_FORMAT}, which older versions cannot open");
+        }
+        return Ok(());
+    };
 
     let path = dir.path().join(MEMBER);
     if !options.recovery.auto_repair {

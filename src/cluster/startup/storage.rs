@@ -185,7 +185,7 @@ impl Opener<'_> {
         let me = self.identity.member;
         let has_others = opened.recovered.members.members().any(|id| id != me);
         let log = &mut opened.boot.restored;
-        if !recovery.follows_older_version
+        if !self.identity.follows_older_version
             || !recovery.auto_repair
             || !has_others
             || log.catching_up

@@ -64,6 +64,7 @@ fn corrects_any_flipped_bit_in_member_toml() {
 fn no_flipped_bit_changes_the_identity_in_the_file_of_an_older_version() {
     let (dir, path) = used_data_dir();
     let text = fs::read_to_string(&path).unwrap();
+    let text = text.replace("format = 2", "format = 1");
     let (_checksum, original) = text.split_once('\n').unwrap();
     let ids = startup::open(options(&dir)).unwrap().ids();
     let name = board::member_name(dir.path());

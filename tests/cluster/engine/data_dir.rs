@@ -11,7 +11,7 @@ use std::path::Path;
 
 use futures_lite::future;
 use solder_base::types::{ClusterId, NodeId};
-use solder_cluster::board::{Bootstrap, OpenError, Options};
+use solder_cluster::board::{Bootstrap, DATA_FORMAT, OpenError, Options, data_format, member_name};
 use solder_cluster::startup;
 use tempfile::{TempDir, tempdir};
 use test_support::files::{file_names, permissions};
@@ -115,7 +115,7 @@ fn resumes_a_first_start_that_crashed_while_writing_member_toml() {
 
     start_and_write(&dir);
 
-    test_support::assert_contains(&read_member_toml(&dir), "format = 1\n");
+    test_support::assert_contains(&read_member_toml(&dir), "format = 2\n");
 }
 
 #[test]
@@ -166,11 +166,71 @@ fn resumes_a_first_start_that_crashed_before_creating_the_wal() {
     start_and_write(&dir);
 }
 
+/// Returns a directory with one key, whose `member.toml` is like that of version 0.3.
+fn data_dir_with_format_1() -> TempDir {
+    let dir = tempdir().unwrap();
+    start_and_write(&dir);
+    let text = read_member_toml(&dir).replace("format = 2", "format = 1");
+    write_member_toml(&dir, &(text + "has_large_requests = true\n"));
+    dir
+}
+
+#[test]
+fn raises_the_format_before_opening_the_store() {
+    let dir = data_dir_with_format_1();
+    assert!(member_name(dir.path()).is_some());
+    assert_eq!(data_format(dir.path()).unwrap(), Some(1), "reading changes nothing");
+    // A power cut has interrupted an earlier attempt.
+    fs::write(dir.path().join("member.toml.new"), "# check").unwrap();
+
+    let mut without_repair = options(&dir);
+    without_repair.recovery.auto_repair = false;
+    startup::check_identity(&mut without_repair).unwrap();
+
+    assert_eq!(data_format(dir.path()).unwrap(), Some(DATA_FORMAT));
+    assert!(read_member_toml(&dir).contains("follows_older_version"));
+    with_member(options(&dir), async |member| assert!(get(&member, "a").await.is_some()));
+    assert!(!read_member_toml(&dir).contains("follows_older_version"));
+}
+
+#[test]
+fn does_not_start_until_the_format_can_be_raised() {
+    let dir = data_dir_with_format_1();
+    let obstacle = dir.path().join("member.toml.new");
+    fs::create_dir(&obstacle).unwrap();
+
+    assert!(matches!(open_error(&dir), OpenError::CannotRaiseFormat { .. }));
+    assert_eq!(data_format(dir.path()).unwrap(), Some(1));
+
+    fs::remove_dir(&obstacle).unwrap();
+    with_member(options(&dir), async |member| assert!(get(&member, "a").await.is_some()));
+}
+
+#[test]
+fn defragmenting_raises_the_format() {
+    let dir = data_dir_with_format_1();
+
+    startup::defragment(dir.path()).unwrap();
+
+    assert_eq!(data_format(dir.path()).unwrap(), Some(DATA_FORMAT));
+}
+
+#[test]
+fn only_a_directory_without_data_has_no_format() {
+    assert_eq!(data_format(tempdir().unwrap().path()).unwrap(), None);
+
+    let dir = initialized_data_dir();
+    fs::remove_file(dir.path().join("member.toml")).unwrap();
+    assert!(data_format(dir.path()).is_err());
+}
+
 #[test]
 fn rejects_a_member_toml_with_a_newer_format() {
     let dir = initialized_data_dir();
     let text = fs::read_to_string(dir.path().join("member.toml")).unwrap();
-    write_member_toml(&dir, &text.replace("format = 1", "format = 2"));
+    // The checksum would correct a 3, which differs from a 2 in one bit.
+    write_member_toml(&dir, &text.replace("format = 2", "format = 4"));
+    assert_eq!(data_format(dir.path()).unwrap(), Some(4));
 
     golden::assert_message("error", &open_error(&dir).to_string());
 }

@@ -1,9 +1,8 @@
 //! Prepares the cluster for a *large* command: one that exceeds the default of `max-request-bytes`
 //! or `max-txn-ops`.
 //!
-//! Versions before 0.3 cannot store or apply such a command, so it needs the feature level
-//! `Command::LARGE_LEVEL`. Those versions cannot run in a cluster at that level. To keep a
-//! downgrade possible for all other clusters, the level is raised only by the first large command.
+//! Such a command needs the feature level `Command::LARGE_LEVEL`. That level raises every member's
+//! memory limits, so only the first large command raises the cluster to it.
 
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl Engine {
     }
 
     async fn raise_to_large_level(&self) -> Result<(), Error> {
-        // This board may not know yet that a member has joined or was downgraded.
+        // This board may not know yet that a member has joined.
         self.read_barrier().await?;
 
         let is_supported = || self.state().common_level() >= Command::LARGE_LEVEL;
@@ -54,18 +53,5 @@ impl Engine {
         let change = ClusterChange { timeouts: None, level: Some(Command::LARGE_LEVEL) };
         self.propose(&Command::UpdateCluster(change)).await?;
         Ok(())
-    }
-
-    /// Notes in `member.toml` that the cluster has the level, so that the package can refuse a
-    /// downgrade without opening the store.
-    pub(in crate::engine) fn record_large_level(&self) {
-        let has_level = self.cluster_settings().level >= Command::LARGE_LEVEL;
-        if self.saved_identity.borrow().has_large_requests == has_level {
-            return;
-        }
-
-        if let Err(error) = self.update_identity(|saved| saved.has_large_requests = has_level) {
-            log::warn!("cannot record that this board must not be downgraded: {error}");
-        }
     }
 }

@@ -93,7 +93,7 @@ impl EngineState {
             return Some(Command::UpdateMember { member, peer_urls: peer_urls.clone() });
         };
 
-        let level = self.level_to_publish();
+        let level = Command::supported_level();
         let incarnation = self.identity.incarnation;
         let is_published = row.name == name
             && row.client_urls == *client_urls
@@ -106,19 +106,6 @@ impl EngineState {
         }
 
         self.founder_time_update(row)
-    }
-
-    /// The feature level for this member's row.
-    ///
-    /// A leader before version 0.3 raises the cluster to the lowest level in the rows, and ignores
-    /// its own row while it removes itself. So no row shows `Command::LARGE_LEVEL` until a member
-    /// has higher request limits. That member publishes the level first, and the others follow.
-    fn level_to_publish(&self) -> u32 {
-        let supported = Command::supported_level();
-        let is_requested = self.options.limits.allows_large_commands
-            || self.member_table.highest_level(self.membership()) >= Command::LARGE_LEVEL;
-
-        if is_requested { supported } else { Command::automatic_level(supported) }
     }
 
     /// Records the founding time as the time this founder became a voter, unless its row already
