@@ -61,17 +61,6 @@ pub(super) enum CallFailure {
     InvalidResponse(#[from] serde_json::Error),
 }
 
-impl CallFailure {
-    /// Returns whether the other board's version does not know the request.
-    pub(super) fn is_unsupported(&self) -> bool {
-        match self {
-            CallFailure::Undelivered(error) => *error == BoardCallError::Unsupported,
-            CallFailure::Remote(error) => error.code == Code::Unimplemented as i32,
-            CallFailure::InvalidResponse(_) => false,
-        }
-    }
-}
-
 impl From<CallFailure> for ApiError {
     fn from(failure: CallFailure) -> ApiError {
         let code = match &failure {

@@ -23,7 +23,7 @@ use super::link::{
     Greetings, PeerEvent, PeerListener, Shared, error_text, read_greeting, session, write_greeting,
 };
 use super::protocol::{
-    BYE_TIMEOUT, Greeting, PeerRejection, Purpose, greeting_check, with_timeout,
+    BYE_TIMEOUT, Greeting, PeerRejection, Purpose, greeting_check, version, with_timeout,
 };
 use super::tls::PeerStream;
 use super::tls::stream::{self, configure_socket};
@@ -170,6 +170,13 @@ async fn serve_member(
     address: SocketAddr,
 ) {
     let refusal = check_member(shared, &stream, &theirs);
+    if refusal.is_none() && is_too_old(shared, &theirs, address) {
+        // Every version treats this like an unreachable peer, and prints the two ranges.
+        let refusal = Some(PeerRejection::VersionMismatch);
+        let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
+        return refuse(shared, stream, Greeting { min_version: version::SINCE_0_5, ..ours }).await;
+    }
+
     // If the peer has restarted, close the connections of its previous process.
     if refusal.is_none()
         && let Some(peer) = shared.peer(theirs.from)
@@ -180,9 +187,7 @@ async fn serve_member(
     let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
     report_caller(shared, &stream, &ours, &theirs, address);
     if refusal.is_some() {
-        shared.incoming.metrics.borrow_mut().refused += 1;
-        with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
-        return;
+        return refuse(shared, stream, ours).await;
     }
 
     let sent = with_timeout(BYE_TIMEOUT, write_greeting(&mut stream, &ours)).await;
@@ -195,6 +200,24 @@ async fn serve_member(
     let peer = shared.get_or_add_peer(theirs.from);
     let is_outbound = false;
     session::run(shared.clone(), peer, stream, is_outbound, Greetings { ours, theirs }).await;
+}
+
+async fn refuse(shared: &Shared, stream: PeerStream, ours: Greeting) {
+    shared.incoming.metrics.borrow_mut().refused += 1;
+    with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
+}
+
+/// Returns whether an authenticated caller is known to run a version that is too old, and logs it.
+fn is_too_old(shared: &Shared, theirs: &Greeting, address: SocketAddr) -> bool {
+    if let Some(peer) = shared.peer(theirs.from) {
+        peer.record_version(theirs);
+        return peer.is_too_old();
+    }
+
+    if !theirs.supports_all_messages {
+        shared.warn_throttled(&format!("refused a peer at {address}: {}", version::TOO_OLD));
+    }
+    !theirs.supports_all_messages
 }
 
 /// Returns the reason for rejecting a member's connection, or `None` to accept it.

@@ -18,4 +18,5 @@ mod member_table;
 mod raft_status;
 mod rejections;
 mod tls_files;
+mod versions;
 mod wiped_disk;

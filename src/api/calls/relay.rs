@@ -6,14 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use solder_base::signal::within;
 use solder_base::types::{Error, NodeId};
-use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 use solder_client::rpc::{self, RelayAction, RelayRequest, RelayResponse, v3_6};
-use solder_raft_store::replica::BoardCallError;
 
-use super::{
-    Api, ApiError, ApiResult, Caller, Code, HandlerError, HandlerResult, Needs, UnaryHandler,
-};
-use crate::board_calls::{self, BoardCall, CallFailure};
+use super::{Api, ApiError, ApiResult, Caller, HandlerError, HandlerResult, Needs, UnaryHandler};
+use crate::board_calls::{self, BoardCall};
 use crate::codec::text::bad_request;
 
 /// etcdctl's default timeout for a command.
@@ -49,13 +45,10 @@ impl UnaryHandler for RelayRequest {
         };
         let call = BoardCall::Maintenance(String::from_utf8_lossy(&rpc::encode(&self)).into());
 
-        let mut response = match board_calls::send(&api.member, target, &call, timeout).await {
-            Ok(json) => rpc::decode(json.to_string().as_bytes()).map_err(ApiError::unknown)?,
-            Err(failure) if failure.is_unsupported() && self.action == RelayAction::Health => {
-                health_of_older_member(api, target, timeout).await?
-            }
-            Err(failure) => return Err(ApiError::from(failure).into()),
-        };
+        let json =
+            board_calls::send(&api.member, target, &call, timeout).await.map_err(ApiError::from)?;
+        let mut response: RelayResponse =
+            rpc::decode(json.to_string().as_bytes()).map_err(ApiError::unknown)?;
 
         // The client's next request to this member should find the new leader.
         if self.action == RelayAction::MoveLeader {
@@ -65,32 +58,6 @@ impl UnaryHandler for RelayRequest {
         response.header = Some(api.header());
         Ok(response)
     }
-}
-
-/// Judges a member by its conditions, because its version cannot run a check for another member.
-async fn health_of_older_member(
-    api: &Api,
-    target: NodeId,
-    timeout: Duration,
-) -> ApiResult<RelayResponse> {
-    let conditions = match within(timeout, api.member.board_calls().conditions(target)).await {
-        Some(conditions) => conditions.ok_or_else(board_calls::unsupported)?,
-        None => return Err(CallFailure::from(BoardCallError::Timeout).into()),
-    };
-
-    let target_id = target.to_string();
-    let problem = conditions.iter().find(|condition| {
-        let is_alarm = condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT);
-        let is_stale = condition.makes_stale() && condition.member == target_id;
-        condition.blocks_writes() || is_alarm || is_stale
-    });
-    if let Some(problem) = problem {
-        return Err(ApiError::new(Code::Unavailable, problem.to_string()));
-    }
-
-    let mut response = RelayResponse::default();
-    response.conditions = conditions;
-    Ok(response)
 }
 
 /// Runs a `RelayRequest` that another member has authorized and sent to this member.

@@ -158,7 +158,6 @@ pub(crate) fn own_report(api: &Api) -> BoardReport {
         notes: to_notes(&own),
         cluster_notes: to_notes(&cluster),
         conditions: own,
-        predates_conditions: false,
     }
 }
 
@@ -338,7 +337,7 @@ fn board_conditions(
     // Without a leader, `all_conditions` lacks the conditions of the other boards.
     let is_leaderless_peer = !has_leader && id != api.member.id();
     if let Some(report) = board.report()
-        && (report.predates_conditions || is_leaderless_peer)
+        && is_leaderless_peer
     {
         found.extend_from_slice(&report.conditions);
     }

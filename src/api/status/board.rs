@@ -117,9 +117,6 @@ pub(crate) struct BoardReport {
     /// The cluster's conditions as [notes](super::compat).
     #[serde(rename = "cluster", skip_deserializing)]
     pub(crate) cluster_notes: Vec<String>,
-    /// The board's version has only notes, so this report is the only source of its conditions.
-    #[serde(skip)]
-    pub(crate) predates_conditions: bool,
 }
 
 impl BoardRole {

@@ -1,6 +1,8 @@
 use serde_json::{Value, json};
 use solder_client::rpc::Condition;
-use solder_client::rpc::conditions::{DISK_FULL, LIMIT_IGNORED, LIMIT_UNKNOWN, OUTPUT_BLOCKED};
+use solder_client::rpc::conditions::{
+    BOARD_OFFLINE, DISK_FULL, LIMIT_IGNORED, LIMIT_UNKNOWN, NO_LEADER, OUTPUT_BLOCKED,
+};
 
 use super::DeviceProblem::{BoardOffline, Failed, KeptOff, LimitIgnored, OutOfDate, Throttled};
 use super::*;
@@ -10,19 +12,27 @@ use super::*;
 fn summarized(kinds: &str) -> ClusterStatus {
     let mut boards = Vec::new();
     for (index, kind) in kinds.chars().enumerate() {
+        let name = format!("b{index}");
+        let condition = match kind {
+            'o' => Some(BOARD_OFFLINE.with("offline", "")),
+            's' => Some(DISK_FULL.with("the disk is full", "")),
+            _ => None,
+        };
         boards.push(json!({
-            "name": format!("b{index}"),
+            "name": name,
             "role": if kind == 'l' { "learner" } else { "voter" },
             "state": if kind == 'o' { "away" } else { "good" },
             "isStale": kind == 's',
-            "notes": if kind == 's' { vec!["the disk is full"] } else { Vec::new() },
+            "conditions": Vec::from_iter(condition.map(|it| it.about(name.clone()))),
         }));
     }
-    receive(&json!({ "boards": boards })).status
+    summarize(json!({ "boards": boards }))
 }
 
-fn receive(response: &Value) -> ReceivedStatus {
-    ReceivedStatus::parse(&response.to_string()).unwrap()
+fn summarize(parts: Value) -> ClusterStatus {
+    let mut status: ClusterStatus = serde_json::from_value(parts).unwrap();
+    status.summarize();
+    status
 }
 
 fn codes_and_subjects(conditions: &[Condition]) -> Vec<String> {
@@ -73,12 +83,12 @@ fn sorts_boards_by_state_and_then_naturally() {
 
 #[test]
 fn reports_blocked_writes_while_all_boards_still_count_as_online() {
-    let received = receive(&json!({
-        "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
+    let status = summarize(json!({
+        "cluster": { "conditions": [NO_LEADER.with("no leader", "")] },
         "boards": [{}, {}, {}],
     }));
 
-    assert_eq!(received.status.headline, "3 boards: writes are blocked");
+    assert_eq!(status.headline, "3 boards: writes are blocked");
 }
 
 #[test]
@@ -87,7 +97,7 @@ fn lists_each_problem_of_a_device_once_and_the_worst_first() {
         [LIMIT_UNKNOWN, OUTPUT_BLOCKED].map(|code| code.with("", "").about("a/pump".into()));
     let ignored = LIMIT_IGNORED.with("", "").about("b/heater".into());
 
-    let received = receive(&json!({
+    let status = summarize(json!({
         "boards": [{ "name": "a", "state": "good" }, { "name": "b", "state": "away" }],
         "devices": [
             { "board": "a", "name": "lamp", "device": {} },
@@ -102,7 +112,7 @@ fn lists_each_problem_of_a_device_once_and_the_worst_first() {
 
     let expected: [&[DeviceProblem]; 5] =
         [&[], &[Throttled], &[OutOfDate], &[Failed, KeptOff], &[BoardOffline, LimitIgnored]];
-    assert_eq!(problems(&received.status), expected);
+    assert_eq!(problems(&status), expected);
 }
 
 const RELEASED_STATUS: &str = r#"{
@@ -171,21 +181,7 @@ fn encodes_a_report_as_released() {
 
     let report = BoardReport::from_json(&released);
 
-    assert!(!report.predates_conditions);
     assert_eq!(json!(report), released);
-}
-
-#[test]
-fn the_report_of_an_older_board_gets_conditions() {
-    let report = BoardReport::from_json(&json!({
-        "id": "a1", "version": "0.1.0", "disk": "1 MB", "written": null, "card": null,
-        "notes": ["sending the store to member b", "the disk is full"], "cluster": [],
-    }));
-
-    assert!(report.predates_conditions);
-    assert_eq!(report.details.version.as_deref(), Some("0.1.0"));
-    let codes: Vec<_> = report.conditions.iter().map(|condition| &condition.code).collect();
-    assert_eq!(codes, ["sending-store", "other"]);
 }
 
 #[test]
@@ -196,43 +192,13 @@ fn a_malformed_report_keeps_its_valid_fields() {
 
     assert_eq!(report.details.version, None);
     assert_eq!(report.details.arch.as_deref(), Some("arm"));
-    assert_eq!(report.conditions, [Condition::from_note("slow")]);
+    assert_eq!(report.notes, ["slow"]);
     assert!(BoardReport::from_json(&json!("no object")).id.is_empty());
 }
 
 #[test]
-fn the_status_of_an_older_server_gets_conditions() {
-    let device = |board, health| {
-        let state = json!({ "health": health, "reason": "no line" });
-        json!({ "board": board, "name": "lamp", "device": state })
-    };
-    let offline = json!({ "name": "b", "state": "away", "notes": null });
-
-    let ReceivedStatus { status, json } = receive(&json!({
-        "cluster": { "notes": ["no leader: 1 of 3 voters reachable"] },
-        "boards": [
-            { "name": "a", "notes": ["sending the store to member b", "the disk is full"] },
-            offline,
-        ],
-        "devices": [device("a", "healthy"), device("a", "failed"), device("b", "failed")],
-        "services": [{ "service": "web", "board": "a", "instance": { "healthy": false } }],
-    }));
-
-    assert_eq!(
-        codes_and_subjects(&status.conditions),
-        [
-            "no-leader cluster",
-            "device-failed a/lamp",
-            "service-down web on a",
-            "board-offline b",
-            "other a",
-            "sending-store a"
-        ]
-    );
-    assert_eq!(json["conditions"], json!(status.conditions));
-    assert_eq!(json["summary"], status.headline);
-    assert_eq!(json["isHealthy"], false);
-    assert_eq!(json["boards"][0], offline);
+fn rejects_a_status_without_conditions() {
+    assert!(ReceivedStatus::parse(r#"{"cluster":{"notes":["no leader"]}}"#).is_err());
 }
 
 #[test]
@@ -250,7 +216,7 @@ fn tolerates_the_status_of_a_newer_server() {
         "backups": [],
     });
 
-    let ReceivedStatus { status, json } = receive(&response);
+    let ReceivedStatus { status, json } = ReceivedStatus::parse(&response.to_string()).unwrap();
 
     assert_eq!(json, response);
     assert_eq!(status.boards[0].role.as_str(), "witness");

@@ -30,7 +30,7 @@ use crate::membership::MembershipHandle;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum interval between attempts to replace a certificate that only strict clients reject.
-/// The signing voter may run version 0.1, which would issue the same kind again.
+/// It still serves other clients, so a failed attempt is not urgent.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The keys and the HTTPS certificate on this board's disk.

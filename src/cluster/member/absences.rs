@@ -13,8 +13,6 @@ use std::time::{Duration, Instant};
 
 use solder_base::signal::within;
 use solder_base::types::{Index, NodeId};
-use solder_raft_store::autopilot::Contact;
-use solder_raft_store::replica::BoardCallError;
 
 use super::Member;
 use crate::engine::Engine;
@@ -128,26 +126,9 @@ impl Member {
             return true;
         }
 
-        let request = Box::pin(self.request_absences(leader));
-        let Some(list) = within(REQUEST_TIMEOUT, request).await.flatten() else { return false };
+        let request = Box::pin(self.board_calls().call_topic(leader, TOPIC, (), REQUEST_TIMEOUT));
+        let Some(Ok(list)) = within(REQUEST_TIMEOUT, request).await else { return false };
         absences.replace(&self.engine, list, Instant::now());
         true
-    }
-
-    async fn request_absences(&self, leader: NodeId) -> Option<AbsenceList> {
-        match self.board_calls().call_topic(leader, TOPIC, (), REQUEST_TIMEOUT).await {
-            Err(BoardCallError::Unsupported) => {}
-            result => return result.ok(),
-        }
-
-        // A leader before version 0.4 does not say since when, so there is no grace period.
-        let grace_ms = self.health().liveness_times().grace.as_millis() as u64;
-        let roles = self.membership().contacts().await.ok()?;
-        let absent = roles.iter().filter_map(|role| match role.contact {
-            Contact::Reachable => None,
-            Contact::Pending => Some((role.id.0, 0)),
-            Contact::Unreachable => Some((role.id.0, grace_ms)),
-        });
-        Some(absent.collect())
     }
 }

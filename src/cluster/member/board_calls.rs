@@ -3,13 +3,12 @@
 //!
 //! Most pairs of boards have no connection, but the leader has one to every member. So the leader
 //! forwards a request, unless the two boards are connected anyway. The sender connects to the
-//! target itself only if there is no leader, or if the leader's version cannot forward.
+//! target itself only if there is no leader.
 //!
 //! This module does not interpret requests. The sender checks its client's permissions, and the
 //! target trusts the sender as it trusts every member.
 //!
-//! Other parts of a board can serve a *topic*. Versions before 0.4 pass such a request to their API
-//! server, which responds with an error instead of `response`.
+//! Other parts of a board can serve a *topic*.
 //!
 //! ```text
 //!   {"topic":"reports","request":...}  -->  {"response":...}
@@ -26,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use solder_base::signal::{Job, returning, within};
 use solder_base::types::NodeId;
-use solder_client::rpc::Condition;
 use solder_raft_store::replica::{BoardCallError, PeerRequest, PeerResponse};
 
 use super::Member;
@@ -132,8 +130,7 @@ impl BoardCallHandle<'_> {
 
             match within(remaining(), or(response, replaced)).await {
                 Some(Some(PeerResponse::BoardCall(result))) => return result,
-                // The leader runs an older version.
-                Some(Some(_)) => break,
+                Some(Some(_)) => return Err(BoardCallError::Unsupported),
                 // The leader has changed, and may never respond.
                 Some(None) => {}
                 None => return Err(BoardCallError::LeaderTimeout),
@@ -173,16 +170,6 @@ impl BoardCallHandle<'_> {
 
         let job = handlers.api.borrow().as_ref().and_then(|handler| handler(body));
         Ok(job.ok_or(BoardCallError::NotServing)?.await)
-    }
-
-    /// Asks a member for its conditions, which also works with many versions that do not support
-    /// `call`. Returns `None` if the member's version is too old. It has no timeout.
-    pub async fn conditions(self, target: NodeId) -> Option<Vec<Condition>> {
-        let request = PeerRequest::Conditions { of_all: false };
-        match self.member.engine.call_peer_without_timeout(target, request).await {
-            PeerResponse::Conditions(json) => serde_json::from_str(&json).ok(),
-            _ => None,
-        }
     }
 }
 

@@ -18,7 +18,7 @@ use solder_base::signal::within;
 use solder_base::types::{NodeId, scaled_timeout};
 use solder_raft_store::replica::{PeerRequest, PeerResponse};
 
-use super::{BoardCallError, Member};
+use super::Member;
 use crate::engine::Engine;
 
 const TOPIC: &str = "links";
@@ -98,7 +98,7 @@ async fn responds_through(engine: &Engine, voter: NodeId, learner: NodeId) -> bo
     };
 
     let response = within(REQUEST_TIMEOUT, engine.call_peer_without_timeout(voter, request)).await;
-    matches!(response, Some(PeerResponse::BoardCall(Ok(_) | Err(BoardCallError::Unsupported))))
+    matches!(response, Some(PeerResponse::BoardCall(Ok(_))))
 }
 
 /// The members that are connected to this member, and respond.

@@ -9,7 +9,7 @@ use solder_base::signal::join_all;
 use solder_base::types::{AlarmKind, scaled_timeout};
 use solder_raft_store::store::CheckSource;
 
-use super::{BoardCallError, Member};
+use super::Member;
 use crate::board::store_crashes;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -68,11 +68,7 @@ impl Member {
         others.retain(|id| *id != self.id());
 
         let reports = join_all(others.iter().map(|id| self.fetch_store_report(*id))).await;
-        let intact = reports.iter().filter(|report| match report {
-            Ok(report) => !report.is_incomplete,
-            // An older version runs, but cannot tell.
-            Err(error) => matches!(error, BoardCallError::Unsupported),
-        });
+        let intact = reports.iter().flatten().filter(|report| !report.is_incomplete);
         intact.count() > others.len() / 2
     }
 

@@ -3,7 +3,6 @@
 //!
 //! ```text
 //!   topic "store"  -->  {"used_bytes":9,"limits":{"quota_bytes":10,"copy_bytes_max":15}}
-//!   "OwnStatus"    -->  {"Ok":{"dbUsedBytes":9,"dbQuotaBytes":10, ..}}        version 0.3
 //! ```
 
 use std::future::ready;
@@ -11,7 +10,6 @@ use std::time::Duration;
 
 use async_io::Timer;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use solder_base::signal::join_all;
 use solder_base::types::NodeId;
 
@@ -32,18 +30,6 @@ pub(super) struct StoreReport {
     pub(super) is_incomplete: bool,
 }
 
-impl StoreReport {
-    /// Reads the status of a board with version 0.3, which does not include the size of its map.
-    fn from_board_status(json: &str) -> Option<StoreReport> {
-        let response: Value = serde_json::from_str(json).ok()?;
-        let used_bytes = response["Ok"]["dbUsedBytes"].as_u64()?;
-        let quota_bytes = response["Ok"]["dbQuotaBytes"].as_u64()?;
-
-        let limits = StoreLimits { quota_bytes, copy_bytes_max: u64::MAX };
-        Some(StoreReport { used_bytes, limits, is_incomplete: false })
-    }
-}
-
 impl Member {
     pub(super) fn serve_store_reports(&self) {
         let engine = self.engine.clone();
@@ -60,15 +46,7 @@ impl Member {
         &self,
         id: NodeId,
     ) -> Result<StoreReport, BoardCallError> {
-        let calls = self.board_calls();
-        match calls.call_topic(id, TOPIC, (), REQUEST_TIMEOUT).await {
-            Err(BoardCallError::Unsupported) => {
-                let status =
-                    calls.call(id, json!("OwnStatus").to_string(), REQUEST_TIMEOUT).await?;
-                StoreReport::from_board_status(&status).ok_or(BoardCallError::Unsupported)
-            }
-            result => result,
-        }
+        self.board_calls().call_topic(id, TOPIC, (), REQUEST_TIMEOUT).await
     }
 
     /// Background task that asks each member for its limits when it connects.
@@ -81,11 +59,9 @@ impl Member {
     }
 
     async fn fetch_limits(&self, id: NodeId) {
-        match self.fetch_store_report(id).await {
-            Ok(report) => self.engine.record_limits(id, Some(report.limits)),
-            Err(BoardCallError::Unsupported) => self.engine.record_limits(id, None),
-            // The member is starting, busy or offline, and is asked again.
-            Err(_) => {}
+        // After an error, the member is starting, busy or offline, and is asked again.
+        if let Ok(report) = self.fetch_store_report(id).await {
+            self.engine.record_limits(id, report.limits);
         }
     }
 }

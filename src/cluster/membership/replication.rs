@@ -23,11 +23,9 @@ impl MembershipHandle<'_> {
     }
 
     /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader
-    /// does not respond or runs version 0.1.
+    /// does not respond.
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        // The versions that support relaying also report positions. `supports_relay` is true only
-        // for peers, so the leader itself uses its local positions.
-        let leader = self.engine.leader().filter(|id| self.engine.raft().supports_relay(*id));
+        let leader = self.engine.leader().filter(|id| *id != self.engine.id());
         let Some(leader) = leader else { return self.local_positions() };
 
         match self.engine.call_peer(leader, PeerRequest::Positions).await {

@@ -32,8 +32,7 @@ impl MembershipHandle<'_> {
         self.engine.cluster_settings().voters_max > 0
     }
 
-    /// Like `roles`, but also reports which members respond if autopilot is off. In that case, a
-    /// leader older than version 0.3 returns an empty list.
+    /// Like `roles`, but also reports which members respond if autopilot is off.
     pub async fn contacts(self) -> Result<Vec<MemberRole>, Error> {
         if !self.engine.has_leader() {
             return Ok(self.local_roles());

@@ -22,7 +22,7 @@ use solder_base::types::NodeId;
 
 use super::tcp::connect_tcp;
 use super::{DialError, Greetings, Peer, Shared, read_greeting, write_greeting};
-use crate::protocol::{Greeting, PeerRejection, Purpose, Refusal, greeting_check};
+use crate::protocol::{Greeting, PeerRejection, Purpose, Refusal, greeting_check, version};
 use crate::tls::verifier::is_certificate_error;
 use crate::tls::{PeerStream, stream};
 
@@ -52,9 +52,27 @@ pub(crate) async fn greet(
     purpose: Purpose,
     stream: &mut PeerStream,
 ) -> Result<Greetings, DialError> {
-    let ours = shared.greeting(peer.id, purpose, None);
+    let mut ours = shared.greeting(peer.id, purpose, None);
+    let was_too_old = peer.is_too_old();
+    if was_too_old {
+        // Otherwise the peer would accept each attempt, and count this board as reachable.
+        ours.min_version = version::SINCE_0_5;
+    }
     write_greeting(stream, &ours).await?;
     let theirs = read_greeting(stream).await?;
+
+    if theirs.from == peer.id && theirs.cluster == ours.cluster {
+        peer.record_version(&theirs);
+        // A board must learn of its removal from any version, because that stops its devices.
+        if peer.is_too_old() && theirs.refusal != Some(PeerRejection::Removed) {
+            return Err(DialError::TooOld);
+        }
+        if was_too_old && theirs.predates_0_5() {
+            return Err(
+                io::Error::other("it has restarted, so its version is checked again").into()
+            );
+        }
+    }
 
     check_response(peer, &ours, &theirs)?;
     Ok(Greetings { ours, theirs })

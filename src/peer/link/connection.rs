@@ -16,7 +16,6 @@ use solder_base::signal::Signal;
 use solder_base::types::ProcessStart;
 use solder_raft_store::raft::PeerMemory;
 
-use crate::protocol::compat::Capabilities;
 use crate::protocol::{CloseReason, Greeting};
 use crate::tls::PresentedKeys;
 
@@ -40,7 +39,8 @@ pub(crate) struct Connection {
     pub(crate) peer_start: ProcessStart,
     /// The longest payload that the other side accepts.
     pub(crate) frame_bytes_max: u32,
-    pub(super) capabilities: Capabilities,
+    /// The other side may run version 0.3 (see `protocol::version`).
+    pub(super) needs_probe: bool,
     pub(crate) pings: Pings,
     /// Raised when there is something to write.
     pub(crate) wake_writer: Signal,
@@ -104,7 +104,7 @@ impl Connection {
             peer_keys,
             peer_start: theirs.start,
             frame_bytes_max: theirs.frame_bytes_max,
-            capabilities: Capabilities::new(theirs),
+            needs_probe: theirs.predates_0_5(),
             sent_flags: Cell::new(ReminderFlags::new(&ours.memory)),
             ..Connection::default()
         }
@@ -167,10 +167,9 @@ impl Connection {
         Some(ping.sent_at.elapsed())
     }
 
-    /// Whether a `Reminder` must be sent because the flags in `memory` have changed. Always false
-    /// if the peer cannot decode that frame.
+    /// Whether a `Reminder` must be sent because the flags in `memory` have changed.
     pub(super) fn needs_reminder(&self, memory: &PeerMemory) -> bool {
-        self.capabilities.reminders && self.sent_flags.get() != ReminderFlags::new(memory)
+        self.sent_flags.get() != ReminderFlags::new(memory)
     }
 
     /// Records the flags in `memory` as sent.

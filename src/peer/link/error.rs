@@ -5,7 +5,7 @@ use std::io;
 use solder_base::input::Url;
 use solder_base::types::NodeId;
 
-use crate::protocol::Refusal;
+use crate::protocol::{Refusal, version};
 use crate::tls::verifier::describe_filter_error;
 
 /// Why an attempt to connect failed.
@@ -27,6 +27,8 @@ pub(crate) enum DialError {
     LeftCluster,
     /// The other board says that it was restored from a backup of this cluster.
     Restored,
+    /// The member runs a version that this board refuses.
+    TooOld,
     Rejected(Refusal),
 }
 
@@ -51,6 +53,7 @@ impl DialError {
             Self::Restored => {
                 format!("{url}: this member was restored, and now belongs to another cluster")
             }
+            Self::TooOld => format!("{url}: {}", version::TOO_OLD),
             Self::Rejected(refusal) => refusal.to_string(),
         }
     }
@@ -66,6 +69,7 @@ impl DialError {
             DialError::LeftCluster | DialError::Restored => {
                 "the member now belongs to another cluster".to_owned()
             }
+            DialError::TooOld => version::TOO_OLD.to_owned(),
             DialError::Rejected(refusal) => refusal.to_string(),
         }
     }

@@ -3,7 +3,7 @@
 //! `lane_choice` assigns messages to the peer's two [lanes](crate#behaviour).
 //!
 //! The member table lists the peer's key and its incarnation. A connection presents the key in the
-//! TLS handshake, and the incarnation in its [`Greeting`](crate::Greeting). `Peer` closes
+//! TLS handshake, and the incarnation in its [`Greeting`]. `Peer` closes
 //! connections that no longer match the table.
 
 use std::cell::{Cell, RefCell};
@@ -22,7 +22,7 @@ use super::connection::Connection;
 use super::lane::Lane;
 use super::lane_choice::BulkAppends;
 use super::reachability::FailedAttempt;
-use crate::protocol::{CloseReason, Purpose};
+use crate::protocol::{CloseReason, Greeting, Purpose, version};
 use crate::tls::PresentedKeys;
 
 /// Another member: its addresses, identity, two lanes and metrics.
@@ -50,6 +50,8 @@ pub(crate) struct Peer {
     pub(crate) keep_bulk_alive: Cell<bool>,
     /// The peer has not appeared in any member table on this board.
     pub(crate) is_guest: Cell<bool>,
+    /// The run of the peer's process whose version is too old (see `protocol::version`).
+    too_old_run: Cell<Option<ProcessStart>>,
     lanes: [Lane; 2],
     /// The dial tasks. They are cancelled when the peer is dropped.
     pub(crate) dial_tasks: RefCell<Vec<Task<()>>>,
@@ -124,6 +126,28 @@ impl Peer {
             self.incarnation.set(incarnation);
         }
         self.incarnation.get() == incarnation
+    }
+
+    pub(crate) fn is_too_old(&self) -> bool {
+        self.too_old_run.get().is_some()
+    }
+
+    /// Updates `is_too_old` from an authenticated greeting. A new run may be a new version.
+    pub(crate) fn record_version(&self, theirs: &Greeting) {
+        if !theirs.supports_all_messages {
+            self.mark_too_old(theirs.start);
+        } else if !theirs.predates_0_5() || self.too_old_run.get() != Some(theirs.start) {
+            self.too_old_run.set(None);
+        }
+    }
+
+    /// Disconnects this run of the peer's process, and refuses it from now on.
+    pub(super) fn mark_too_old(&self, run: ProcessStart) {
+        if self.too_old_run.replace(Some(run)).is_none() {
+            log::warn!("refused member {}: {}", self.id, version::TOO_OLD);
+        }
+        // Other reasons would tell the peer that it was removed, or that this board is off.
+        self.close_connections(CloseReason::Idle);
     }
 
     /// Closes connections from earlier runs of the peer's process. Their unread messages are

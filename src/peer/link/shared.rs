@@ -186,8 +186,6 @@ impl Shared {
             last_candidacy: self.raft.last_candidacy.get(),
             is_one_of_two: self.raft.two_voters.get().is_some_and(|voters| voters.contains(&id)),
             is_rolled_back: self.raft.is_rolled_back.get(),
-            // This version can relay entries to learners.
-            relays: true,
             ..remembered
         }
     }

@@ -56,7 +56,7 @@ pub enum Frame {
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
     /// Updates the `PeerMemory` from the sender's greeting: what the sender remembers about the
-    /// receiver, which reveals lost data. Sent only to peers whose greeting has a `ProcessStart`.
+    /// receiver, which reveals lost data.
     Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(HttpsCertRequest),

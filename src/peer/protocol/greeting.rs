@@ -35,7 +35,8 @@
 //! ```
 //!
 //! Version 0.2 has no fields after `flags`, and version 0.1 may also stop after `incarnation` or
-//! `has_leader`. Newer versions may add fields before the CRC.
+//! `has_leader`. Their greetings are decoded so that they can be refused with a reason (see
+//! `version`). Newer versions may add fields before the CRC.
 //!
 //! In this example, member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection
 //! to member 2, accepting frames of 4 MiB. It knows member 2 with incarnation 7, second start, term
@@ -60,12 +61,10 @@
 //! The dialling side sends its greeting first. Nothing else is read until both greetings have been
 //! checked.
 
-use std::ops::RangeInclusive;
-
 use solder_base::types::{ClusterId, EntryId, Index, NodeId, ProcessStart, Term};
 use solder_raft_store::raft::PeerMemory;
 
-use super::PeerRejection;
+use super::{PeerRejection, version};
 
 const MAGIC: &[u8; 8] = b"SolderPe";
 
@@ -82,24 +81,15 @@ const GREETING_BYTES_MIN: usize = 56;
 /// The greeting's beginning up to the end of its length field.
 pub(crate) const GREETING_HEAD_BYTES: usize = 10;
 
-/// The supported protocol versions. `frame` describes them.
-const VERSIONS: RangeInclusive<u16> = 1..=1;
-
 /// As far as the sender knows, the receiver is one of exactly two voters.
 const FLAG_ONE_OF_TWO: u8 = 1;
 /// The sender's storage was rolled back, so it does not vote.
 const FLAG_ROLLED_BACK: u8 = 2;
-/// The sender supports the relay messages for learners.
-const FLAG_RELAYS: u8 = 4;
 /// The entry at `index` is from `term`.
 const FLAG_ENTRY_OF_TERM: u8 = 8;
-/// The sender supports `PeerRequest::Conditions`, which asks for a member's current problems.
-const FLAG_CONDITIONS: u8 = 16;
-/// The sender supports `PeerRequest::HasRetention`, which asks whether a member sets
-/// `auto-compaction-retention`.
-const FLAG_RETENTION: u8 = 32;
-/// The sender supports `PeerRequest::BoardCall`, which carries a request for its API server.
-const FLAG_BOARD_CALLS: u8 = 64;
+/// The sender supports relay messages (4), and the requests `Conditions` (16), `HasRetention` (32)
+/// and `BoardCall` (64). Version 0.4 sends each of these only to a peer that sets its bit.
+const FLAG_ALL_MESSAGES: u8 = 4 | 16 | 32 | 64;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,12 +105,8 @@ pub struct Greeting {
     pub incarnation: u64,
     pub your_incarnation: u64,
     pub has_leader: bool,
-    /// The sender supports `PeerRequest::Conditions`.
-    pub reports_conditions: bool,
-    /// The sender supports `PeerRequest::HasRetention`.
-    pub reports_retention: bool,
-    /// The sender supports `PeerRequest::BoardCall`.
-    pub serves_board_calls: bool,
+    /// False if the sender runs version 0.2 or older.
+    pub supports_all_messages: bool,
     /// Identifies the current run of the sender's process.
     pub start: ProcessStart,
     /// What the sender remembers about the receiver, and its own Raft state.
@@ -191,13 +177,11 @@ impl Greeting {
     /// Returns the greeting of a non-member, with all IDs set to 0.
     pub(crate) fn anonymous(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
         Greeting {
-            min_version: *VERSIONS.start(),
-            max_version: *VERSIONS.end(),
+            min_version: *version::SUPPORTED.start(),
+            max_version: *version::SUPPORTED.end(),
             purpose,
             frame_bytes_max,
-            reports_conditions: true,
-            reports_retention: true,
-            serves_board_calls: true,
+            supports_all_messages: true,
             ..Greeting::default()
         }
     }
@@ -241,11 +225,8 @@ impl Greeting {
 
         flag_if(self.memory.is_one_of_two, FLAG_ONE_OF_TWO)
             | flag_if(self.memory.is_rolled_back, FLAG_ROLLED_BACK)
-            | flag_if(self.memory.relays, FLAG_RELAYS)
             | flag_if(self.memory.is_entry_of_term, FLAG_ENTRY_OF_TERM)
-            | flag_if(self.reports_conditions, FLAG_CONDITIONS)
-            | flag_if(self.reports_retention, FLAG_RETENTION)
-            | flag_if(self.serves_board_calls, FLAG_BOARD_CALLS)
+            | flag_if(self.supports_all_messages, FLAG_ALL_MESSAGES)
     }
 
     /// The length of the greeting that begins with `head`, which needs at least
@@ -291,12 +272,15 @@ impl Greeting {
             incarnation: read_le(&fields[44..52]),
             your_incarnation: read_optional(fields, 52),
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
-            reports_conditions: flags & FLAG_CONDITIONS != 0,
-            reports_retention: flags & FLAG_RETENTION != 0,
-            serves_board_calls: flags & FLAG_BOARD_CALLS != 0,
+            supports_all_messages: flags & FLAG_ALL_MESSAGES == FLAG_ALL_MESSAGES,
             start: read_process_start(fields, 61),
             memory: read_memory(fields, flags),
         })
+    }
+
+    /// Whether the sender runs Solder 0.4 or older.
+    pub(crate) fn predates_0_5(&self) -> bool {
+        self.max_version < version::SINCE_0_5
     }
 
     /// The highest version that both sides support.
@@ -330,7 +314,6 @@ fn read_memory(fields: &[u8], flags: u8) -> PeerMemory {
         last: EntryId::new(read_optional(fields, 109), read_optional(fields, 117)),
         is_one_of_two: flags & FLAG_ONE_OF_TWO != 0,
         is_rolled_back: flags & FLAG_ROLLED_BACK != 0,
-        relays: flags & FLAG_RELAYS != 0,
         is_entry_of_term: flags & FLAG_ENTRY_OF_TERM != 0,
         last_candidacy: Term(read_optional(fields, 126)),
     }
@@ -366,9 +349,7 @@ mod tests {
         incarnation: 9,
         your_incarnation: 7,
         has_leader: true,
-        reports_conditions: false,
-        reports_retention: false,
-        serves_board_calls: false,
+        supports_all_messages: false,
         start: ProcessStart { number: 3, mark: 0x33 },
         memory: PeerMemory {
             start: ProcessStart { number: 2, mark: 0x22 },
@@ -377,7 +358,6 @@ mod tests {
             last: EntryId::new(7, 41),
             is_one_of_two: true,
             is_rolled_back: false,
-            relays: false,
             is_entry_of_term: false,
             last_candidacy: Term(7),
         },
@@ -408,6 +388,14 @@ mod tests {
 
         assert_eq!(greeting.encode()[125], 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
+    }
+
+    #[test]
+    fn announces_all_messages_to_version_0_4() {
+        let bytes = Greeting::anonymous(Purpose::Urgent, 0).encode();
+
+        assert_eq!(bytes[10..14], [1, 0, 2, 0]);
+        assert_eq!(bytes[125], 0x74);
     }
 
     #[test]

@@ -183,9 +183,7 @@ mod tests {
         incarnation: 6,
         your_incarnation: 0,
         has_leader: false,
-        reports_conditions: false,
-        reports_retention: false,
-        serves_board_calls: false,
+        supports_all_messages: true,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

@@ -18,9 +18,6 @@
 //! Members store only the public key, which can verify a joining board's proof but cannot create
 //! one. A member's proof shows only that it belongs to the cluster or has read the cluster's store.
 //! The certificate fingerprint in an invite URL is a stronger check.
-//!
-//! Version 0.1 stores the secret and uses `HMAC-SHA256(secret, transcript)` in both directions: see
-//! `compat`.
 
 use ring::hmac;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
@@ -33,8 +30,7 @@ pub(crate) type Exporter = [u8; 32];
 /// What members store to verify a proof: the secret, or a public key derived from it.
 #[derive(Clone, Copy, derive_more::Debug, PartialEq, Eq)]
 pub enum JoinVerifier {
-    /// The secret itself. Version 0.1 stores this, and so does a cluster while any member runs that
-    /// version.
+    /// The secret itself, which version 0.1 has stored.
     Secret(#[debug(skip)] [u8; 16]),
     /// The public key of the key pair that is derived from the secret.
     PublicKey([u8; 32]),
@@ -86,8 +82,7 @@ pub(crate) fn sign(secret: &[u8; 16], token: &str, exporter: &Exporter) -> Bytes
     Bytes::from(signature.as_ref())
 }
 
-/// Computes an HMAC proof with a key that both sides know: the secret or, for a member's proof, the
-/// public key.
+/// Computes the member's proof. `key` is the invitation's public key.
 pub(crate) fn compute_mac(key: &[u8], role: Role, token: &str, exporter: &Exporter) -> Bytes {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let mac = hmac::sign(&key, &transcript(role, token, exporter));

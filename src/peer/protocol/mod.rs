@@ -1,7 +1,6 @@
 //! The wire format of the peer protocol: greetings, frames and their limits. This module does no
 //! I/O.
 
-pub(super) mod compat;
 mod credentials;
 mod frame;
 mod greeting;
@@ -11,6 +10,7 @@ pub(super) mod join_proof;
 mod limits;
 mod member_list;
 mod rejection;
+pub(super) mod version;
 
 pub use self::credentials::StoredCredentials;
 pub(super) use self::frame::wire_bytes;

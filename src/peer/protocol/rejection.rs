@@ -93,7 +93,7 @@ impl PeerRejection {
         match self {
             PeerRejection::VersionMismatch => format!(
                 "member {caller_id} supports protocol versions {} to {}, but member {callee_id} \
-                 supports {} to {}. Upgrade both boards to the same version, one at a time",
+                 supports {} to {}. Stop all boards, upgrade them, and start them",
                 caller.min_version, caller.max_version, callee.min_version, callee.max_version
             ),
             PeerRejection::OtherCluster => format!(

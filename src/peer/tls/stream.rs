@@ -19,7 +19,6 @@ use rustls::CommonState;
 use rustls::pki_types::CertificateDer;
 use solder_base::types::NodeId;
 
-use super::verifier::JOIN_BY_SIGNATURE;
 use super::{PresentedKeys, identity};
 use crate::protocol::{BYE_TIMEOUT, SEND_BUFFER_BYTES, with_timeout};
 
@@ -88,12 +87,6 @@ impl PeerStream {
             PeerStream::Tls(tls) => tls.session.get_ref().0,
         };
         Some(socket.get_ref().peer_addr().ok()?.ip().to_canonical())
-    }
-
-    /// Tells whether both sides support proving an invitation's secret by a signature.
-    pub(crate) fn joins_by_signature(&self) -> bool {
-        let protocol = self.tls_state().and_then(CommonState::alpn_protocol);
-        protocol == Some(JOIN_BY_SIGNATURE)
     }
 
     /// Exports TLS keying material, which only the two ends of this connection know. It differs for

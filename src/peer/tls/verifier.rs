@@ -30,9 +30,9 @@ use solder_base::types::Bytes;
 /// The name in every certificate. Boards differ by their keys.
 pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
 
-/// The ALPN protocol that a joining board offers. If the server selects it, the board proves with a
-/// signature that it knows the invitation's secret (see `join_proof`).
-pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
+/// The ALPN protocol that a joining board offers. Version 0.4 signs its join proof, and
+/// accepts a signature, only if the server selects this protocol (see `join_proof`).
+const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
 
 /// Returns the verifiers of callers and of dialled members, for a board that has its own keys.
 pub(super) fn for_board(

@@ -19,8 +19,8 @@
 //! A leader whose own disk is nearly full transfers leadership, if other voters with free space
 //! form a quorum (see `transfer`).
 //!
-//! A leader that runs version 0.1 ignores the message and keeps sending entries. The member with
-//! the full disk then lists itself in [`Node::needed_despite_full`].
+//! If the leader keeps sending entries, the member with the full disk lists itself in
+//! [`Node::needed_despite_full`].
 
 use solder_base::types::NodeId;
 

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! The member keeps its log and its votes. It discards its records only for an offer that is ahead
-//! of them. The leader needs no knowledge of this module, so it may run an older version.
+//! of them. The leader needs no knowledge of this module.
 
 use super::Node;
 

@@ -4,7 +4,7 @@
 //! - A node that is syncing a vote does not help to replace that election: its timer stands still,
 //!   and it grants no pre-votes. A candidate that needs this node cannot begin another term, and
 //!   still counts the vote when it arrives (see `Candidacy`).
-//! - Elections can fail anyway, for example because version 0.3 lacks that rule. So a candidate's
+//! - Elections can fail anyway, for example because the network delays the votes. So a candidate's
 //!   timeout grows with each failed election, until a leader has lasted. While it waits, it repeats
 //!   its request, which replaces a lost message and restarts the timers of its voters.
 //!

@@ -14,11 +14,8 @@
 //! LinkTest     Response number 0: Roles, not empty, with an empty text for each peer
 //! ```
 //!
-//! The first 0.1.0 (commit 952b495) has no link messages. It ignores them like any response that it
-//! is not waiting for, whereas an unknown variant would make it close the connection.
-//!
-//! For the same reason, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor.
-//! Versions before 0.4 ignore it as a duplicate.
+//! Similarly, `TransferMessage::Verifying` is sent as a `Want` with a negative cursor. Version 0.4
+//! sends and expects these encodings.
 
 use std::borrow::Cow;
 

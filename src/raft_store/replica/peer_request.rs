@@ -30,16 +30,14 @@ pub enum PeerRequest {
     CaKey,
     /// To the member that issued this token: which user does it belong to? Since level 4.
     Login(String),
-    /// The replication status of each member. Sent only to a leader that set `PeerMemory::relays`
-    /// in its handshake.
+    /// The replication status of each member.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
     Conditions { of_all: bool },
-    /// Does the member set `auto-compaction-retention`, even to 0? Since 0.3.0.
+    /// Does the member set `auto-compaction-retention`, even to 0?
     HasRetention,
     /// A request for the API server of the member `target`. Any other receiver forwards it, and
-    /// waits up to `timeout_ms`. `body` is JSON, so that later versions can add requests. Sent only
-    /// to a member whose handshake shows that it supports this.
+    /// waits up to `timeout_ms`. `body` is JSON, so that later versions can add requests.
     BoardCall { target: NodeId, timeout_ms: u32, body: String },
 }
 

@@ -24,8 +24,8 @@ use test_support::wait::until_async;
 use test_support::{assert_contains, golden};
 
 use super::fixture::{
-    JoinFixture, SECRET, WRONG_SECRET, board_mac, default_response, join, join_request, member_mac,
-    pinned_credentials, proof, retry_reason, unpinned_credentials, welcome,
+    JoinFixture, SECRET, WRONG_SECRET, board_proof, default_response, join, join_request,
+    member_mac, pinned_credentials, proof, retry_reason, unpinned_credentials, welcome,
 };
 use crate::fixture::{ClusterKeys, RawTlsConnection, RawTlsListener};
 
@@ -73,29 +73,6 @@ fn member_verifies_the_secret_with_only_its_public_key() {
     });
 }
 
-/// Older versions send a MAC instead of a signature, and a public key cannot verify a MAC.
-#[test]
-fn member_with_only_the_public_key_tells_an_older_board_to_upgrade() {
-    run(async {
-        let fixture = JoinFixture::start();
-        let public_key = JoinVerifier::Secret(SECRET).public_key();
-        fixture.handler.verifier.set(JoinVerifier::PublicKey(public_key));
-
-        // The public key is readable in the cluster's data, so a MAC with that key must fail too.
-        for mac_key in [&SECRET[..], &public_key] {
-            let mut board = fixture.connect_fake_board().await;
-            board.send_proof(board_mac(mac_key, &board)).await;
-
-            let response = board.read_join_frame().await;
-            let JoinFrame::Refused { reason: ProofRejection::Token, why } = response else {
-                panic!("{response:?}")
-            };
-            golden::assert_message("reason", &why);
-        }
-        assert_eq!(fixture.handler.request_count(), 0);
-    });
-}
-
 #[test]
 fn member_closes_the_connection_after_a_frame_out_of_order() {
     run(async {
@@ -110,7 +87,7 @@ fn member_closes_the_connection_after_a_frame_out_of_order() {
 
         // A second proof instead of the request.
         let mut board = fixture.connect_proven_board().await;
-        board.send_proof(board_mac(&SECRET, &board)).await;
+        board.send_proof(board_proof(&SECRET, &board)).await;
         board.assert_closed().await;
 
         assert_eq!(fixture.handler.request_count(), 0);
@@ -131,13 +108,13 @@ fn proof_is_valid_only_for_its_connection_and_role() {
     run(async {
         let fixture = JoinFixture::start();
         let mut board = fixture.connect_fake_board().await;
-        let valid_mac = board_mac(&SECRET, &board);
+        let valid_proof = board_proof(&SECRET, &board);
 
         let mut replaying = fixture.connect_fake_board().await;
-        assert_proof_is_rejected(&mut replaying, valid_mac.clone()).await;
+        assert_proof_is_rejected(&mut replaying, valid_proof.clone()).await;
 
         // The same proof is accepted on its own connection.
-        board.send_proof(valid_mac).await;
+        board.send_proof(valid_proof).await;
         assert_eq!(board.read_proof().await, member_mac(&SECRET, &board));
 
         let mut reflecting = fixture.connect_fake_board().await;
@@ -206,8 +183,8 @@ async fn join_fake_member(
         // A joining board knows no IDs yet, so it accepts its own greeting as the reply.
         connection.write(&greeting.encode()).await;
 
-        let board_mac = connection.read_proof().await;
-        connection.send_join_frame(respond(&connection, board_mac)).await;
+        let board_proof = connection.read_proof().await;
+        connection.send_join_frame(respond(&connection, board_proof)).await;
         connection.assert_closed().await;
     };
 
@@ -218,7 +195,7 @@ async fn join_fake_member(
 #[test]
 fn board_sends_no_request_after_an_invalid_proof() {
     run(async {
-        let echoed = join_fake_member(|_, board_mac| proof(board_mac)).await;
+        let echoed = join_fake_member(|_, board_proof| proof(board_proof)).await;
         assert_fails(echoed, JoinErrorKind::BadProof);
 
         let guessed =

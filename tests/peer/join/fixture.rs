@@ -3,7 +3,7 @@
 //! A joining board has the token (ID) and the secret of an invitation. It connects over TLS and
 //! exchanges greetings. Both sides then send a proof that they know the secret, and the board sends
 //! its request. The member's transport is real, and asks a `JoinHandler` for the secret and for the
-//! response. Fake boards use a MAC as their proof, as older versions do.
+//! response.
 
 use std::cell::{Cell, RefCell};
 use std::error::Error;
@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ring::hmac;
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use solder_base::secret::Secret;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_peer::{
@@ -57,7 +58,7 @@ impl JoinFixture {
     /// Connects a fake board, which has exchanged proofs but has sent no request.
     pub(super) async fn connect_proven_board(&self) -> RawTlsConnection {
         let mut board = self.connect_fake_board().await;
-        board.send_proof(board_mac(&SECRET, &board)).await;
+        board.send_proof(board_proof(&SECRET, &board)).await;
         board.read_proof().await;
         board
     }
@@ -187,23 +188,30 @@ pub(super) fn retry_reason(result: Result<JoinResponse, JoinError>) -> String {
     }
 }
 
-/// Returns the MAC with which a board proves on this connection that it knows `secret`.
-pub(super) fn board_mac(secret: &[u8], connection: &RawTlsConnection) -> Bytes {
-    mac(secret, "newcomer", connection)
+/// Returns the signature with which a board proves on this connection that it knows `secret`.
+pub(super) fn board_proof(secret: &[u8], connection: &RawTlsConnection) -> Bytes {
+    key_pair(secret).sign(&transcript("newcomer", connection)).as_ref().into()
 }
 
-/// Returns the MAC with which a member proves on this connection that it knows `secret`.
+/// Returns the MAC with which a member proves on this connection that it knows the invitation.
 pub(super) fn member_mac(secret: &[u8], connection: &RawTlsConnection) -> Bytes {
-    mac(secret, "member", connection)
+    mac(key_pair(secret).public_key().as_ref(), &transcript("member", connection))
 }
 
-/// Computes the proof of version 0.1. A member accepts it if its verifier is the secret itself, as
-/// in `FakeJoinHandler::new`. The role keeps one side from sending the other side's proof back. The
-/// channel binding differs for each TLS session, so a proof is valid on only one connection.
-fn mac(secret: &[u8], role: &str, connection: &RawTlsConnection) -> Bytes {
+fn key_pair(secret: &[u8]) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&mac(secret, b"solder join key")).unwrap()
+}
+
+/// The role keeps one side from sending the other side's proof back. The channel binding differs
+/// for each TLS session, so a proof is valid on only one connection.
+fn transcript(role: &str, connection: &RawTlsConnection) -> Vec<u8> {
     let mut message = format!("solder join: {role}\0{TOKEN}").into_bytes();
     message.extend(connection.channel_binding());
-    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &message).as_ref().into()
+    message
+}
+
+fn mac(key: &[u8], message: &[u8]) -> Bytes {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message).as_ref().into()
 }
 
 pub(super) fn proof(mac: Bytes) -> JoinFrame {

@@ -16,3 +16,4 @@ mod admission;
 mod authentication;
 mod fixture;
 mod limits;
+mod versions;

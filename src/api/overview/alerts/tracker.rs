@@ -20,7 +20,7 @@ const RESOLVE_AFTER: Duration = Duration::from_secs(20);
 pub(super) const SENT_MAX: usize = 200;
 
 const PROBLEMS_KEY: &str = "solder/alerts/sent";
-/// Version 0.3 does not know alert switches, so it would resolve their alerts if it could see them.
+/// Version 0.4 also keeps the alerts of switches under this key.
 const SWITCHES_KEY: &str = "solder/alerts/switches";
 
 /// The keys that record the open alerts.

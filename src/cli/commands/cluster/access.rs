@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use solder_base::input::{self, Rounding, format_duration};
-use solder_client::client::{ClientError, ErrorKind};
+use solder_client::client::ClientError;
 use solder_client::rpc::{
     AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessNewResponse, AccessScopedRequest,
-    TokenListResponse, TokenStatus, WireEnds,
+    TokenStatus, WireEnds,
 };
 use solder_cluster::auth::{Rights, Scope};
 
@@ -34,8 +34,7 @@ pub(crate) enum AccessCommand {
     /// 2380.
     ///
     /// Without flags, the token has no limits. Otherwise it has the sum of what the flags allow.
-    /// Boards before version 0.4 reject a token with several prefixes or --switch-devices. If the
-    /// token already exists with the same rights and --ttl, the command changes nothing.
+    /// If the token already exists with the same rights and --ttl, the command changes nothing.
     ///
     /// A token's --ttl counts the time for which the boards were off, or the age of a restored
     /// backup, only if NTP or a real-time clock has confirmed a board's clock. --trust-clock does
@@ -127,7 +126,7 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
     match command {
         AccessCommand::New(args) => new(args, session).await,
         AccessCommand::List => {
-            let list = list(session).await?;
+            let list = session.client.access_tokens().await?;
             let hint = "There are no access tokens. To create one, run `solder access new laptop`";
             session.hint_if(list.accesses.is_empty(), hint);
             session.print(&Response::Accesses(&list))
@@ -197,15 +196,6 @@ impl WantedToken<'_> {
         if store::has_code(&error, FAILED_PRECONDITION) && self.exists(session).await? {
             return Ok(None);
         }
-        if error.kind() == ErrorKind::HttpStatus(404)
-            || store::has_code(&error, ClientError::NOT_FOUND)
-        {
-            return Err(CliError::other(
-                "the server runs an older version of Solder, which has no tokens with several \
-                 prefixes or --switch-devices. Upgrade it first",
-            )
-            .with_code(ErrorCode::Unsupported));
-        }
         Err(error.into())
     }
 
@@ -231,7 +221,7 @@ impl WantedToken<'_> {
     fn has_ttl_of(&self, token: &TokenStatus) -> bool {
         match (token.ttl, token.granted_ttl) {
             (..0, _) => self.ttl_s == 0,
-            // Older versions report only the remaining time.
+            // Of a token that an older version has created, only the remaining time is known.
             (remaining_s, 0) => (1..=self.ttl_s).contains(&remaining_s),
             (_, granted_s) => granted_s == self.ttl_s,
         }
@@ -263,21 +253,6 @@ struct TokenUnchanged<'a> {
 impl Report for TokenUnchanged<'_> {
     /// Prints nothing, because scripts take the standard output of `access new` for the URL.
     fn write_text(&self, _: &mut Output, _: Format) {}
-}
-
-/// Lists the tokens, and fills in the fields that an older server omits.
-async fn list(session: &Session) -> CliResult<TokenListResponse> {
-    let mut list = session.client.access_tokens().await?;
-    for token in &mut list.accesses {
-        let Some(rights) = Rights::decode(token.read_only, &token.prefix) else { continue };
-
-        let scope = Scope::from(&rights);
-        token.read_only = rights.is_read_only();
-        token.write_prefixes = scope.write_prefixes;
-        token.read_prefixes = scope.read_prefixes;
-        token.switch_devices = scope.switch_devices;
-    }
-    Ok(list)
 }
 
 async fn revoke(name: &str, wires: bool, session: &Session) -> CliResult {

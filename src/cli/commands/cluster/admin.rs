@@ -323,13 +323,6 @@ async fn relay_transfer(target_id: u64, session: &Session) -> CliResult<u64> {
     let member = list.members.iter().find(|member| member.id == leader);
     let name = member.map_or_else(|| format!("member {leader:x}"), name_and_id);
 
-    if targets::is_relay_unsupported(&error) {
-        let message = format!(
-            "this board or the leader is too old to pass the request on. Run this command on the \
-             leader, {name}"
-        );
-        return Err(CliError::usage(message).with_code(ErrorCode::Unsupported));
-    }
     let failure = CliError::from(error);
     Err(failure.map_message(|reason| format!("the request to the leader {name} failed: {reason}")))
 }

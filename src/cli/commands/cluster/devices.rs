@@ -61,7 +61,7 @@ pub(super) async fn outputs_on(member: u64, session: &Session) -> CliResult<Vec<
     let prefix = format!("{}/", board.name);
 
     let mut devices = match overview(session).await {
-        // etcd and version 0.1 have no devices.
+        // etcd has no devices.
         Err(error) if error.code() == ErrorCode::Unsupported => return Ok(Vec::new()),
         result => result?.devices,
     };

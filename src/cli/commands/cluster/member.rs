@@ -293,12 +293,8 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
         Vec::new()
     };
 
-    // Version 0.1 does not report positions.
     if wants_positions && positions.is_empty() && members.members.len() > 1 {
-        errln!(
-            "Warning: the positions are unknown. Either there is no leader, or the leader or the \
-             queried member runs an older version"
-        );
+        errln!("Warning: the positions are unknown. There is no leader, or it did not respond");
     }
     session.print(&Response::Members(&MemberListing { list: members, roles, positions }))
 }

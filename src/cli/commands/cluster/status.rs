@@ -93,7 +93,6 @@ fn board_row(board: &BoardStatus, shows_version: bool) -> Vec<String> {
     if shows_version {
         row.push(format!("version {}", board.details.version.as_deref().unwrap_or("unknown")));
     }
-    // The failure is all that a board before version 0.3 may reveal of its version.
     row.push(board.poll_failure.clone().unwrap_or(wear));
     row
 }
@@ -212,7 +211,7 @@ mod tests {
 
     #[test]
     fn explains_why_a_board_has_no_details() {
-        let failure = "it runs an older version".to_owned();
+        let failure = "status not received yet".to_owned();
         let board = BoardStatus { poll_failure: Some(failure.clone()), ..BoardStatus::default() };
 
         assert!(board_rows(&[board])[0].contains(&failure));

@@ -19,9 +19,6 @@ use solder_cluster::board;
 use crate::support::systemd::server_down;
 use crate::{CliError, CliResult, Format, Session};
 
-/// The gRPC code with which a board reports that the member runs an older version.
-const UNIMPLEMENTED: u32 = 12;
-
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
     pub(crate) endpoint: Endpoint,
@@ -122,13 +119,10 @@ pub(crate) fn relay_request(id: u64, action: RelayAction, session: &Session) -> 
     request
 }
 
-/// Whether a request could not be relayed because one of the two boards runs an older version.
-pub(crate) fn is_relay_unsupported(error: &ClientError) -> bool {
+/// Whether a request could not be relayed because the server lacks that call, as etcd does.
+fn is_relay_unsupported(error: &ClientError) -> bool {
     error.kind() == ErrorKind::HttpStatus(404)
-        || matches!(
-            error,
-            ClientError::Refused { code: ClientError::NOT_FOUND | UNIMPLEMENTED, .. }
-        )
+        || matches!(error, ClientError::Refused { code: ClientError::NOT_FOUND, .. })
 }
 
 /// Returns a member's client URLs, except for unix sockets, which may be on another machine. Prints
@@ -166,9 +160,7 @@ impl Target {
         }
 
         session.client.call(request).await.map_err(|error| match misrouted {
-            TargetError::Misrouted(reason) if is_relay_unsupported(&error) => {
-                TargetError::Misrouted(format!("{reason}. Or upgrade all boards to this version"))
-            }
+            misrouted @ TargetError::Misrouted(_) if is_relay_unsupported(&error) => misrouted,
             down @ TargetError::Down(_) => down,
             _ => TargetError::Relayed(error),
         })

@@ -47,12 +47,9 @@ impl PeerLimits {
         self.awaited.insert(id);
     }
 
-    /// `limits` is `None` if the member's version does not report them.
-    pub(crate) fn record(&mut self, id: NodeId, limits: Option<StoreLimits>) {
+    pub(crate) fn record(&mut self, id: NodeId, limits: StoreLimits) {
         self.awaited.remove(&id);
-        if let Some(limits) = limits {
-            self.known.insert(id, limits);
-        }
+        self.known.insert(id, limits);
     }
 
     pub(crate) fn forget(&mut self, removed: &BTreeSet<NodeId>) {

@@ -78,8 +78,7 @@ impl Engine {
         self.find_on_ticks(find).await
     }
 
-    /// `limits` is `None` if the member's version does not report them.
-    pub(crate) fn record_limits(&self, id: NodeId, limits: Option<StoreLimits>) {
+    pub(crate) fn record_limits(&self, id: NodeId, limits: StoreLimits) {
         self.with_state(|state| state.storage.quota.peers.record(id, limits));
     }
 

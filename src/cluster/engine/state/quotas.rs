@@ -2,7 +2,7 @@
 //!
 //! - The leader enforces the quotas of all voters that respond to it. A small board is usually slow
 //!   too, and would notice too late.
-//! - Every other voter enforces its own quota, which also works under a leader of an older version.
+//! - Every other voter enforces its own quota, which a new leader may not know yet.
 //! - A learner's quota never raises the alarm. It only prevents the learner's promotion.
 
 use std::rc::Rc;

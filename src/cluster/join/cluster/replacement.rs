@@ -10,8 +10,7 @@
 //! ```
 //!
 //! - Removing an unreachable member never costs the quorum. Only the leader knows whether a member
-//!   is reachable. The new board asks it with an ordinary client request, so the other members may
-//!   run version 0.1.
+//!   is reachable. The new board asks it with an ordinary client request.
 //! - `member.toml` records the pending replacement from the first start until one of these
 //!   outcomes. So the power may fail at any point, and the setting has no effect on a member that
 //!   already has data.

@@ -12,8 +12,8 @@
 //! are hidden from clients (`types::private`).
 //!
 //! `public` can verify a proof of the URL's secret, but is not enough to join
-//! (`peer/protocol/join_proof`). While any member runs an early build of 0.1.0 (below feature level
-//! 3), the token stores `secret` instead. The leader replaces it once no member needs it.
+//! (`peer/protocol/join_proof`). Early builds of 0.1.0 stored `secret` instead, which the leader
+//! replaces.
 //!
 //! Tokens that came with the data of another cluster are ignored, because one URL must not lead to
 //! two clusters. The exception is the cluster that this cluster was restored from.
@@ -43,10 +43,6 @@ pub(super) const TOKENS_MAX: usize = 1000;
 
 /// The most attempts to count a use. Transactions conflict when boards use one token concurrently.
 const ATTEMPTS_MAX: usize = 100;
-
-/// The feature level (cluster-wide protocol version) from which all members can verify a proof with
-/// the public key alone.
-const PUBLIC_KEY_LEVEL: u32 = 3;
 
 /// The retry delay after a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -134,11 +130,8 @@ impl Joining {
         token: &JoinToken,
         lease: LeaseId,
     ) -> Result<(), Error> {
-        let mut token = token.clone();
+        let mut token = token.clone().without_secret();
         token.cluster = self.engine.identity().cluster.to_string();
-        if self.membership().cluster_level() >= PUBLIC_KEY_LEVEL {
-            token = token.without_secret();
-        }
 
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
@@ -328,11 +321,10 @@ impl Joining {
         Ok(slice.rows.iter().find_map(|row| parse_member_id(row.value)))
     }
 
-    /// Background task that replaces stored secrets with public keys once no member needs them. It
-    /// checks once each time this member becomes leader.
+    /// Background task that replaces stored secrets with public keys. It checks once each time
+    /// this member becomes leader.
     pub(super) async fn strip_secrets_as_leader(&self) {
-        let is_due =
-            || self.engine.is_leader() && self.engine.cluster_settings().level >= PUBLIC_KEY_LEVEL;
+        let is_due = || self.engine.is_leader();
 
         loop {
             self.engine.wait_on_ticks(is_due).await;
@@ -489,7 +481,6 @@ mod tests {
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
             assert_eq!(engine.internal_txn(Vec::new(), vec![old]).await, Ok(true));
 
-            engine.wait_until(|| engine.cluster_settings().level >= PUBLIC_KEY_LEVEL).await;
             joining.store_token("new", &token, LeaseId::NONE).await.expect("the write succeeds");
             joining.strip_secrets().await.expect("the write succeeds");
 

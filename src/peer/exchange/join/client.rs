@@ -1,12 +1,12 @@
 //! The client side of the join protocol, run by the board that wants to join.
 //!
 //! 1. Connect with TLS, and check the member's CA against the fingerprint in the invite URL.
-//! 2. Exchange greetings.
+//! 2. Exchange greetings, and check the member's version.
 //! 3. Exchange proofs that both sides know the URL's secret (see `join_proof`).
 //! 4. Send the request, and receive the member's decision.
 
 use std::io;
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use solder_base::tls::sha256;
 
 use super::error::Cause;
 use super::{JoinCredentials, JoinError};
-use crate::link::{greet_anonymously, read_frame, tcp, write_frame};
+use crate::link::{greet_anonymously, read_frame, read_greeting, tcp, write_frame, write_greeting};
 use crate::protocol::join_proof::{self, JoinVerifier, Role};
 use crate::protocol::{
-    Frame, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX,
-    MEMBER_LIST_BYTES_MAX, ProofRejection, Purpose, compat, with_timeout,
+    Frame, Greeting, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse, LOOKUPS_MAX,
+    MEMBER_LIST_BYTES_MAX, ProofRejection, Purpose, with_timeout,
 };
 use crate::tls::handshake::HandshakeThread;
 use crate::tls::{PeerStream, PeerTlsError, verifier};
@@ -33,6 +33,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for the TLS handshake, including verification of the member's certificate.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One closed connection proves nothing, because the member may be stopping or overloaded.
+const VERSION_PROBES: usize = 2;
 
 /// Text from an unauthenticated peer is cut to this length, so that it cannot flood the log.
 const UNTRUSTED_CHARS_MAX: usize = 300;
@@ -142,8 +145,7 @@ impl JoinAttempt<'_> {
         socket: Async<TcpStream>,
         request: &JoinRequest,
     ) -> Result<JoinResponse, Cause> {
-        let mut stream = self.handshake(client, socket).await?;
-        greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
+        let mut stream = self.greet(client, socket).await?;
         if let Some(response) = self.exchange_proofs(&mut stream).await? {
             return Ok(response);
         }
@@ -169,12 +171,44 @@ impl JoinAttempt<'_> {
     }
 
     async fn check(&self, client: &JoinClient, socket: Async<TcpStream>) -> Result<(), Cause> {
-        let mut stream = self.handshake(client, socket).await?;
-        greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
+        let mut stream = self.greet(client, socket).await?;
         self.exchange_proofs(&mut stream).await?;
 
         let _ = stream.close().await;
         Ok(())
+    }
+
+    /// Starts TLS and exchanges greetings. Fails if the member is too old.
+    async fn greet(
+        &self,
+        client: &JoinClient,
+        socket: Async<TcpStream>,
+    ) -> Result<PeerStream, Cause> {
+        let address = socket.get_ref().peer_addr()?;
+        let mut stream = self.handshake(client, socket).await?;
+        let theirs =
+            greet_anonymously(&mut stream, Purpose::Join).await?.map_err(Cause::Refused)?;
+
+        let is_too_old = !theirs.supports_all_messages
+            || (theirs.predates_0_5() && self.runs_0_3(client, address).await?);
+        if is_too_old { Err(Cause::TooOld) } else { Ok(stream) }
+    }
+
+    /// Tells version 0.3 from 0.4 by a greeting whose purpose is new in 0.4. That version responds
+    /// with a refusal, whereas 0.3 closes the connection.
+    async fn runs_0_3(&self, client: &JoinClient, address: SocketAddr) -> Result<bool, Cause> {
+        for _ in 0..VERSION_PROBES {
+            let socket = tcp::connect_tcp(&[address], HANDSHAKE_TIMEOUT).await?;
+            let mut stream = self.handshake(client, socket).await?;
+            write_greeting(&mut stream, &Greeting::anonymous(Purpose::Credentials, 0)).await?;
+
+            match read_greeting(&mut stream).await {
+                Ok(_) => return Ok(false),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(true)
     }
 
     /// Starts TLS without a certificate, because this board has none yet.
@@ -203,19 +237,12 @@ impl JoinAttempt<'_> {
         // Keying material of this TLS session. It makes a proof useless on any other connection.
         let exporter = stream.exporter(join_proof::EXPORTER_LABEL)?;
 
-        // `key` is the HMAC key for the member's proof. A member that did not agree to signatures
-        // in the TLS handshake expects an HMAC from this board too.
-        let (our_proof, key) = if stream.joins_by_signature() {
-            let signature = join_proof::sign(secret, token, &exporter);
-            let public_key = JoinVerifier::Secret(*secret).public_key();
-            (signature, public_key.to_vec())
-        } else {
-            compat::hmac_join_proof(secret, token, &exporter)
-        };
+        let our_proof = join_proof::sign(secret, token, &exporter);
         self.send(stream, JoinFrame::Proof { token: token.clone(), mac: our_proof }).await?;
 
         match self.receive(stream, JOIN_BYTES_MAX).await? {
             JoinFrame::Proof { mac, .. } => {
+                let key = JoinVerifier::Secret(*secret).public_key();
                 let is_valid = join_proof::verify_mac(&key, Role::Member, token, &exporter, &mac);
                 if is_valid { Ok(None) } else { Err(Cause::InvalidMemberProof) }
             }

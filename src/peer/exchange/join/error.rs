@@ -7,7 +7,7 @@ use std::time::Duration;
 use solder_base::input::Url;
 
 use crate::link::error_text;
-use crate::protocol::Refusal;
+use crate::protocol::{Refusal, version};
 
 /// Why a join attempt got no authenticated response.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +40,7 @@ impl JoinError {
             | Cause::UnexpectedMessage => JoinErrorKind::Unreachable,
             Cause::WrongCa => JoinErrorKind::WrongCa,
             Cause::InvalidMemberProof | Cause::SecretRejected(_) => JoinErrorKind::BadProof,
-            Cause::NeedsHttps | Cause::Refused(_) | Cause::TokenRejected(_) => {
+            Cause::NeedsHttps | Cause::TooOld | Cause::Refused(_) | Cause::TokenRejected(_) => {
                 JoinErrorKind::Refused
             }
         }
@@ -71,6 +71,8 @@ pub(super) enum Cause {
          connection. Get a new URL from `solder invite`, and check that its host is correct"
     )]
     InvalidMemberProof,
+    #[error("{}", version::TOO_OLD)]
+    TooOld,
     #[error(transparent)]
     Refused(Refusal),
     /// Holds the member's explanation.

@@ -19,7 +19,7 @@ use crate::link::{JoinHandler, Shared, read_frame, write_frame, write_greeting};
 use crate::protocol::join_proof::{self, EXPORTER_LABEL, Role};
 use crate::protocol::{
     BYE_TIMEOUT, Frame, Greeting, JOIN_BYTES_MAX, JoinFrame, JoinRequest, JoinResponse,
-    MEMBER_LIST_BYTES_MAX, PeerRejection, ProofRejection, Purpose, Refusal, compat, greeting_check,
+    MEMBER_LIST_BYTES_MAX, PeerRejection, ProofRejection, Purpose, Refusal, greeting_check,
     token_label, with_timeout,
 };
 use crate::tls::{PeerStream, stream};
@@ -130,7 +130,7 @@ impl JoinSession<'_> {
         };
 
         let exporter = stream.exporter(EXPORTER_LABEL)?;
-        let verified = match self.verify_proof(stream, &exporter, &token, &mac).await {
+        let verified = match self.verify_proof(&exporter, &token, &mac).await {
             Ok(verified) => verified,
             Err(error) => {
                 self.send(stream, error.to_frame()).await?;
@@ -174,11 +174,15 @@ impl JoinSession<'_> {
     /// Verifies the joining board's proof.
     async fn verify_proof(
         &self,
-        stream: &PeerStream,
         exporter: &join_proof::Exporter,
         token: &str,
         mac: &[u8],
     ) -> Result<VerifiedJoin<'_>, ProofError> {
+        // Unlike a refusal in the greeting, this error has a text that the board displays.
+        if !self.theirs.supports_all_messages {
+            return Err(ProofError::OlderVersion);
+        }
+
         let handler =
             self.shared.incoming.join_handler.borrow().clone().ok_or(ProofError::NoHandler)?;
         let verifier = with_timeout(self.shared.limits.greeting_timeout, handler.verifier(token))
@@ -186,23 +190,13 @@ impl JoinSession<'_> {
             .ok_or(ProofError::LookupTimedOut)?
             .map_err(ProofError::Token)?;
 
-        // The proof is a signature if both sides support that, and otherwise an HMAC. The HMAC
-        // needs the secret itself, so it fails if the cluster stores only the token's public key.
-        // `key` is the HMAC key for this member's own proof.
-        let (is_valid, key) = if stream.joins_by_signature() {
-            let is_valid = verifier.verify_signature(token, exporter, mac);
-            (is_valid, verifier.public_key().to_vec())
-        } else {
-            let key = compat::hmac_join_key(verifier).ok_or(ProofError::OlderVersion)?;
-            let is_valid = join_proof::verify_mac(&key, Role::Joiner, token, exporter, mac);
-            (is_valid, key.to_vec())
-        };
-        if !is_valid {
+        if !verifier.verify_signature(token, exporter, mac) {
             return Err(ProofError::WrongSecret);
         }
 
         let permit = self.shared.incoming.join_permits.try_acquire().ok_or(ProofError::Busy)?;
-        let member_proof = join_proof::compute_mac(&key, Role::Member, token, exporter);
+        let member_proof =
+            join_proof::compute_mac(&verifier.public_key(), Role::Member, token, exporter);
         Ok(VerifiedJoin { handler, member_proof, _permit: permit })
     }
 

@@ -12,7 +12,7 @@ use solder_raft_store::replica::PeerMessage;
 use super::{InputError, PeerSession, SessionEnd, classify_error};
 use crate::link::PeerEvent;
 use crate::link::read_buffer::ReadBuffer;
-use crate::protocol::{CloseReason, Frame};
+use crate::protocol::{CloseReason, Frame, version};
 use crate::tls::PeerStream;
 
 /// How much input is discarded at a time. Every session reserves this space, so it is small.
@@ -117,6 +117,13 @@ impl PeerSession<'_> {
             return Ok(());
         }
 
+        if let PeerMessage::Response { number: version::PROBE_NUMBER, response, .. } = &message {
+            if version::is_response_of_0_3(response) {
+                self.peer.mark_too_old(self.connection.peer_start);
+            }
+            return Ok(());
+        }
+
         self.connection.had_traffic.set(true);
         if let PeerMessage::Raft(envelope) = &message {
             self.peer.record_message(envelope, self.shared.raft.term_start.get());
@@ -129,9 +136,6 @@ impl PeerSession<'_> {
     /// cannot exhaust memory by repeating it.
     fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
         if self.connection.is_open() {
-            // A `Reminder` does not say whether the peer can relay entries, so keep the value from
-            // its greeting.
-            let memory = PeerMemory { relays: self.connection.capabilities.relay, ..memory };
             let event = PeerEvent::MemoryReport { by: self.peer.id, memory };
             self.shared.inbox.push_received(event, bytes);
         }

@@ -11,14 +11,18 @@ use futures_lite::future;
 use futures_lite::io::{AsyncWriteExt, WriteHalf};
 
 use super::{PeerSession, SessionEnd, classify_error};
-use crate::link::PeerEvent;
-use crate::protocol::{Frame, Purpose, WRITE_BYTES, compat};
+use crate::protocol::{Frame, Purpose, WRITE_BYTES, version};
 use crate::tls::PeerStream;
 use crate::tls::stream::send;
 
 impl PeerSession<'_> {
     pub(super) async fn write_loop(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         let mut out = Vec::new();
+        if self.is_urgent() && self.connection.needs_probe {
+            let probe = version::probe(self.shared.local.id, self.peer.id);
+            self.encode(&Frame::Message(probe), &mut out);
+        }
+
         loop {
             let messages = self.fill_batch(&mut out);
             if out.is_empty() {
@@ -73,15 +77,6 @@ impl PeerSession<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
-
-            // This is checked here because the peer may have restarted with an older version since
-            // the message was queued.
-            if !self.connection.capabilities.supports(&message) {
-                if let Some(reply) = compat::fallback_reply(&message) {
-                    self.shared.inbox.push(PeerEvent::Received(reply));
-                }
-                continue;
-            }
 
             let is_encoded = self.encode(&Frame::Message(message), out);
             if is_encoded {

@@ -22,8 +22,6 @@
 //! - Relaying does no recovery: on any problem the learner falls back to the leader. A source never
 //!   sends the store, and keeps no entries for a learner that is silent or far behind.
 //! - Relayed entries do not count towards a quorum, and all subscriptions end with the term.
-//! - Relay messages are sent only to members that announced support for them in their handshake.
-//!   Version 0.1 does not.
 //!
 //! | A learner falls back if | After |
 //! |---|---|
@@ -50,10 +48,10 @@ mod subscription;
 mod throttle;
 mod tree;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
+use solder_base::types::{Entry, EntryId, Index, NodeId};
 
 pub(super) use self::learners::RelayTree;
 use self::source::Subscriber;
@@ -61,12 +59,7 @@ pub use self::status::ReplicationStatus;
 use self::subscription::Subscription;
 use self::throttle::RelayThrottle;
 use super::codec::bounded_entries;
-use super::rollback::set_member;
 use super::{Message, Node};
-
-/// A peer may connect before it is known as a member. So non-members are dropped from
-/// `RelayState::capable` only when it has more peers than this.
-const CAPABLE_PEERS_MAX: usize = 2 * limits::LEARNERS_MAX as usize;
 
 /// A relay message. The order of fields and variants is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,8 +102,6 @@ pub struct RelayRequest {
 /// The relay state of a member, both as a source and as a subscriber.
 #[derive(Debug, Default)]
 pub(super) struct RelayState {
-    /// The peers whose version supports relaying.
-    capable: BTreeSet<NodeId>,
     /// The learners that this member feeds.
     subscribers: BTreeMap<NodeId, Subscriber>,
     throttle: RelayThrottle,
@@ -132,21 +123,6 @@ impl Node {
     /// Updates `Options::relay_check_ticks` after the length of a tick has changed.
     pub fn set_relay_check_ticks(&mut self, ticks: u32) {
         self.options.relay_check_ticks = ticks;
-    }
-
-    /// Returns whether this peer's version supports relaying and position reports.
-    pub fn supports_relay(&self, peer: NodeId) -> bool {
-        self.relay.capable.contains(&peer)
-    }
-
-    pub(super) fn relay_on_handshake(&mut self, peer: NodeId, is_capable: bool) {
-        let capable = &mut self.relay.capable;
-        if capable.len() > CAPABLE_PEERS_MAX {
-            capable.retain(|id| self.members.latest().contains(*id));
-        }
-        set_member(capable, peer, is_capable);
-
-        self.tree_on_handshake(peer);
     }
 
     /// Handles the end of a peer's process. A leader resumes sending entries to that peer and to

@@ -118,7 +118,7 @@ impl Node {
 
     /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the
     /// leader recalls it.
-    pub(super) fn tree_on_handshake(&mut self, peer: NodeId) {
+    pub(in crate::raft) fn tree_on_handshake(&mut self, peer: NodeId) {
         self.recall(peer, RecallCause::Moved);
 
         // A restart may also have fixed whatever made it fail as a source.

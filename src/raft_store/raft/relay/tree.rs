@@ -71,7 +71,7 @@ impl Node {
             let is_up_to_date =
                 peer.stage == ProgressState::Replicate && peer.matched >= previous_commit;
             let has_good_storage = !peer.is_rolled_back && !peer.space.is_disk_full;
-            if is_responsive && is_up_to_date && has_good_storage && self.supports_relay(id) {
+            if is_responsive && is_up_to_date && has_good_storage {
                 healthy.insert(id);
             }
         }
@@ -147,10 +147,7 @@ impl Node {
 
         let message =
             RelayMessage::Assign { number: learner.number, source: learner.feed.source() };
-        // The learner may have restarted with version 0.1.
-        if self.supports_relay(id) {
-            self.send_relay(id, message);
-        }
+        self.send_relay(id, message);
     }
 
     /// Handles a learner's report on assignment `number`. The leader stops sending entries if the

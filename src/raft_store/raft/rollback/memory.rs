@@ -33,15 +33,10 @@ pub struct PeerMemory {
     pub is_one_of_two: bool,
     /// The sender's own storage was rolled back, so it does not vote.
     pub is_rolled_back: bool,
-    /// The sender's version can relay committed entries to learners. Only handshakes carry it.
-    #[serde(skip)]
-    pub relays: bool,
     /// The entry at `index` is from `term`, not from an earlier term. Only handshakes carry it.
-    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub is_entry_of_term: bool,
     /// The highest term in which the sender may have been a candidate. Only handshakes carry it.
-    /// Version 0.1 and the first 0.2.0 (commit 968a6e39) never set it.
     #[serde(skip)]
     pub last_candidacy: Term,
 }
@@ -55,7 +50,6 @@ impl PeerMemory {
         last: EntryId::new(0, 0),
         is_one_of_two: false,
         is_rolled_back: false,
-        relays: false,
         is_entry_of_term: false,
         last_candidacy: Term(0),
     };
@@ -97,7 +91,7 @@ impl PeerMemory {
             return true;
         }
 
-        // Version 0.1 and the first 0.2.0 do not send `is_entry_of_term`. The end of their log
+        // Updates after the handshake do not carry `is_entry_of_term`. The end of the sender's log
         // shows the entry's term if the member had accepted all of that log.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
         // `Bug` switches turn on deliberate faults, which show that the tests detect them.

@@ -41,13 +41,12 @@ pub use self::memory::PeerMemory;
 pub(super) use self::recovery::RepeatedProbe;
 use self::recovery::RollbackRecovery;
 use self::reports::PeerReports;
-pub(super) use self::reports::set_member;
 use self::unchecked::{Unchecked, awaited_peers};
 use super::requests::is_term_independent;
 use super::{Envelope, Message, Node, Options, WalLoss};
 
 /// Marks rolled-back storage on disk: the member records a vote for this ID in each of its terms.
-/// That needs no extra WAL record, survives a restart, and is readable by version 0.1.
+/// That needs no extra WAL record, and survives a restart.
 ///
 /// No member has the ID: a random or hashed 64-bit ID has this value about once in 10^19.
 const ROLLED_BACK: NodeId = NodeId(u64::MAX);
@@ -119,7 +118,7 @@ impl Node {
     /// member.
     pub fn on_handshake(&mut self, peer_id: NodeId, memory: PeerMemory) {
         // The peer may have restarted, so the leader no longer relies on what it knew of the peer.
-        self.relay_on_handshake(peer_id, memory.relays);
+        self.tree_on_handshake(peer_id);
         if let Some(peer) = self.state.peer_mut(peer_id) {
             peer.on_connected(&self.log);
         }

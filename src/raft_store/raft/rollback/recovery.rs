@@ -20,9 +20,8 @@ use solder_base::types::{HardState, Index, NodeId, ProposalId, Term};
 use super::{ROLLED_BACK, StorageState};
 use crate::raft::{Message, Node, Notice, WalLoss};
 
-/// A leader of the first 0.1.0 (commit 952b495) keeps probing the same index if an acknowledged
-/// entry was lost (later versions probe further back). After this many identical probes, the member
-/// asks for the store.
+/// A leader normally probes further back if an acknowledged entry was lost. As a last resort, the
+/// member asks for the store after this many identical probes.
 const REPEATED_PROBES_MAX: u32 = 4;
 
 /// The progress of a recovery.

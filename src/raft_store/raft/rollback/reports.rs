@@ -64,7 +64,7 @@ impl Node {
 }
 
 /// Adds `id` to the set or removes it, according to `belongs`.
-pub(in crate::raft) fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
+fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
     if belongs {
         members.insert(id);
     } else {

@@ -7,7 +7,7 @@
 //! It is in `Table::Root`, whose page every commit writes anyway. That is not the page of `meta`,
 //! so each reveals an outdated copy of the other.
 //!
-//! Versions before 0.4 ignore the seal, and may write to the database after a downgrade:
+//! Versions before 0.4 ignore the seal, and may have written data after a downgrade from 0.4:
 //!
 //! - Most of their transactions rewrite a row of `meta`, which then has a valid checksum but no
 //!   *stamp* (see `state`). Damage cannot cause that. The digests are then computed again.

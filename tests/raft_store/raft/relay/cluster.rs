@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{Bugs, Bytes, Error, MembershipChange, NodeId, ProposalId};
-use solder_raft_store::raft::{Envelope, InitialState, Node, Notice, Options, PeerMemory, Role};
+use solder_raft_store::raft::{Envelope, InitialState, Node, Notice, Options, Role};
 
 use crate::raft::sim_node::voters;
 
@@ -43,23 +43,13 @@ pub(super) struct RelayCluster {
 impl RelayCluster {
     /// Starts a cluster, and runs it until the learners have their sources.
     pub(super) fn start(size: Size) -> RelayCluster {
-        RelayCluster::start_with_old_versions(size, &[])
-    }
-
-    /// Like `start`, but the members in `old_versions` do not announce support for relaying.
-    pub(super) fn start_with_old_versions(size: Size, old_versions: &[u64]) -> RelayCluster {
         let mut membership = voters(size.voters);
         membership.learners.extend((1..=size.learners).map(|n| NodeId(size.voters + n)));
 
         let mut cluster = RelayCluster::default();
         for id in membership.members() {
             let state = InitialState { membership: membership.clone(), ..InitialState::default() };
-            let mut node = Node::new(options(id), state, fastrand::Rng::with_seed(id.0));
-            // There are no real connections, so report the handshake of each peer here.
-            for peer in membership.members() {
-                let relays = !old_versions.contains(&peer.0);
-                node.on_handshake(peer, PeerMemory { relays, ..PeerMemory::NONE });
-            }
+            let node = Node::new(options(id), state, fastrand::Rng::with_seed(id.0));
             cluster.nodes.insert(id.0, node);
         }
 

@@ -112,8 +112,7 @@ fn tree_becomes_shallow_again_when_a_source_returns() {
     cluster.heal();
     // Healing does not simulate a reconnection, so report the handshake here. It makes the leader
     // forget that node 2 failed as a source.
-    let handshake = PeerMemory { relays: true, ..PeerMemory::NONE };
-    cluster.node_mut(LEADER).on_handshake(NodeId(2), handshake);
+    cluster.node_mut(LEADER).on_handshake(NodeId(2), PeerMemory::NONE);
     cluster.tick(2 * CHECK_TICKS);
 
     assert_eq!(cluster.depth(), 2);
@@ -154,22 +153,6 @@ fn learner_that_reaches_only_the_leader_never_lags() {
         cluster.commit_entries(1);
         assert_none_lagging(&cluster);
         cluster.tick(1);
-    }
-}
-
-#[test]
-fn old_versions_take_no_part_in_relaying() {
-    let old_versions = [2, 4];
-    let size = Size { voters: 3, learners: 3 };
-
-    let cluster = RelayCluster::start_with_old_versions(size, &old_versions);
-
-    // The leader feeds its followers 2 and 3, and also the old learner 4. Follower 2 is too old to
-    // be a source, so follower 3 feeds both of the other learners.
-    assert_eq!(cluster.fed_by(LEADER), [2, 3, 4]);
-    assert_eq!(cluster.fed_by(3), [5, 6]);
-    for envelope in cluster.sent.iter().filter(|envelope| old_versions.contains(&envelope.to.0)) {
-        assert!(!matches!(envelope.message, Message::Relay(_)), "{envelope:?}");
     }
 }
 

@@ -22,8 +22,6 @@ pub struct Config {
     /// Initial learners that exist to test relaying, in which a learner gets its entries from a
     /// member other than the leader.
     pub relay_learners: u64,
-    /// This node behaves like an older version of Solder, which does not support relaying.
-    pub old_version_node: Option<NodeId>,
     /// This many random nodes cannot reach each other.
     pub nodes_behind_nat: usize,
     /// If set, the cluster chooses its voters automatically.

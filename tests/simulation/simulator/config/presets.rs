@@ -5,7 +5,6 @@
 //! voters.
 
 use fastrand::Rng;
-use solder_base::types::NodeId;
 
 use super::{
     AutopilotConfig, Config, DiskConfig, FaultIntervals, Limits, NetworkConfig, StoreConfig,
@@ -25,7 +24,6 @@ impl Config {
         Config {
             voters,
             relay_learners: 0,
-            old_version_node: None,
             nodes_behind_nat: 0,
             autopilot: None,
             timeouts: Timeouts::DEFAULT,
@@ -65,8 +63,6 @@ impl Config {
         let spare_learners = config.autopilot.map_or(0, |autopilot| autopilot.spare_learners);
         config.voters = config.voters.min(3);
         config.relay_learners = rng.u64(3..=5) - spare_learners;
-        // Sometimes, one node acts as an older version that does not support relays.
-        config.old_version_node = rng.one_in(4).then(|| NodeId(rng.u64(1..=6)));
         config.store.use_lmdb = false;
         config.fault_phase_duration = rng.u64(10..20) * SECOND;
 

@@ -42,7 +42,6 @@ impl Config {
             limits: Limits::random(rng),
             timeouts: Timeouts::DEFAULT,
             relay_learners: 0,
-            old_version_node: None,
             nodes_behind_nat: 0,
             autopilot: None,
             targeted_fault_per_mille: 0,

@@ -10,7 +10,7 @@
 //! Solder's replica (its Raft core) draws that conclusion. This file stands in for the transport of
 //! a real server, which keeps the memories and sends them.
 
-use solder_base::types::{NodeId, ProcessStart, Term};
+use solder_base::types::{NodeId, ProcessStart};
 use solder_raft_store::raft::PeerMemory;
 use solder_raft_store::replica::{Event, PeerMessage};
 
@@ -70,12 +70,9 @@ impl Simulation {
     /// Delivers a handshake between two running nodes, unless the sender has nothing new to say.
     fn deliver_handshake(&mut self, from: NodeId, to: NodeId) -> SimResult {
         let receiver_start = self.process(to).start;
-        let Some(mut memory) = self.process_mut(from).next_handshake(to, receiver_start) else {
+        let Some(memory) = self.process_mut(from).next_handshake(to, receiver_start) else {
             return Ok(());
         };
-        if self.config.old_version_node.is_some_and(|id| id == from || id == to) {
-            memory = without_newer_fields(memory);
-        }
         self.step_replica(to, Event::Handshake { by: from, memory })
     }
 
@@ -115,17 +112,11 @@ impl NodeProcess {
         Some(PeerMemory {
             // The peer looks for this earlier start in the list on its disk.
             start: previous.start,
-            // These three fields describe the sender: the end of its log, the last term in which it
-            // may have campaigned, and that its version can relay entries to other members.
+            // These fields describe the sender: the end of its log, and the last term in which it
+            // may have campaigned.
             last: raft.last(),
             last_candidacy: raft.last_candidacy(),
-            relays: true,
             ..*memory
         })
     }
-}
-
-/// Clears the fields that an older version of Solder neither sends nor reads.
-fn without_newer_fields(memory: PeerMemory) -> PeerMemory {
-    PeerMemory { relays: false, is_entry_of_term: false, last_candidacy: Term(0), ..memory }
 }

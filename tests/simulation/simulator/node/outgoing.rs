@@ -18,16 +18,7 @@ const ROLLED_BACK: NodeId = NodeId(u64::MAX);
 impl Simulation {
     pub(super) fn check_outgoing_message(&self, sender: NodeId, envelope: &Envelope) -> SimResult {
         let process = self.process(sender);
-        process.check_is_durable(envelope).map_err(|violation| format!("{sender} {violation}"))?;
-
-        // In a large cluster, members relay entries to learners in place of the leader. Older
-        // versions of Solder do not understand the messages for that.
-        if let Message::Relay(message) = &envelope.message
-            && self.config.old_version_node == Some(envelope.to)
-        {
-            return Err(format!("{sender} sends {message:?} to a node without relay support"));
-        }
-        Ok(())
+        process.check_is_durable(envelope).map_err(|violation| format!("{sender} {violation}"))
     }
 
     pub(super) fn count_outgoing_message(&mut self, sender: NodeId, message: &Message) {
