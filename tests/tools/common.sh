@@ -51,6 +51,11 @@ as_root() {
     fi
 }
 
+# with_only_loopback COMMAND...: runs a command in a new network namespace, where all ports are free. Requires root.
+with_only_loopback() {
+    unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"
+}
+
 # apt_install PACKAGE...: installs the Debian packages that are missing, without starting their services.
 apt_install() {
     local package missing=() policy=/usr/sbin/policy-rc.d own_policy='' status=0
