@@ -1,4 +1,4 @@
-# Tests Solder and builds its packages. For a tag such as v0.4.0, it also publishes them. See docs/internals/releasing.md.
+# Tests Solder and builds its packages. For a tag such as v0.5.0, it also publishes them. See docs/internals/releasing.md.
 name: release
 on:
   push:
@@ -6,6 +6,10 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
+env:
+  # Keep this equal to the version of the image in the other workflows.
+  RUSTUP_TOOLCHAIN: 1.95.0
+# No job needs a privileged container or a special kernel, so an ordinary hosted runner can publish.
 jobs:
   version:
     runs-on: ubuntu-24.04
@@ -22,23 +26,26 @@ jobs:
 
   test:
     needs: version
-    uses: ./.github/workflows/ci.yml
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - run: cargo test --locked
 
   packages:
     needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    env:
-      # Keep this equal to the version of the image in ci.yml and long.yml.
-      RUSTUP_TOOLCHAIN: 1.95.0
     steps:
       - uses: actions/checkout@v4
         with:
           # The packages' version depends on the tags.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
-      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev python3-venv libc6-arm64-cross libc6-armhf-cross
+      - run: sudo apt-get update && sudo apt-get install -y dpkg-dev python3-venv libc6-arm64-cross libc6-armhf-cross qemu-user-static
       - run: packaging/build
+      - run: tests/system/packaged-binaries.sh target/debian
       - uses: actions/upload-artifact@v4
         with:
           name: packages
