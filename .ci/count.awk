@@ -15,7 +15,7 @@
     failed += $5 - $3
 }
 
-# archive.sh: "ok: DESCRIPTION"
+# archive.sh and serves.sh: "ok: DESCRIPTION"
 /^ok: / { passed++ }
 
 # archive.sh: "SKIPPED: SCRIPT: REASON"

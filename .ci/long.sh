@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# The parts that take too long for every change. `.ci/run long` runs them, once a week and before a release.
-# shellcheck disable=SC2034,SC2154 # parts.sh and run share these variables
+# The parts that take too long for every night. `.ci/run long` runs them, once a week and before a release.
+# shellcheck disable=SC2034,SC2154 # The files of all tiers share these variables
 
 long_parts=(
-    workflows licenses advisories minimum-rust
+    workflows licenses advisories minimum-rust repeat-tests
     tutorial backups recover upgrades ansible automations services singleton first-boot
     replace-etcd kubernetes-import resolvers discovery busy-clients go-examples nomad
     drivers boards thermostat zero
@@ -18,7 +18,7 @@ long_dependencies_of() {
         tutorial | backups | recover | upgrades | automations | services | first-boot | drivers)
             echo amd64-package debian-image
             ;;
-        ansible | singleton) echo amd64-package debian-image previous-package ;;
+        ansible | singleton) echo amd64-package debian-image old-packages ;;
         replace-etcd) echo release debian-image ;;
         kubernetes-import | go-examples) echo release client-install ;;
         resolvers | discovery | busy-clients | nomad) echo release ;;
@@ -64,6 +64,10 @@ part_minimum_rust() {
     [[ $(rustc --version) == "rustc $version "* ]] || die "expected Rust $version, found $(rustc --version)"
     step cargo check --locked --workspace --all-targets --target-dir target/minimum-rust
 }
+
+# The quick suite, many times
+
+part_repeat_tests() { step tests/tools/repeat-tests; }
 
 # The installed package, on Debian machines with systemd
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs the parts in parts.sh and summarizes their results.
+# Runs the parts of CI and summarizes their results.
 #
 # Each part writes its output to $logs/PART.log. When it finishes, it appends "PART RESULT START SECONDS" to
 # $logs/results. RESULT is "ok", "FAILED", or "blocked" if a part that it depends on did not pass.

@@ -1,15 +1,13 @@
-# Runs .ci/run on every pull request, on every push to main, and for release.yml.
+# Runs .ci/run on every pull request, and on every push to main.
 name: ci
 on:
   push:
     branches: [main]
   pull_request:
-  workflow_call:
 permissions:
   contents: read
 concurrency:
-  # The workflow's name keeps a push from cancelling the tests of a release.
-  group: ci-${{ github.workflow }}-${{ github.ref }}
+  group: ci-${{ github.ref }}
   cancel-in-progress: true
 jobs:
   ci:
@@ -24,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The tests build the previous release from the history.
+          # Some checks read earlier releases from the history.
           fetch-depth: 0
       # The checkout belongs to the runner's user, and git refuses to read it as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

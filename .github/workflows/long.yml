@@ -1,4 +1,4 @@
-# Runs the checks and system tests that take too long for every change.
+# Runs the checks and system tests that take too long for every night.
 name: long
 on:
   schedule:
@@ -10,7 +10,7 @@ permissions:
 jobs:
   long:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     # ci.yml explains the container and the first two steps.
     container:
       image: rust:1.95.0-bookworm

@@ -1,0 +1,190 @@
+# shellcheck shell=bash
+# The second tier: the parts that need the optimized binary, more architectures or more seeds. `.ci/run nightly` runs them.
+# shellcheck disable=SC2034,SC2154 # The files of all tiers share these variables
+
+release_binary=target/release-lto/solder
+amd64_package_dir=target/amd64-package
+# Alarms for accidents, such as a large new dependency or buffer. They are meant to have slack.
+release_bytes_max=20000000
+idle_anonymous_bytes_max=1500000
+
+run_nightly() {
+    run_parts setup release amd64-package
+    in_background client-install debian-image old-packages
+    in_background arm-toolchain package-build arm-test-build arm-core
+    run_parts full-board proxies prometheus render archive bad-links clients stress
+    run_parts maintenance versions packages thorough seeds arm-servers
+    finish_background
+}
+
+nightly_dependencies_of() {
+    case $1 in
+        amd64-package | bad-links | full-board | proxies | prometheus | render | archive) echo release ;;
+        clients | stress) echo release client-install ;;
+        arm-test-build) echo arm-toolchain ;;
+        arm-core | arm-servers) echo arm-test-build ;;
+        # The package build locks target/release-lto.
+        package-build) echo arm-toolchain release ;;
+        packages) echo package-build debian-image ;;
+        maintenance | versions) echo amd64-package old-packages debian-image ;;
+        *) long_dependencies_of "$1" ;;
+    esac
+}
+
+# Installation
+
+part_debian_image() { step tests/tools/debian-host setup; }
+
+part_client_install() {
+    local runner
+    for runner in tests/clients/*/run.sh; do
+        step "$runner" --install
+    done
+}
+
+# More seeds
+
+part_thorough() {
+    step "$as_newcomer" --copy
+    step "$as_newcomer" env THOROUGH=1 cargo test --no-fail-fast
+}
+
+# run_seeds SEEDS TARGET TEST: runs one random test with these seeds. Cargo alone would also succeed if no test had that name.
+run_seeds() {
+    "$as_newcomer" env SEEDS="$1" cargo test --test "$2" -- --include-ignored --exact "$3" |
+        awk '{ print } /^test result: ok. 1 passed/ { ran = 1 } END { exit !ran }'
+}
+
+part_seeds() {
+    step "$as_newcomer" --copy
+    step run_seeds 400..10000 simulation guarantees_hold_under_random_faults
+    step run_seeds 0..500 simulation guarantees_hold_when_members_relay_entries
+    step run_seeds 300..1500 simulation guarantees_hold_under_storage_damage
+    step run_seeds 6..30 simulation writes_continue_while_a_quorum_has_disk_space
+    step run_seeds 600..3000 raft_store wal::crash::nothing_synced_is_lost_and_nothing_is_invented
+    step run_seeds 0..1200 raft_store store::model::store_matches_the_model
+    step run_seeds 0..1200 raft_store store::model::lagging_store_catches_up_to_the_same_content
+    step run_seeds 0..1500 integration cluster::joining::simulation::one_token_creates_at_most_one_cluster
+    step run_seeds 500..4000 device_logic invariants_hold_under_random_faults
+    step run_seeds 1500..4000 device_logic priorities::hardware_matches_the_model
+    step run_seeds 300..2000 device_logic stale_data::no_output_is_on_because_of_stale_data
+}
+
+# System tests of the release binary
+
+part_release() {
+    local bytes
+    step cargo build --locked --profile release-lto
+    bytes=$(stat --format=%s "$release_binary")
+    echo "the binary has $bytes bytes"
+    [ "$bytes" -le "$release_bytes_max" ] ||
+        die "the binary exceeds $release_bytes_max bytes. Find out what has grown."
+    step with_only_loopback .ci/start-server "$release_binary serve --data-dir $logs/release.solder" "$idle_anonymous_bytes_max"
+}
+
+part_clients() {
+    step tests/system/clients.sh "$release_binary"
+    step tests/clients/examples/run.sh "$release_binary"
+    step tests/clients/consul/run.sh "$release_binary"
+}
+
+# Running it against etcd too shows that the test expects nothing that etcd does not provide.
+part_stress() {
+    step tests/clients/stress/run.sh "$release_binary" --board rpi-zero-w --memory 96
+    step tests/clients/stress/run.sh "$(tests/tools/get-etcd)"
+}
+
+part_full_board() { step tests/system/full-board/run.sh "$release_binary"; }
+
+part_proxies() { step tests/system/proxies.sh "$release_binary"; }
+
+part_prometheus() { step tests/system/prometheus.sh "$release_binary"; }
+
+part_render() { step tests/system/render.sh "$release_binary"; }
+
+part_bad_links() { step tests/system/bad-links.sh "$release_binary"; }
+
+part_archive() {
+    local status=0
+    tests/system/archive.sh "$release_binary" || status=$?
+    # Status 77 means that the kernel lacks a feature. The script has then printed a SKIPPED line.
+    [ "$status" -eq 0 ] || [ "$status" -eq 77 ]
+}
+
+# Packages
+
+part_package_build() {
+    export SOLDER_PACKAGE_DIR=target/ci-packages DPKG_DEB_COMPRESSOR_LEVEL=0
+    rm -rf "$SOLDER_PACKAGE_DIR"
+    step env SOLDER_BINARY="$release_binary" packaging/build amd64
+
+    # Optimizing the two ARM binaries would take longer than all other parts together.
+    # Unlike a changed profile, RUSTFLAGS keeps the build scripts and macros of the release build valid.
+    export RUSTFLAGS='-C opt-level=0 -C debuginfo=0 -C debug-assertions=off -C codegen-units=16'
+    RUSTFLAGS+=' -C lto=off -C linker-plugin-lto=no -C embed-bitcode=no'
+    eval "$(tests/tools/arm-toolchain --env)"
+    # Without a host binary, packaging/build would compile one.
+    step env SOLDER_HOST_BINARY="$release_binary" packaging/build arm64 armhf
+}
+
+part_packages() { step tests/system/packages.sh target/ci-packages; }
+
+part_old_packages() {
+    step tests/tools/previous-package
+    step tests/tools/previous-package 0.3.0
+    step tests/tools/previous-package 0.2.0
+}
+
+# A separate package lets the parts that install it start before the ARM packages are built.
+part_amd64_package() {
+    rm -rf "$amd64_package_dir"
+    export SOLDER_BINARY=$release_binary SOLDER_PACKAGE_DIR=$amd64_package_dir DPKG_DEB_COMPRESSOR_LEVEL=0
+    step packaging/build amd64
+}
+
+part_maintenance() {
+    local previous
+    previous=$(tests/tools/previous-package)
+    step tests/system/config-edits.sh "$amd64_package_dir"/*.deb "$previous"
+    step tests/system/reload.sh "$amd64_package_dir"/*.deb "$previous"
+    step tests/system/profiles.sh "$amd64_package_dir"/*.deb
+    step tests/system/maintenance/run.sh "$amd64_package_dir"/*.deb "$previous"
+}
+
+part_versions() { step tests/system/versions.sh "$amd64_package_dir"/*.deb; }
+
+# Tests on an emulated 32-bit ARM processor
+
+# arm_test ARGUMENT...: runs `cargo test` for ARM. Emulation is slow, so the random tests get ten seeds, and the
+# simulator looks for only one deliberate bug.
+arm_test() (
+    eval "$(tests/tools/arm-toolchain --env)"
+    export CARGO_TARGET_DIR=$PWD/target/arm-tests
+    export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_GNUEABIHF_RUNNER
+    export SEEDS=0..10 BUG=AckBeforeSync RUST_TEST_THREADS=6
+    cargo --config .ci/arm-tests.toml test --locked --target "$arm_target" "$@"
+)
+
+part_arm_test_build() {
+    step arm_test --no-run --lib --test raft_store --test simulation --test device_logic --test config --test integration
+}
+
+# The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
+# The other filters skip the tests that check the coverage of other tests. The first tier runs them natively.
+part_arm_core() {
+    local flags=(--include-ignored --skip finds_bug_ --skip _all_cases)
+    step arm_test --test raft_store --test simulation -- "${flags[@]}" \
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip random_configs_find_a_rare_bug
+    step arm_test --test device_logic -- "${flags[@]}" --skip year:: --skip finds_every_deliberate_bug
+}
+
+# These tests can use real timeouts, so they must not run at idle priority.
+# Tests in which servers and clients race are left out, because emulation changes the race.
+part_arm_servers() {
+    # Some unit tests start programs. The emulator's fork is not safe while other threads are busy.
+    # The emulator lacks IP_MULTICAST_IF, so the test that sends a multicast query runs only natively.
+    step arm_test --lib -- --include-ignored --test-threads=1 --skip a_multicast_query_finds_a_published_member
+    step arm_test --test config -- --include-ignored
+    step arm_test --test integration -- --include-ignored \
+        config:: check_config_files:: daemon:: joining::simulation:: project::fuzz:: storage::wal_files::
+}
