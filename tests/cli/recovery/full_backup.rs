@@ -229,7 +229,7 @@ fn a_running_server_keeps_the_services_of_an_unpacked_file() {
 
     hall.cli().retry("service resolve fourth");
     wait::until("the file has all services", || {
-        hall.read("data/services.toml").matches("[instances.").count() == 4
+        hall.read("data/services.toml").matches("port = ").count() == 4
     });
 }
 
