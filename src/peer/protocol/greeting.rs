@@ -87,9 +87,12 @@ const FLAG_ONE_OF_TWO: u8 = 1;
 const FLAG_ROLLED_BACK: u8 = 2;
 /// The entry at `index` is from `term`.
 const FLAG_ENTRY_OF_TERM: u8 = 8;
-/// The sender supports relay messages (4), and the requests `Conditions` (16), `HasRetention` (32)
-/// and `BoardCall` (64). Version 0.4 sends each of these only to a peer that sets its bit.
-const FLAG_ALL_MESSAGES: u8 = 4 | 16 | 32 | 64;
+/// The sender supports `PeerRequest::BoardCall`, and so all older messages. Only this bit shows
+/// that, because a joining board of version 0.4 does not set the bit for relay messages.
+const FLAG_BOARD_CALLS: u8 = 64;
+/// Adds relay messages (4), and the requests `Conditions` (16) and `HasRetention` (32). Version 0.4
+/// sends each of these only to a peer that sets its bit.
+const FLAG_ALL_MESSAGES: u8 = 4 | 16 | 32 | FLAG_BOARD_CALLS;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -272,7 +275,7 @@ impl Greeting {
             incarnation: read_le(&fields[44..52]),
             your_incarnation: read_optional(fields, 52),
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
-            supports_all_messages: flags & FLAG_ALL_MESSAGES == FLAG_ALL_MESSAGES,
+            supports_all_messages: flags & FLAG_BOARD_CALLS != 0,
             start: read_process_start(fields, 61),
             memory: read_memory(fields, flags),
         })
@@ -396,6 +399,20 @@ mod tests {
 
         assert_eq!(bytes[10..14], [1, 0, 2, 0]);
         assert_eq!(bytes[125], 0x74);
+    }
+
+    #[test]
+    fn reads_the_flags_of_released_versions() {
+        for (sender, flags, expected) in
+            [("0.2", 0x14, false), ("0.4, joining", 0x70, true), ("0.4", 0x74, true)]
+        {
+            let mut bytes = GREETING.encode()[..134].to_vec();
+            bytes[125] = flags;
+            bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+
+            let greeting = Greeting::decode(&bytes).expect("a valid greeting");
+            assert_eq!(greeting.supports_all_messages, expected, "{sender}");
+        }
     }
 
     #[test]
