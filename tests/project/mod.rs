@@ -1,6 +1,7 @@
 //! Checks of the repository itself: documentation, module layers, packaging, fuzz targets and the
 //! test harness.
 
+mod client_api;
 mod docs;
 mod files;
 mod fuzz;
