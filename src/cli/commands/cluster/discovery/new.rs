@@ -76,17 +76,17 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
 /// Finds an address that other boards can use for a service that this command reached over
 /// loopback. The error explains why other boards cannot reach the service.
 async fn external_host(url: &DiscoveryUrl, session: &Session) -> CliResult<String> {
-    let address = board::primary_address().ok_or_else(|| {
-        CliError::other(format!(
-            "other boards cannot reach {}. Replace it in the URL with this board's network address",
-            url.host
-        ))
-    })?;
-    let host = url.with_address(address);
+    // Without a network, a second loopback address shows whether the service listens on all.
+    let address = board::primary_address();
+    let host = url.with_address(address.unwrap_or([127, 0, 0, 2].into()));
     let endpoint: Endpoint = host.parse().map_err(CliError::other)?;
 
     let path = format!("/{}/_config/size", url.token);
     match session.client.of(&endpoint).page("GET", &path).await {
+        Ok(_) if address.is_none() => Err(CliError::other(format!(
+            "other boards cannot reach {}. Replace it in the URL with this board's network address",
+            url.host
+        ))),
         Ok(_) => Ok(host),
         Err(ClientError::Unreachable(_)) => Err(CliError::other(
             "other boards cannot reach the discovery service, because it listens only on loopback. \
