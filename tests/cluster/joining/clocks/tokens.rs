@@ -93,8 +93,9 @@ fn downtime_counts_once_a_confirmed_clock_has_set_the_expiry_time() {
 
     clock.confirm_by_ntp("+0");
     wait::until("the token has an expiry time", || has_stored_expiry_time(&lan));
-    // Once this write is acknowledged, the expiry time is committed too.
-    lan.cli(0).ok("put committed yes");
+    // A board that starts without a valid token serves no HTTPS. Once this write is acknowledged,
+    // the expiry time is committed too.
+    lan.cli(0).ok("access new owner");
 
     // The stored date is about 48 hours from the real time. A reboot into a confirmed clock that is
     // 47 or 49 hours ahead looks like having been off for that long.
