@@ -38,6 +38,8 @@ fn start_cluster() -> Cluster {
         let program = cluster.dir(member).join("notify");
         write_script(&program, NOTIFY_SCRIPT);
         cluster.set_env(member, "SOLDER_ON_ALERT", program.to_str().unwrap());
+        // These tests mostly wait for the delays of alerts.
+        cluster.set_env(member, "SOLDER_TEST_SPEEDUP", "6");
         restart(&mut cluster, member);
     }
     cluster

@@ -10,6 +10,7 @@
 use std::time::{Duration, Instant};
 
 use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER};
+use solder_base::types::scaled_timeout;
 use solder_client::rpc::{Condition, conditions};
 
 use super::{Health, rollback};
@@ -42,7 +43,7 @@ impl LeaderOutage {
         }
 
         let since = *self.since.get_or_insert(now);
-        if self.is_logged || now - since < WARN_AFTER {
+        if self.is_logged || now - since < scaled_timeout(WARN_AFTER) {
             return false;
         }
 

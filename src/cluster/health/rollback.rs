@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use solder_base::logging::RateLimit;
 use solder_base::types::notes::NO_LEADER;
-use solder_base::types::{EntryId, Index, NodeId};
+use solder_base::types::{EntryId, Index, NodeId, scaled_timeout};
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::STORAGE_ROLLED_BACK;
 use solder_raft_store::raft::Notice;
@@ -121,7 +121,7 @@ impl RollbackLog {
         };
 
         let since = *self.rolled_back_since.get_or_insert(now);
-        if now - since < WARN_AFTER {
+        if now - since < scaled_timeout(WARN_AFTER) {
             return;
         }
 

@@ -18,6 +18,7 @@ use futures_lite::future::{or, zip};
 use solder_base::blocking::unblock;
 use solder_base::logging::RateLimit;
 use solder_base::signal::{join_all, within};
+use solder_base::types::scaled_timeout;
 use solder_peer::{MemberListClient, PeerUrl, Tls};
 
 use super::Joining;
@@ -51,7 +52,7 @@ pub(super) struct LeaderOutage {
 impl LeaderOutage {
     pub(super) fn new() -> LeaderOutage {
         let since = Instant::now();
-        let warnings = RateLimit::backing_off().not_before(since + WARN_AFTER);
+        let warnings = RateLimit::backing_off().not_before(since + scaled_timeout(WARN_AFTER));
         LeaderOutage { since, searched_at: None, warnings }
     }
 }
