@@ -24,6 +24,7 @@ const OTHER_PROGRAMS: &[&str] = &[
     "tar -",
     "apt ",
     "cargo ",
+    "client-api ",
     "cross ",
     "exec curl ",
     "Start etcd with",
