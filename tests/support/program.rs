@@ -1,7 +1,7 @@
 //! Finds and prepares the programs that tests run.
 
 use std::ffi::{OsStr, c_int};
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::{env, thread};
 
@@ -23,7 +23,12 @@ pub fn solder() -> PathBuf {
 
 /// Returns the server under test: Solder, or the program that `SOLDER_UNDER_TEST` names.
 pub fn server_binary() -> PathBuf {
-    env::var_os("SOLDER_UNDER_TEST").map_or_else(solder, PathBuf::from)
+    env::var_os("SOLDER_UNDER_TEST").map_or_else(solder, |name| resolve(name.into()))
+}
+
+/// Makes a program's path independent of the working directory. A name in `PATH` stays as it is.
+pub(crate) fn resolve(program: PathBuf) -> PathBuf {
+    if program.is_file() { path::absolute(program).expect("a working directory") } else { program }
 }
 
 /// Returns whether the server under test is etcd.

@@ -117,7 +117,7 @@ impl Server {
 
     /// Runs this program instead of the server under test.
     pub fn binary(mut self, binary: PathBuf) -> Server {
-        self.binary = binary;
+        self.binary = program::resolve(binary);
         self
     }
 
@@ -273,6 +273,9 @@ impl Server {
         words.extend(self.all_args());
 
         let mut command = program::command_from_words(&words);
+        // A new server warns about data in its working directory, and `cargo run -- serve` leaves
+        // some in the checkout.
+        command.current_dir(program::build_dir());
         // Outside a network of the test's own, announcements would reach the machine's LAN.
         if self.namespace.is_none() {
             command.env("SOLDER_NO_MDNS", "true");
