@@ -33,7 +33,7 @@ dependencies_of() {
 part_setup() {
     local packages=(
         # Building. libFuzzer needs g++.
-        gcc g++ libc6-dev make git rsync
+        gcc g++ libc6-dev make git patchelf rsync
         # cargo test
         avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 jq mosquitto mount procps strace systemd util-linux
         # tests/system and tests/clients
@@ -135,9 +135,8 @@ part_arm_build() {
 
 # Debian's armhf C library needs ARMv7, so this uses armel's. They differ only in functions with floating-point arguments.
 part_arm_serve() {
-    local root=target/arm/root
-    mkdir -p "$root"
-    cp -a /usr/arm-linux-gnueabi/lib "$root"
-    ln -sf ld-linux.so.3 "$root/lib/ld-linux-armhf.so.3"
-    step with_only_loopback tests/system/serves.sh qemu-arm-static -cpu arm1176 -L "$root" "target/arm/$arm_target/debug/solder"
+    local binary=target/arm/solder-armel
+    cp "target/arm/$arm_target/debug/solder" "$binary"
+    patchelf --set-interpreter /lib/ld-linux.so.3 --replace-needed ld-linux-armhf.so.3 ld-linux.so.3 "$binary"
+    step with_only_loopback tests/system/serves.sh qemu-arm-static -cpu arm1176 -L /usr/arm-linux-gnueabi "$binary"
 }
