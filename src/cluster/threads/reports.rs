@@ -173,7 +173,7 @@ impl ReportInbox {
     /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when
     /// there are more.
     pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
-        debug_assert!(into.is_empty(), "earlier reports were not handled");
+        assert!(into.is_empty(), "earlier reports were not handled");
 
         let mut state = self.lock();
         mem::swap(&mut state.reports, into);

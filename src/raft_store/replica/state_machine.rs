@@ -190,7 +190,7 @@ impl Replica {
     /// Like `handle`, for several events for which `Event::is_proposal` is true. Their entries
     /// share one WAL write and one message to each follower, which acknowledges them together.
     pub fn handle_proposals(&mut self, proposals: Vec<Event>) -> Vec<Effect> {
-        debug_assert!(proposals.iter().all(Event::is_proposal));
+        assert!(proposals.iter().all(Event::is_proposal));
         self.handle_batch(proposals)
     }
 

@@ -162,7 +162,7 @@ fn finish(mut answer: AdditionalBuilder<Buffer>, edns: Option<Edns>, code: OptRc
             opt.set_rcode(code);
             Ok(())
         });
-        debug_assert!(added.is_ok(), "the buffer has no size limit");
+        assert!(added.is_ok(), "the buffer has no size limit");
     }
 
     answer.finish().into_target()
