@@ -44,10 +44,7 @@ part_client_install() {
 
 # More seeds
 
-part_thorough() {
-    step "$as_newcomer" --copy
-    step "$as_newcomer" env THOROUGH=1 cargo test --no-fail-fast
-}
+part_thorough() { run_tests_as_root --include-ignored; }
 
 # run_seeds SEEDS TARGET TEST: runs one random test with these seeds. Cargo alone would also succeed if no test had that name.
 run_seeds() {

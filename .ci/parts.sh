@@ -114,11 +114,17 @@ part_readme_test() {
         die "the tests do not share the build of cargo run. Enable their features in [workspace.dependencies]."
 }
 
-part_slow_tests() {
-    local etcd binary
+# run_tests_as_root FLAG: runs the tests that the flag selects. Most slow tests wait, so eight run at a time.
+run_tests_as_root() {
+    local etcd
     etcd=$(tests/tools/get-etcd)
     "$as_newcomer" --copy
-    step "$as_newcomer" --root env ETCD="$etcd" cargo test --no-fail-fast -- --ignored --test-threads 8
+    step "$as_newcomer" --root env ETCD="$etcd" cargo test --no-fail-fast -- "$1" --test-threads 8
+}
+
+part_slow_tests() {
+    local binary
+    run_tests_as_root --ignored
 
     # `cargo test` has also built the Rust example of docs/use/clients.md.
     binary=$("$as_newcomer" realpath target/debug/solder)

@@ -85,7 +85,7 @@ fn failed_test_prints_its_server_log_and_repeat_command() {
     // It has the command that repeats the test.
     let seed = between(&report, "failing with seed <", ">");
     let test = "project::harness::failed_test_prints_its_server_log_and_repeat_command";
-    let switch = if random::is_thorough() { " --include-ignored" } else { "" };
+    let switch = random::ignored_flag().map(|flag| format!(" {flag}")).unwrap_or_default();
     assert_contains(
         &report,
         &format!("SEED={seed} cargo test --test integration -- --exact {test}{switch}\n"),

@@ -58,9 +58,7 @@ pub fn repeat_command(seed: Option<u64>) -> String {
     words.push("cargo test".to_owned());
     words.push(target_flag());
     words.push(format!("-- --exact {}", test_name().unwrap_or_default()));
-    if random::is_thorough() {
-        words.push("--include-ignored".to_owned());
-    }
+    words.extend(random::ignored_flag().map(str::to_owned));
     words.join(" ")
 }
 

@@ -124,9 +124,7 @@ pub fn current_test() -> Command {
     let mut test = command(env::current_exe().expect("the path of this program"));
     test.args(["--exact", thread::current().name().expect("the name of the test")]);
     // The calling test may be an ignored test, and the child must use as many seeds as its parent.
-    if random::is_thorough() {
-        test.arg("--include-ignored");
-    }
+    test.args(random::ignored_flag());
     test
 }
 

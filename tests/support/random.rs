@@ -27,11 +27,16 @@ pub fn env_number<T: FromStr>(name: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// Returns whether this run includes the ignored tests, as `cargo test -- --include-ignored` does,
-/// or `THOROUGH` is set.
+/// Returns whether this is a run of everything, with `--include-ignored`, or `THOROUGH` is set.
 pub fn is_thorough() -> bool {
-    env::var_os("THOROUGH").is_some()
-        || env::args_os().any(|arg| arg == "--include-ignored" || arg == "--ignored")
+    env::var_os("THOROUGH").is_some() || ignored_flag() == Some("--include-ignored")
+}
+
+/// Returns the flag with which this run has selected the ignored tests.
+pub fn ignored_flag() -> Option<&'static str> {
+    ["--include-ignored", "--ignored"]
+        .into_iter()
+        .find(|&flag| env::args_os().any(|arg| arg == flag))
 }
 
 /// Returns `ROUNDS` if it is set. Otherwise, a thorough run uses the second number.
