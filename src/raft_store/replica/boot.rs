@@ -62,7 +62,7 @@ pub enum BootError {
 pub fn open<D: Disk>(
     found: FoundStore,
     backend: Arc<dyn Backend>,
-    disk: D,
+    mut disk: D,
     options: &BootOptions,
     rng: &mut fastrand::Rng,
 ) -> Result<OpenedStorage<D>, BootError> {
@@ -77,6 +77,12 @@ pub fn open<D: Disk>(
             return finish_opening(store, wal, recovered, options);
         }
     };
+
+    if !options.auto_repair
+        && let Some(damage) = wal::peek_correction(&mut disk, checkpoint(&store))?
+    {
+        return Err(WalError::Damaged(damage).into());
+    }
 
     let (wal, recovered) = open_wal(disk, Some(&store))?;
     let has_gap = matches!(recovered.loss, Some(WalDamage::Gap { .. }))

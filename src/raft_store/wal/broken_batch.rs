@@ -5,11 +5,18 @@
 //!
 //! - One byte of its header is wrong.
 //! - Its payload lies in the sectors that hold its intact header and trailer.
-//! - Exactly one bit of its payload is wrong, in a sector that is not blank. Unless the trailer
-//!   confirms the bit, it must be in the first sector.
+//! - Exactly one bit of its payload is wrong, and that bit is certain or in the first sector.
 //!
-//! Everything else may be a torn write. The last rule errs only if a power cut skips a sector in
-//! the middle of a batch, and that sector's old content differs from the new by exactly one bit.
+//! Everything else may be a torn write. The last rule errs only if a power cut skips a sector whose
+//! old content differs from the new by exactly one bit. Completing such a batch is harmless.
+//!
+//! The CRC locates a flipped bit, but any other damage to n bits of payload also points to some bit
+//! with odds of n in 2^32. So a bit is *certain*, and is corrected, only with more evidence:
+//!
+//! | The batch has | Evidence | Odds that random damage passes |
+//! |---|---|---|
+//! | A trailer | Its 64-bit parity confirms the bit | Below 2^-64 |
+//! | No trailer | The payload is short and decodes, no sector is blank, and the padding is intact | Below 2^-15, and none for two flipped bits or a lost sector |
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use super::format::{crc, rewind_crc};
@@ -18,7 +25,37 @@ use super::trailer::{TRAILER_CRC_BYTES, Trailer, parity};
 
 const SECTOR_BYTES: usize = 512;
 
-/// A batch whose header is known, but whose payload fails its CRC.
+/// Up to 91 607 bits, CRC-32 has a Hamming distance of 4, so two flipped bits never look like one.
+const UNCONFIRMED_BYTES_MAX: usize = 91_607 / 8;
+
+/// Corrects a flipped bit in `body`, the payload and the padding. Returns false, and changes
+/// nothing, unless the bit is certain.
+pub(super) fn correct_flipped_bit(header: &BatchHeader, seed: u32, body: &mut [u8]) -> bool {
+    let payload_bytes = header.payload_bytes as usize;
+    let Some((offset, mask)) = find_flipped_bit(header, seed, &body[..payload_bytes]) else {
+        return false;
+    };
+    let has_blank_sector = (0..=sector_of(payload_bytes - 1)).any(|sector| is_blank(body, sector));
+
+    body[offset] ^= mask;
+    let (payload, padding) = body.split_at(payload_bytes);
+    let is_certain = match Trailer::decode(header, seed, padding) {
+        Some(trailer) => trailer.parity == parity(payload),
+        None => {
+            payload_bytes <= UNCONFIRMED_BYTES_MAX
+                && !has_blank_sector
+                && padding.iter().all(|&byte| byte == 0)
+                && records(payload).all(|record| record.is_ok())
+        }
+    };
+
+    if !is_certain {
+        body[offset] ^= mask;
+    }
+    is_certain
+}
+
+/// A batch whose header is known, but whose payload fails its CRC and cannot be corrected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokenPayload {
     /// No power cut can have caused this.
@@ -45,14 +82,10 @@ impl BrokenPayload {
         let Some((offset, mask)) = find_flipped_bit(header, seed, &body[..payload_bytes]) else {
             return broken;
         };
-        let may_be_unwritten = is_blank(&body, sector_of(offset));
         body[offset] ^= mask;
         let payload = &body[..payload_bytes];
 
-        broken.is_damage |= match &broken.trailer {
-            Some(trailer) => trailer.parity == parity(payload) && !may_be_unwritten,
-            None => sector_of(offset) == 0,
-        };
+        broken.is_damage |= broken.trailer.is_none() && sector_of(offset) == 0;
         broken.probable_records = records(payload).map(Result::ok).collect();
         broken
     }

@@ -35,6 +35,8 @@ pub(super) struct Coverage {
     term_max: Term,
     /// The newest entry that any record shows to be committed.
     pub committed: EntryId,
+    /// Where the log ended according to the last readable data, even after a hole.
+    pub last_seen: Index,
     /// The members as of the store's last entry.
     pub start_members: MemberTracker,
     pub newest_members: MemberTracker,
@@ -53,6 +55,7 @@ impl Coverage {
             is_contradicted: false,
             term_max: Term(0),
             committed: EntryId::default(),
+            last_seen: Index(0),
             start_members: MemberTracker::new(members.clone(), first_unknown..=applied),
             newest_members: MemberTracker::new(members.clone(), first_unknown..=Index(u64::MAX)),
         }
@@ -160,6 +163,7 @@ impl Coverage {
             Record::HardState(state) => self.set_hard_state(*state),
             Record::Entry(entry) => {
                 self.term_max = self.term_max.max(entry.term());
+                self.last_seen = entry.index();
                 self.start_members.add_entry(entry);
                 self.newest_members.add_entry(entry);
             }
@@ -186,6 +190,7 @@ impl Coverage {
 
     /// Notes that the log ended with `last` at this point of the WAL.
     fn settle_log(&mut self, last: EntryId) {
+        self.last_seen = last.index;
         self.term_max = self.term_max.max(last.term);
         if self.is_contradicted {
             return;

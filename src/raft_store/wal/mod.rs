@@ -42,6 +42,7 @@
 //! | Damage | Result | Module |
 //! |---|---|---|
 //! | *Covered*: the store and the rest of the WAL prove that nothing is lost | `Wal::open` reports it once, and replaces the files | `coverage`, `replacement` |
+//! | One flipped bit in a batch | The checksums locate it, so it is covered | `broken_batch` |
 //! | Entries or a vote may be lost | `Wal::open` fails. `Wal::open_for_repair` and salvage keep the log before the damage | `survey`, `salvage` |
 //! | Found while the WAL is open | A new segment and a flush of the store cover it | `check` |
 //!
@@ -90,7 +91,7 @@ pub use header::SegmentHeader;
 pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
-pub(crate) use recovery::peek_despite_loss;
+pub(crate) use recovery::{peek_correction, peek_despite_loss};
 pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
-pub use salvage::{Salvage, SalvagePlan};
+pub use salvage::{DiscardedEntries, Salvage, SalvagePlan};

@@ -223,6 +223,14 @@ pub(crate) fn peek_despite_loss<D: Disk>(
     Ok(Some((header, Recovered::new(survey, Vec::new()))))
 }
 
+/// Returns the flipped bit that opening the WAL would correct to get entries that the store lacks.
+pub(crate) fn peek_correction<D: Disk>(
+    disk: &mut D,
+    checkpoint: StoreCheckpoint<'_>,
+) -> Result<Option<WalDamage>, WalError> {
+    Ok(Survey::read(disk, checkpoint, Bugs::default())?.correction)
+}
+
 /// Builds the writer's list of live and spare slots. The whole chain starts out as live.
 fn build_ring<D: Disk>(disk: &D, layout: &SegmentLayout) -> SegmentRing {
     // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.

@@ -6,11 +6,15 @@
 //!   kept                  ^ discarded from here
 //! ```
 //!
-//! Data after the damage cannot be kept, because the entries before it are missing. Whatever is
-//! still readable there is reported in advance, and again when it is discarded.
+//! Damage that is covered or corrected discards nothing. Entries after a lost entry cannot be kept,
+//! because they would get other revisions, and their transactions could take the other branch.
+//! Whatever is still readable there is reported in advance, and again when it is discarded.
 //!
 //! Salvage keeps the same log as `Wal::open_for_repair`, and replaces the files in the same way.
 //! After a crash, the WAL is therefore either still rejected as damaged, or completely salvaged.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId};
 
@@ -21,10 +25,10 @@ use super::inspect::{WalItem, WalSummary};
 use super::layout::Segment;
 use super::log::Options;
 use super::padded_disk::PaddedDisk;
-use super::record::records;
+use super::record::{Record, records};
 use super::recovery::StoreCheckpoint;
 use super::replacement::Replacement;
-use super::scan::{BatchPosition, NextBatch, SegmentCursor};
+use super::scan::{BatchPosition, Remains, SegmentCursor};
 use super::survey::Survey;
 
 /// What a WAL needs before it can be opened.
@@ -43,9 +47,33 @@ pub struct SalvagePlan {
     /// A summary of the part that is kept. Its hard state and members come from the whole WAL, as
     /// far as that is readable.
     pub kept: WalSummary,
+    pub discarded: DiscardedEntries,
     owner: (ClusterId, NodeId),
     segment_bytes: u32,
     replacement: Replacement,
+}
+
+/// The entries that neither the store nor the salvaged WAL has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiscardedEntries {
+    /// Empty if no such entry is known to have existed.
+    pub indexes: RangeInclusive<Index>,
+    /// How many of them the damage has destroyed. The others are readable.
+    pub unreadable: u64,
+    /// The end of the WAL is destroyed, so there may have been more entries.
+    pub is_end_lost: bool,
+}
+
+impl DiscardedEntries {
+    fn new(survey: &Survey, applied: Index, readable: &BTreeSet<Index>) -> DiscardedEntries {
+        let coverage = &survey.coverage;
+        let last_kept = coverage.replay.last.index.max(applied);
+        let indexes = last_kept.next()..=coverage.last_seen;
+
+        let count = coverage.last_seen.0.saturating_sub(last_kept.0);
+        let readable = readable.iter().filter(|&index| indexes.contains(index)).count() as u64;
+        DiscardedEntries { indexes, unreadable: count - readable, is_end_lost: !coverage.knows_hard_state() }
+    }
 }
 
 impl Salvage {
@@ -74,10 +102,18 @@ impl Salvage {
         };
         let Some(owner) = owner else { return Err(damage.into()) };
 
-        report_discarded(&mut PaddedDisk::new(disk), &survey, on_discard)?;
+        let mut readable = BTreeSet::new();
+        report_discarded(&mut PaddedDisk::new(disk), &survey, &mut |item| {
+            if let WalItem::Record(Record::Entry(entry)) = &item {
+                readable.insert(entry.index());
+            }
+            on_discard(item);
+        })?;
+
         Ok(Salvage::Needed(Box::new(SalvagePlan {
             damage,
             kept: summarize(&survey),
+            discarded: DiscardedEntries::new(&survey, checkpoint.applied, &readable),
             owner,
             segment_bytes: header.map_or(Options::SEGMENT_BYTES, |header| header.segment_bytes),
             replacement: Replacement::new(&survey),
@@ -164,7 +200,7 @@ fn report_batches(
 
     while let Some(BatchPosition { offset, number }) = cursor.find_later_batch(disk)? {
         cursor.seek(offset, number);
-        let NextBatch::Batch(batch) = cursor.next(disk)? else {
+        let Some(Remains::IntactPayload(batch) | Remains::Corrected(batch)) = cursor.next_remains(disk)? else {
             // Only the batch's header is intact. Continue the search after it.
             cursor.seek_any(offset + BLOCK);
             continue;

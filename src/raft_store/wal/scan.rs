@@ -23,7 +23,7 @@
 use solder_base::types::{Bug, Bugs};
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, resembles_batch};
-use super::broken_batch::BrokenPayload;
+use super::broken_batch::{BrokenPayload, correct_flipped_bit};
 use super::disk::{SlotReader, read_slot};
 use super::error::{WalDamage, WalError};
 use super::format::{BATCHES_START, BLOCK};
@@ -66,8 +66,10 @@ pub(super) struct Batch {
 
 /// What is left of a batch that is not complete.
 pub(super) enum Remains {
-    /// Only one byte of the header is wrong.
+    /// At most one byte of the header is wrong.
     IntactPayload(Batch),
+    /// One bit of the payload was wrong.
+    Corrected(Batch),
     BrokenPayload(BrokenPayload),
 }
 
@@ -173,7 +175,7 @@ impl<'a> SegmentCursor<'a> {
         Ok(NextBatch::Batch(self.accept(header, body)))
     }
 
-    /// Reads a batch that `next` has rejected. The cursor moves on unless its header is lost.
+    /// Reads a batch even if `next` rejects it. The cursor moves on unless its header is lost.
     pub(super) fn next_remains<D: SlotReader>(
         &mut self,
         disk: &mut D,
@@ -182,10 +184,13 @@ impl<'a> SegmentCursor<'a> {
         let Some(bytes) = self.read_header(disk)? else { return Ok(None) };
         let header = BatchHeader::decode_damaged(&bytes, crc_seed, sequence, self.number);
         let Some(header) = header.filter(|header| self.expects(header)) else { return Ok(None) };
-        let Some(body) = self.read_body(disk, &header)? else { return Ok(None) };
+        let Some(mut body) = self.read_body(disk, &header)? else { return Ok(None) };
 
         if header.matches_payload(&body[..header.payload_bytes as usize], crc_seed) {
             return Ok(Some(Remains::IntactPayload(self.accept(header, body))));
+        }
+        if correct_flipped_bit(&header, crc_seed, &mut body) {
+            return Ok(Some(Remains::Corrected(self.accept(header, body))));
         }
 
         self.advance(&body);
@@ -303,7 +308,7 @@ impl<'a> SegmentCursor<'a> {
         let is_damage = match self.clone().next_remains(disk)? {
             Some(Remains::BrokenPayload(broken)) => broken.is_damage,
             // A running server may have completed the batch since `next` rejected it.
-            Some(Remains::IntactPayload(_)) => {
+            Some(Remains::IntactPayload(_) | Remains::Corrected(_)) => {
                 !matches!(self.clone().next(disk)?, NextBatch::Batch(_))
             }
             None => false,

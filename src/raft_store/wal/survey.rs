@@ -11,7 +11,7 @@ use super::error::{WalDamage, WalError};
 use super::format::{BATCHES_START, BLOCK};
 use super::layout::{Segment, SegmentLayout, find_claim, lost_header, missing_segment};
 use super::padded_disk::PaddedDisk;
-use super::record::records;
+use super::record::{Record, records};
 use super::recovery::{StoreCheckpoint, TornTail, check_header};
 use super::scan::{Batch, BatchPosition, NextBatch, Remains, SegmentCursor};
 
@@ -26,6 +26,8 @@ pub(super) struct Survey {
     pub released_segments: usize,
     /// The files that show that the WAL went on after the last batch that was found.
     pub lost_end: Vec<Slot>,
+    /// The first corrected batch with entries that the store lacks.
+    pub correction: Option<WalDamage>,
     applied: Index,
     bugs: Bugs,
 }
@@ -59,6 +61,7 @@ impl Survey {
             usable: UsablePart::default(),
             released_segments: 0,
             lost_end: Vec::new(),
+            correction: None,
             applied: checkpoint.applied,
             bugs,
         };
@@ -200,6 +203,7 @@ impl Survey {
                 self.coverage.add_damage(damage);
                 self.add_batch(disk, cursor, &batch);
             }
+            Some(Remains::Corrected(batch)) => self.add_corrected(disk, cursor, &batch),
             Some(Remains::BrokenPayload(broken)) => self.coverage.add_broken(&broken, damage),
             None => {
                 self.coverage.add_hole(damage);
@@ -208,6 +212,19 @@ impl Survey {
             }
         }
         Ok(true)
+    }
+
+    fn add_corrected(&mut self, disk: &impl SlotReader, cursor: &SegmentCursor<'_>, batch: &Batch) {
+        let what = format!("one bit of batch {} has flipped", batch.header.number);
+        let damage = WalDamage::at(disk, cursor.segment.slot, batch.offset, what);
+        self.coverage.add_damage(&damage);
+        self.add_batch(disk, cursor, batch);
+
+        let is_needed = records(&batch.payload)
+            .any(|record| matches!(record, Ok(Record::Entry(entry)) if entry.index() > self.applied));
+        if is_needed {
+            self.correction.get_or_insert(damage);
+        }
     }
 
     fn add_batch(&mut self, disk: &impl SlotReader, cursor: &SegmentCursor<'_>, batch: &Batch) {

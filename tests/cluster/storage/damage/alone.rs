@@ -78,7 +78,7 @@ fn the_advice_for_a_damaged_wal_keeps_the_earlier_writes() {
     put_settings(server.address());
     server.cli().ok("put alarm only-in-the-wal");
     server.kill();
-    card.flip_in_wal("only-in-the-wal");
+    card.destroy_in_wal("only-in-the-wal");
     let damaged = card.image();
 
     let error = server.try_start().unwrap_err();

@@ -52,6 +52,12 @@ impl Card {
         flip_text(&self.wal_segments(), text);
     }
 
+    /// Overwrites each copy of `text` in the WAL, which no checksum can undo.
+    #[track_caller]
+    pub(super) fn destroy_in_wal(&self, text: &str) {
+        replace_text(&self.wal_segments(), text, &vec![b'?'; text.len()]);
+    }
+
     /// Hides the last rows of the database's page with `text`. No row's checksum reveals that.
     #[track_caller]
     pub(super) fn hide_rows_near(&self, text: &str) {
@@ -96,12 +102,18 @@ pub(super) fn overwrite(file: &Path, offset: usize, bytes: &[u8]) {
 
 #[track_caller]
 fn flip_text(files: &[PathBuf], text: &str) {
-    let mut flips = 0;
+    replace_text(files, text, &[text.as_bytes()[0] ^ 1]);
+}
+
+/// Writes `bytes` over the start of each copy of `text`.
+#[track_caller]
+fn replace_text(files: &[PathBuf], text: &str, bytes: &[u8]) {
+    let mut copies = 0;
     for file in files {
         for offset in find(file, text) {
-            overwrite(file, offset, &[text.as_bytes()[0] ^ 1]);
-            flips += 1;
+            overwrite(file, offset, bytes);
+            copies += 1;
         }
     }
-    assert!(flips > 0, "{text:?} is not in {files:?}");
+    assert!(copies > 0, "{text:?} is not in {files:?}");
 }

@@ -26,7 +26,7 @@ fn lose_an_acknowledged_write(cluster: &mut Cluster) {
     cluster.put(LEADER, "later", "1");
 
     cluster.kill(VICTIM);
-    card_of(cluster, VICTIM).flip_in_wal(UNFLUSHED);
+    card_of(cluster, VICTIM).destroy_in_wal(UNFLUSHED);
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn two_boards_with_covered_damage_form_a_quorum() {
     let mut cluster = start_cluster();
     for member in [1, 2] {
         cluster.stop(member);
-        card_of(&cluster, member).flip_in_wal(NOTE);
+        card_of(&cluster, member).destroy_in_wal(NOTE);
     }
     cluster.kill(0);
 

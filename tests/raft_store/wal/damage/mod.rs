@@ -6,7 +6,7 @@
 //! | Damage in | Result |
 //! |---|---|
 //! | A batch without entries that the store lacks | Nothing is lost, and the damage is reported once |
-//! | One byte of a batch's header | The same |
+//! | One byte of a batch's header, or one bit of its payload | The same |
 //! | Any other batch | A loss with the batch's file and offset. The log ends before the batch |
 //! | The last batch, if it could be a torn write | The batch is discarded, as after a power cut |
 //! | One copy of a header | The copy is repaired, and nothing is lost |
@@ -16,6 +16,7 @@
 //! of each batch, oldest first. `sample.recover` opens a disk, and may repair it. A `Model` is the
 //! logical content of a WAL: its term, vote and entries.
 
+mod flipped_bits;
 mod invalid_files;
 mod repair;
 mod running;
@@ -42,29 +43,8 @@ fn a_zeroed_byte_is_detected_or_harmless() {
 
 #[test]
 #[ignore = "slow"]
-fn a_flipped_bit_is_detected_or_harmless() {
+fn a_flipped_bit_anywhere_loses_nothing() {
     damage_each_chunk(&SampleWal::new(), APPLIED, 1, |bytes| bytes[0] ^= 0x10);
-}
-
-#[test]
-fn a_flipped_bit_loses_nothing_that_the_store_has_in_any_version() {
-    for sample in [SampleWal::new(), SampleWal::without_trailers()] {
-        let is_released = sample.files != SampleWal::new().files;
-        for batch in &sample.batches {
-            // Without a trailer, a later sector of the last batch may always be torn.
-            let is_last = Some(batch) == sample.batches.last();
-            let bytes = if is_released && is_last { SECTOR } else { usize::MAX };
-
-            for offset in batch.bytes.clone().take(bytes).step_by(13) {
-                let disk =
-                    sample.damaged_copy(batch.slot, |file| file[offset] ^= 1 << (offset % 8));
-                let recovered = sample.recover_for_repair(&disk, LAST);
-
-                assert!(recovered.damage.is_some(), "{offset} in {batch:?}: {:?}", recovered.loss);
-                assert_eq!(Model::from(recovered), sample.content().without_applied(LAST));
-            }
-        }
-    }
 }
 
 #[test]
@@ -185,10 +165,10 @@ fn check_result(sample: &SampleWal, applied: u64, damage: &Damage, recovered: &R
     let (before, after) = sample.content_around(position);
     let header = batch.bytes.start..batch.bytes.start + BATCH_HEADER_BYTES;
     let is_header_byte = damage.offsets.len() == 1 && damage.touches(&header);
-    let may_be_torn = position == sample.batches.len() - 1 && damage.flipped_bits > 1;
+    let may_be_torn = position == sample.batches.len() - 1;
     let is_needed = !after.has_same_log(before) && after.last().index.0 > applied;
 
-    if is_header_byte || !(is_needed || may_be_torn) {
+    if is_header_byte || damage.flipped_bits == 1 || !(is_needed || may_be_torn) {
         assert_eq!(actual, complete, "{damage:?}");
         assert_names_batch(recovered.damage.as_ref(), batch, damage);
     } else if may_be_torn {

@@ -8,12 +8,12 @@
 //! bits in each file, and also erases the file's headers and first batch.
 
 use fastrand::Rng;
-use solder_base::types::Index;
-use solder_raft_store::wal::{Salvage, StoreCheckpoint, WalError};
+use solder_base::types::{EntryId, Index};
+use solder_raft_store::wal::{DiscardedEntries, Salvage, StoreCheckpoint, WalError};
 use test_support::sim_disk::{Faults, SimDisk};
 use test_support::wal::{BLOCK, CLUSTER, Model, SEGMENT_HEADERS_BYTES, members};
 
-use super::sample::{APPLIED, SampleWal};
+use super::sample::{APPLIED, LAST, SampleWal};
 
 /// The distance between damaged bytes. A prime, so that it hits different fields in each block.
 const DAMAGE_STEP: usize = 67;
@@ -25,7 +25,7 @@ fn salvage_restores_an_earlier_state() {
 
     for &slot in &sample.used_slots {
         for offset in (0..sample.file(slot).len()).step_by(DAMAGE_STEP) {
-            let disk = sample.damaged_copy(slot, |file| file[offset] ^= 0x10);
+            let disk = sample.damaged_copy(slot, |file| file[offset] ^= 0x30);
             if needs_salvage(&sample, &disk) {
                 let seed = offset as u64;
                 check_salvage(&sample, disk, seed);
@@ -47,6 +47,26 @@ fn salvage_restores_an_earlier_state() {
 #[test]
 fn salvage_replaces_the_missing_wal_of_a_single_board() {
     check_salvage(&SampleWal::new(), SimDisk::new(), 1);
+}
+
+#[test]
+fn salvage_keeps_corrected_entries_and_counts_those_that_it_discards() {
+    let sample = SampleWal::new();
+    let [.., entry_15, entry_16, entry_17, _, _] = &sample.batches[..] else { unreachable!() };
+    let mut disk = sample.copy();
+    for (batch, mask) in [(entry_15, 1), (entry_16, 0xff), (entry_17, 1)] {
+        disk.damage(batch.slot, |file| file[batch.bytes.end - 1] ^= mask);
+    }
+
+    let checkpoint =
+        StoreCheckpoint { applied: Index(APPLIED), catching_up: false, members: &members() };
+    let salvage = Salvage::assess(&mut disk, Some((CLUSTER, checkpoint)), &mut |_| {}).unwrap();
+    let Salvage::Needed(plan) = salvage else { panic!("{salvage:?}") };
+
+    let indexes = Index(16)..=Index(LAST);
+    assert_eq!(plan.discarded, DiscardedEntries { indexes, unreadable: 1, is_end_lost: false });
+    plan.execute(&mut disk, &mut Rng::with_seed(1)).unwrap();
+    assert_eq!(sample.recover(&disk).unwrap().last(), EntryId::new(2, 15));
 }
 
 fn needs_salvage(sample: &SampleWal, disk: &SimDisk) -> bool {

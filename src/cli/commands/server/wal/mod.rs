@@ -19,7 +19,7 @@ use solder_raft_store::wal::{
     WalSummary,
 };
 
-use self::report::{ItemReport, SalvageEvent, SummaryReport};
+use self::report::{ItemReport, LossReport, SalvageEvent, SummaryReport};
 use crate::{CliError, CliResult, ErrorCode, Output, Printer};
 
 /// How long to wait for a running server to finish writing a batch.
@@ -186,7 +186,8 @@ fn salvage(paths: &WalPaths, give_up: bool, printer: Printer) -> CliResult {
     };
 
     let summary = SummaryReport::new(&plan.kept, Vec::new());
-    printer.print(&SalvageEvent::Keep { summary, discarded })?;
+    let lost = LossReport::new(&plan.discarded);
+    printer.print(&SalvageEvent::Keep { summary, discarded, lost })?;
 
     require_single_voter(&plan)?;
     if !give_up {
