@@ -10,7 +10,7 @@
 //! | `Received`, a follower's acknowledgement | `Send` the commit index, and `Apply` the entry |
 //! | `Applied` | `Respond` to the client |
 
-use solder_base::types::{Bytes, Index, MembershipChange, NodeId, Outcome, ProposalId};
+use solder_base::types::{EntryId, Membership, Bytes, Index, MembershipChange, NodeId, Outcome, ProposalId};
 
 use super::{PeerMessage, TransferDone};
 use crate::raft::{Message, PeerMemory, WriteTicket};
@@ -68,6 +68,8 @@ pub enum Event {
     /// The store was marked as damaged, and drops all entries until a transfer has finished. This
     /// must follow its last `Applied`.
     StoreDamaged,
+    /// A recheck has made the damaged store usable again. It has applied the entries up to `at`.
+    StoreResumed { at: EntryId, membership: Membership },
 }
 
 impl Event {

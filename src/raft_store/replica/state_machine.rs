@@ -263,6 +263,10 @@ impl Replica {
             Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
             Event::FreshCopyFits => self.node.request_fresh_copy(),
             Event::StoreDamaged => self.node.store_damaged(),
+            Event::StoreResumed { at, membership } => {
+                self.node.store_resumed(at, membership);
+                self.receiver.on_store_resumed(&mut self.node);
+            }
             Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
             Event::Transfer(done) => self.on_transfer_done(done, effects),
         }

@@ -180,6 +180,13 @@ impl TransferReceiver {
         }
     }
 
+    /// A transfer whose first job has waited for a recheck continues as an ordinary catch-up.
+    pub(super) fn on_store_resumed(&self, node: &mut Node) {
+        if self.stage != ReceiveState::Idle {
+            node.begin_catch_up();
+        }
+    }
+
     /// The store has finished a job.
     pub(super) fn on_job_done(
         &mut self,

@@ -74,7 +74,7 @@ pub use offline::{open_read_only, replay, save_offline, stream_offline};
 pub use omitted_tokens::omitted_tokens;
 pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
 pub use restore::{RestoreOptions, RestoreReport, create_wal, restore};
-pub use salvage::Salvage;
+pub use salvage::{Salvage, entries_after};
 pub use source::BlockSource;
 pub use staging::clean_up_unfinished;
 pub use write::{SnapshotCursor, SnapshotScope, next_chunk};

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use solder_base::system::{act_as_owner, with_suffix};
+use solder_base::types::Entry;
 
 use super::{SnapshotError, SnapshotScope, SnapshotSummary, offline};
 use crate::store::{Lmdb, LmdbOptions, Loss, Remains, Salvaged, StoreError, StoreOutline};
@@ -79,6 +80,13 @@ fn open_remains(dir: &Path) -> Result<Remains, SnapshotError> {
 
     let set_aside = Remains::open_set_aside(&db).ok().filter(|remains| !remains.is_catching_up());
     set_aside.ok_or(SnapshotError::NoStore { path: dir.to_owned(), what })
+}
+
+/// Reads the entries after the database's last entry, up to any damage, from a WAL that may be
+/// open. `None`: the WAL lacks the database's last entry.
+pub fn entries_after(wal_dir: &Path, database: &StoreOutline) -> Option<Vec<Entry>> {
+    let log = read_wal(wal_dir, database)?;
+    (log.start == database.applied).then_some(log.entries)
 }
 
 /// Returns the log from the database's last entry up to any damage. `None`: all of that is lost.

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::{CheckSource, StoreError};
+use super::{CheckSource, Lmdb, StoreError};
 
 /// The database's tables. Keys are ordered bytewise. The `format` module shows the layout of the
 /// rows.
@@ -212,6 +212,11 @@ pub trait Backend: Send + Sync {
     /// Atomically replaces the database with a new database that has the rows which `fill` writes.
     /// The old database is set aside without being read, unless another is set aside already.
     fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError>;
+
+    /// Gives a recheck access to the database's file, if it has a file.
+    fn as_lmdb(&self) -> Option<&Lmdb> {
+        None
+    }
 
     fn has_set_aside(&self) -> bool;
 

@@ -5,8 +5,8 @@
 //!                               ^--------mark_damaged--------'
 //! ```
 //!
-//! The database is untouched until `receive_begin` sets it aside. The store does not record on
-//! disk that it is damaged. That is the owner's job.
+//! The database is untouched until `receive_begin` sets it aside, or until a `recheck` succeeds.
+//! The store does not record on disk that it is damaged. That is the owner's job.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -171,7 +171,7 @@ impl GcPlan {
 
             versions::remove(txn, &record.prefix, &obsolete.revs)?;
             for rev in obsolete.revs {
-                txn.delete(Table::Revs, &format::rev_key(rev))?;
+                delete_record(txn, &record.prefix, rev)?;
             }
 
             // The cursor stays at this record until all its obsolete versions are deleted.
@@ -241,6 +241,18 @@ impl GcRecord {
     fn makes_obsolete(&self, rev: KeyRev) -> bool {
         rev < self.rev || (rev == self.rev && self.tombstone)
     }
+}
+
+/// Deletes a record of the key with this prefix. A damaged index could name another key's record,
+/// and the digest of `revs` would then vouch for a table that has lost that key.
+fn delete_record(txn: &mut dyn Transaction, prefix: &[u8], rev: KeyRev) -> Result<(), StoreError> {
+    let row = format::rev_key(rev);
+    let bytes = txn.get(Table::Revs, &row)?;
+    let record = bytes.map(|bytes| format::decode_record(rev, bytes)).transpose()?;
+    if !record.is_some_and(|record| format::is_prefix_of(prefix, record.key)) {
+        return Err(StoreError::corrupt(format!("tables keys and revs differ at revision {rev}")));
+    }
+    txn.delete(Table::Revs, &row)
 }
 
 /// The first record at or after `from`.

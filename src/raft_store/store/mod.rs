@@ -31,8 +31,8 @@
 //! A board that is too far behind to catch up from the Raft log copies the store from another
 //! board. `transfer` implements the sender and `receive` the receiver.
 //!
-//! `integrity` detects damage to the database. A `damaged` store is repaired by such a copy, and
-//! `salvage` reads what is left if no other board has the data.
+//! `integrity` detects damage to the database. A `damaged` store is repaired by such a copy or by a
+//! `recheck`, and `salvage` reads what is left if no other board has the data.
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 //!
@@ -70,6 +70,7 @@ mod range;
 mod range_count;
 mod receive;
 mod receive_gaps;
+mod recheck;
 mod record;
 mod row_cache;
 mod row_changes;
@@ -109,6 +110,7 @@ pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
 pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
 pub use receive::{ReceiveMark, ReceiveResult};
+pub use recheck::{RecheckError, RecheckJob, RecheckScope, Rechecked, WalReader};
 pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 pub(crate) use salvage::Salvaged;
 pub use salvage::{Loss, Remains};
@@ -197,7 +199,7 @@ pub struct Store {
     /// Set while the store is catching up, which means receiving a copy of another board's store.
     receive_mark: Option<ReceiveMark>,
     receive_check: Option<ReceiveCheck>,
-    /// How often a transfer has discarded all records since the store was opened.
+    /// How often a transfer or a recheck has replaced all records since the store was opened.
     wipes: u64,
     is_damaged: bool,
     /// Applying an entry failed, so the pending data may hold part of it.
@@ -208,16 +210,28 @@ impl Store {
     /// Opens the store. Fails on an I/O error, on corruption, or if the database has an
     /// incompatible format, page size or word size. Only a check finds damage to keys and leases.
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
-        let mut store = Store::unloaded(backend, options);
+        let store = Store::unloaded(backend, options);
         store.ledger.load(&*store.backend)?;
-        store.load()?;
+        store.finish_opening()
+    }
+
+    /// Like `open`, for a suspect database. It checks the disk before it uses or changes any row.
+    pub fn open_checked(backend: Arc<dyn Backend>, options: Options) -> Result<Store, StoreError> {
+        let store = Store::unloaded(backend, options);
+        store.ledger.load(&*store.backend)?;
+        store.check_disk()?;
+        store.finish_opening()
+    }
+
+    fn finish_opening(mut self) -> Result<Store, StoreError> {
+        self.load()?;
 
         // Initialising a database that has only lost its state would pass it off as a new store.
-        if !store.is_initialised() {
-            store.check_now()?;
+        if !self.is_initialised() {
+            self.check_now()?;
         }
-        store.rewrite_if_copy_on_write()?;
-        Ok(store)
+        self.rewrite_if_copy_on_write()?;
+        Ok(self)
     }
 
     fn unloaded(backend: Arc<dyn Backend>, options: Options) -> Store {

@@ -11,7 +11,7 @@ use crate::store::{Inspection, StoreError, Table};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::store) struct Digest {
-    rows: u64,
+    pub(in crate::store) rows: u64,
     sum: u64,
 }
 

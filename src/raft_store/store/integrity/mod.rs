@@ -74,6 +74,13 @@ impl Store {
         self.ledger.check_now(self.database()?)
     }
 
+    /// Like `check_now`, with `CheckSource::Disk`.
+    pub(super) fn check_disk(&self) -> Result<(), StoreError> {
+        let ticket = self.begin_check(CheckSource::Disk);
+        while !self.continue_check(ticket, CHECK_SLICE)? {}
+        Ok(())
+    }
+
     /// Like `check_now`, unless the store `was_checked`. Reading a damaged page could crash LMDB.
     pub(crate) fn check_once(&self) -> Result<(), StoreError> {
         if self.was_checked() { Ok(()) } else { self.check_now() }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::VALUE_BYTES_MAX;
+use super::{Lmdb, VALUE_BYTES_MAX};
 use super::dir_lock::find_lock;
 use super::env::data_path;
 use super::error::io_error;
@@ -46,6 +46,18 @@ impl DamagedFile {
     pub(in crate::store) fn open(dir: &Path, is_set_aside: bool) -> Result<Self, StoreError> {
         let lock = find_lock(dir)?;
         let path = if is_set_aside { set_aside_path(dir) } else { data_path(dir) };
+        DamagedFile::at(path, lock)
+    }
+
+    /// Opens the file of a database that holds the lock already.
+    pub(in crate::store) fn of(lmdb: &Lmdb) -> Result<Self, StoreError> {
+        // Without hard links, a power cut can leave only the file that was set aside.
+        let [current, aside] = [data_path(&lmdb.dir), set_aside_path(&lmdb.dir)];
+        let path = if !current.exists() && aside.exists() { aside } else { current };
+        DamagedFile::at(path, None)
+    }
+
+    fn at(path: PathBuf, lock: Option<FileLock>) -> Result<Self, StoreError> {
         let file = File::open(&path).map_err(|error| io_error(&path, "cannot be read", error))?;
 
         let reader = PageFile::new(&path, &file);

@@ -4,6 +4,7 @@
 //!   DIR/data.mdb           LMDB's pages
 //!   DIR/data.mdb.copy      a file that will replace it (`copy`, `replace`); removed if found
 //!   DIR/data.mdb.damaged   the file that a repair has set aside (`replace`)
+//!   DIR/salvaged/          the replacement of a damaged file (`replace`); removed if found
 //!   DIR/temporary          a temporary file, until it is unlinked right after its creation
 //!   DIR/LOCK               held (flock) while the store is open
 //! ```
@@ -149,6 +150,7 @@ impl Lmdb {
         let lock = take_lock(dir)?;
 
         copy::remove(dir)?;
+        replace::remove_salvaged(dir)?;
         // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
         let _ = fs::remove_file(dir.join("lock.mdb"));
 
@@ -326,7 +328,10 @@ impl Lmdb {
         if !has_panicked {
             return Ok(());
         }
+        self.reopen()
+    }
 
+    pub(super) fn reopen(&self) -> Result<(), StoreError> {
         let mut exclusive = self.lock_exclusive();
         // The old environment must be closed before the file is opened again.
         *exclusive = None;
@@ -432,6 +437,10 @@ impl Backend for Lmdb {
 
     fn replace(&self, fill: &mut TxnBody<'_>) -> Result<(), StoreError> {
         replace::install(self, fill)
+    }
+
+    fn as_lmdb(&self) -> Option<&Lmdb> {
+        Some(self)
     }
 
     fn has_set_aside(&self) -> bool {

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! After a crash, `data.mdb` is the damaged file or the complete new file. It is never a part of a
-//! new file, so a file that is empty or lacks a table is damaged.
+//! new file, so a file that is empty or lacks a table is damaged. A salvaged database takes the
+//! same steps, but is written to `salvaged/data.mdb`.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +18,7 @@ use solder_base::types::crash_point;
 use super::copy::{self, copy_path};
 use super::env::{self, OpenEnv, data_path};
 use super::error::db_error;
-use super::{Lmdb, StoreError, TxnBody};
+use super::{Lmdb, LmdbOptions, StoreError, TxnBody};
 
 pub(super) fn set_aside_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.damaged")
@@ -31,13 +32,48 @@ pub(super) fn install(lmdb: &Lmdb, fill: &mut TxnBody<'_>) -> Result<(), StoreEr
 
     copy::remove(dir)?;
     env::create(&copy_path(dir), dir, fill)?;
+    swap_in(dir, &copy_path(dir))?;
+
+    *exclusive = Some(OpenEnv::new(dir, &lmdb.options)?);
+    Ok(())
+}
+
+fn swap_in(dir: &Path, new_file: &Path) -> Result<(), StoreError> {
     crash_point("database created");
     set_aside(dir).map_err(|error| db_error(dir, error.into()))?;
     crash_point("database set aside");
-    rename_durably(&copy_path(dir), &data_path(dir))
-        .map_err(|error| db_error(dir, error.into()))?;
+    rename_durably(new_file, &data_path(dir)).map_err(|error| db_error(dir, error.into()))
+}
 
-    *exclusive = Some(OpenEnv::new(dir, &lmdb.options)?);
+impl Lmdb {
+    /// Creates an empty database for a salvage. It must be closed before `adopt_salvaged`.
+    pub(in crate::store) fn create_salvaged(&self) -> Result<Lmdb, StoreError> {
+        // A small board does not have enough address space for both maps.
+        *self.lock_exclusive() = None;
+        self.discard_salvaged()?;
+
+        let options = LmdbOptions { headroom_bytes: 0, ..self.options.clone() };
+        Lmdb::open(&salvaged_dir(&self.dir), &options)
+    }
+
+    pub(in crate::store) fn adopt_salvaged(&self) -> Result<(), StoreError> {
+        *self.lock_exclusive() = None;
+        swap_in(&self.dir, &data_path(&salvaged_dir(&self.dir)))?;
+        self.discard_salvaged()?;
+        self.reopen()
+    }
+
+    pub(in crate::store) fn discard_salvaged(&self) -> Result<(), StoreError> {
+        remove_salvaged(&self.dir)
+    }
+}
+
+fn salvaged_dir(dir: &Path) -> PathBuf {
+    dir.join("salvaged")
+}
+
+pub(super) fn remove_salvaged(dir: &Path) -> Result<(), StoreError> {
+    if_exists(fs::remove_dir_all(salvaged_dir(dir))).map_err(|error| db_error(dir, error.into()))?;
     Ok(())
 }
 

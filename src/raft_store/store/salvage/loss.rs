@@ -61,6 +61,10 @@ impl Loss {
         }
     }
 
+    pub(super) fn omitted_key(&self) -> Option<&Bytes> {
+        self.key().filter(|_| !matches!(self, Loss::DoubtfulKey { is_kept: true, .. }))
+    }
+
     pub fn key(&self) -> Option<&Bytes> {
         match self {
             Loss::Value { key } | Loss::DoubtfulKey { key, .. } => Some(key),

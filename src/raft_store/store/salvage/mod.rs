@@ -18,7 +18,8 @@ pub(crate) use self::rebuild::Salvaged;
 use super::integrity::{Digest, Seal};
 use super::lmdb::{DamagedFile, RootPage};
 use super::state::{AppliedState, Meta, STATE_ROW, StoreState};
-use super::{StoreError, StoreOutline, Table, format};
+use self::records::Choice;
+use super::{Lmdb, StoreError, StoreOutline, Table, format};
 
 /// A damaged database, opened for reading. It holds the lock of its directory.
 pub struct Remains {
@@ -28,6 +29,8 @@ pub struct Remains {
     seal: Seal,
     as_of: AppliedState,
     is_catching_up: bool,
+    /// A copy of the `members` table from elsewhere. It is used only if it matches the digest.
+    spare_members: SmallTable,
 }
 
 /// How far a table can be trusted.
@@ -55,8 +58,28 @@ impl Remains {
         Remains::read(DamagedFile::open(dir, is_set_aside)?)
     }
 
+    /// Opens the database of a running member, which knows these rows of the `members` table.
+    pub(super) fn of(lmdb: &Lmdb, members: &[(NodeId, Bytes)]) -> Result<Remains, StoreError> {
+        let rows = members.iter().map(|(id, row)| (format::member_key(*id).to_vec(), row.to_vec()));
+        Ok(Remains { spare_members: rows.collect(), ..Remains::read(DamagedFile::of(lmdb)?)? })
+    }
+
+    /// Switches to the newest other commit that has a seal.
+    pub(super) fn into_previous_commit(self) -> Option<Remains> {
+        let mut roots = roots(&self.file);
+        roots.retain(|(_, seal)| seal.sequence > 0 && seal.sequence != self.seal.sequence);
+        let (root, seal) = roots.into_iter().max_by_key(|(_, seal)| seal.sequence)?;
+
+        let previous = Remains::read_commit(self.file, root, seal).ok()?;
+        Some(Remains { spare_members: self.spare_members, ..previous })
+    }
+
     fn read(file: DamagedFile) -> Result<Remains, StoreError> {
-        let (root, mut seal) = newest_root(&file);
+        let (root, seal) = newest_root(&file);
+        Remains::read_commit(file, root, seal)
+    }
+
+    fn read_commit(file: DamagedFile, root: RootPage, mut seal: Seal) -> Result<Remains, StoreError> {
         let (rows, _) = read_rows(&file, &root, Table::Meta);
         let meta = Meta::decode(None, &|name| Ok(rows.get(name).cloned())).unwrap_or_default();
         if seal.is_obsolete(&meta) {
@@ -67,7 +90,33 @@ impl Remains {
             if seal.sequence > 0 { seal.is_catching_up } else { meta.mark.is_some() };
         let as_of = seal.as_of.clone().or(meta.as_of).or_else(|| search_state(&file));
         let as_of = as_of.ok_or_else(|| StoreError::corrupt("the state of the store is lost"))?;
-        Ok(Remains { file, root, seal, as_of, is_catching_up })
+        Ok(Remains { file, root, seal, as_of, is_catching_up, spare_members: SmallTable::new() })
+    }
+
+    /// The number of rows that the digests cover.
+    pub(super) fn rows(&self) -> u64 {
+        self.seal.digests.iter().flatten().fold(0, |sum, digest| sum.saturating_add(digest.rows))
+    }
+
+    /// Returns what a salvage would lack before it applies the WAL. Writes nothing.
+    pub(super) fn losses(&self) -> Vec<Loss> {
+        if self.seal.digests.contains(&None) {
+            return vec![Loss::NoDigests];
+        }
+
+        let mut losses = Vec::new();
+        if self.small_table(Table::Leases).1 == Condition::Damaged {
+            losses.push(Loss::Leases);
+        }
+        if let (outline, true) = self.outline() {
+            losses.push(users_loss(BTreeMap::from_iter(outline.members).get(&USERS_ROW)));
+        }
+        for choice in self.choose_records(&mut losses).into_values() {
+            if let Choice::Lost(key, _) = choice {
+                losses.push(Loss::Value { key });
+            }
+        }
+        losses
     }
 
     /// Returns whether the database held only a part of a copy from another member.
@@ -117,12 +166,14 @@ impl Remains {
     }
 
     fn small_table(&self, table: Table) -> (SmallTable, Condition) {
-        let (rows, seems_whole) = read_rows(&self.file, &self.root, table);
-        let mut digest = Digest::default();
-        for (key, value) in &rows {
-            digest += Digest::of_row(key, value);
+        let expected = self.seal.digests[table as usize];
+        if table == Table::Members && expected == Some(digest_of(&self.spare_members)) {
+            return (self.spare_members.clone(), Condition::Verified);
         }
-        (rows, self.condition(table, digest, seems_whole))
+
+        let (rows, seems_whole) = read_rows(&self.file, &self.root, table);
+        let condition = self.condition(table, digest_of(&rows), seems_whole);
+        (rows, condition)
     }
 
     fn condition(&self, table: Table, found: Digest, seems_whole: bool) -> Condition {
@@ -134,14 +185,27 @@ impl Remains {
     }
 }
 
-/// Returns the root page with the newest seal, unless the most likely page has no seal.
-fn newest_root(file: &DamagedFile) -> (RootPage, Seal) {
+fn digest_of(rows: &SmallTable) -> Digest {
+    let mut digest = Digest::default();
+    for (key, value) in rows {
+        digest += Digest::of_row(key, value);
+    }
+    digest
+}
+
+/// Returns the root pages with their seals, ending with the most likely page.
+fn roots(file: &DamagedFile) -> Vec<(RootPage, Seal)> {
     let mut roots = Vec::new();
     for root in file.root_pages() {
         let seal = root.values.iter().find_map(|value| Seal::decode(&file.value(*value)?).ok());
         roots.push((root, seal.unwrap_or_default()));
     }
+    roots
+}
 
+/// Returns the root page with the newest seal, unless the most likely page has no seal.
+fn newest_root(file: &DamagedFile) -> (RootPage, Seal) {
+    let mut roots = roots(file);
     if roots.last().is_some_and(|(_, seal)| seal.sequence > 0) {
         roots.sort_by_key(|(_, seal)| seal.sequence);
     }
@@ -172,6 +236,10 @@ fn search_state(file: &DamagedFile) -> Option<AppliedState> {
 
     let state = states.into_iter().max_by_key(|state| state.applied.index)?;
     Some(AppliedState { state, partial_apply: None })
+}
+
+fn users_loss(row: Option<&Bytes>) -> Loss {
+    Loss::Users { is_auth_enabled: matches!(row.and_then(|row| users_age(row)), Some((_, true))) }
 }
 
 /// Orders valid rows of users from old to new. Enabling authentication keeps the revision.

@@ -12,10 +12,10 @@ use solder_base::types::{
 };
 
 use super::records::Choice;
-use super::{Condition, Loss, Remains, users_age};
+use super::{Condition, Loss, Remains, users_loss};
 use crate::store::{
-    ApplyStatus, Backend, Lease, Options, ReadError, ReceiveResult, RecordRef, RevRecord, Store,
-    StoreError, Table, TransferBase, TransferSlice, TransferTail, format,
+    Backend, Lease, Options, ReadError, ReceiveResult, RecordRef, RevRecord, Store,
+    StoreError, Table, TransferBase, TransferSlice, TransferTail, format, state,
 };
 
 const PLACEHOLDER: &[u8] = b"\xffsolder snapshot salvage: this value is omitted\xff";
@@ -41,6 +41,47 @@ impl Salvaged {
         backend: Arc<dyn Backend>,
         keep_doubtful: bool,
     ) -> Result<Salvaged, ReadError> {
+        let store = Store::open(backend, Options::default())?;
+        let mut salvaged = Salvaged::fill(store, remains, wal, keep_doubtful)?;
+        salvaged.remove_placeholders()?;
+        Ok(salvaged)
+    }
+
+    /// Like `build`, for a database that continues the same log, so it adds no entries. It is
+    /// flushed, and usable only if it has lost nothing but history.
+    pub(in crate::store) fn build_replacement(
+        remains: &Remains,
+        wal: &[Entry],
+        backend: Arc<dyn Backend>,
+        options: Options,
+    ) -> Result<Salvaged, StoreError> {
+        let keep_doubtful = false;
+        let store = Store::open(backend, options)?;
+        let mut salvaged = Salvaged::fill(store, remains, Some(wal), keep_doubtful)?;
+
+        let store = &mut salvaged.store;
+        while store.has_pending()
+            && let Some(job) = store.start_flush(Index(u64::MAX))
+        {
+            store.finish_flush(job.run(&*store.backend))?;
+        }
+
+        // Any earlier revision may show a placeholder.
+        if salvaged.losses.contains(&Loss::History) {
+            let mut as_of = store.flushed_as_of().clone();
+            as_of.state.compacted = as_of.state.revision;
+            store.write(&mut |txn| state::put_as_of(txn, &as_of))?;
+            store.load()?;
+        }
+        Ok(salvaged)
+    }
+
+    fn fill(
+        store: Store,
+        remains: &Remains,
+        wal: Option<&[Entry]>,
+        keep_doubtful: bool,
+    ) -> Result<Salvaged, StoreError> {
         let mut losses = Vec::new();
         let mut records = remains.choose_records(&mut losses);
         if wal.is_none() {
@@ -53,7 +94,7 @@ impl Salvaged {
             losses.push(Loss::NoDigests);
         }
 
-        let mut salvaged = Salvaged { store: Store::open(backend, Options::default())?, losses };
+        let mut salvaged = Salvaged { store, losses };
         let (outline, has_damaged_members) = remains.outline();
         salvaged.store.init_with(outline.cluster, outline.membership, &outline.members)?;
         let used_leases = salvaged.write_records(remains, records, keep_doubtful)?;
@@ -62,11 +103,10 @@ impl Salvaged {
         for entry in wal.unwrap_or_default() {
             salvaged.replay(entry)?;
         }
-        salvaged.remove_placeholders()?;
+        salvaged.forget_overwritten_losses()?;
 
         if has_damaged_members {
-            let users = salvaged.store.member_rows.get(&USERS_ROW).and_then(|row| users_age(row));
-            salvaged.losses.push(Loss::Users { is_auth_enabled: matches!(users, Some((_, true))) });
+            salvaged.losses.push(users_loss(salvaged.store.member_rows.get(&USERS_ROW)));
         }
         Ok(salvaged)
     }
@@ -128,6 +168,7 @@ impl Salvaged {
                 let value = if keep_doubtful { record.value } else { PLACEHOLDER.into() };
                 Ok(RevRecord { value, ..record })
             }
+            Choice::Deleted(key, found) => Ok(found.without_value(&key).into()),
             Choice::Lost(key, found) => {
                 let record = RecordRef { value: PLACEHOLDER, ..found.without_value(&key) }.into();
                 self.losses.push(Loss::Value { key });
@@ -139,11 +180,12 @@ impl Salvaged {
     fn write_tail(&mut self, remains: &Remains, used: BTreeSet<LeaseId>) -> Result<(), StoreError> {
         let state = &remains.as_of.state;
         let last = self.store.receive_mark().expect("the records were received").cursor;
+        let has_history = !self.losses.contains(&Loss::History);
         let tail = TransferTail {
             cluster: state.cluster,
             at: state.applied,
             revision: state.revision.max(last.main),
-            compacted: state.compacted,
+            compacted: if has_history { state.compacted } else { state.revision },
             last,
             state_hash: state.hash,
             membership: state.membership.clone(),
@@ -193,17 +235,7 @@ impl Salvaged {
             self.losses.push(Loss::Transaction { index: entry.index() });
         }
 
-        loop {
-            let status = self.store.apply(entry)?;
-            if self.store.pending_full()
-                && let Some(job) = self.store.start_flush(Index(u64::MAX))
-            {
-                self.store.finish_flush(job.run(&*self.store.backend))?;
-            }
-            if let ApplyStatus::Done(_) = status {
-                return Ok(());
-            }
-        }
+        self.store.replay(entry, Index(u64::MAX))
     }
 
     fn compares_damaged_key(&self, txn: &TxnRequest) -> bool {
@@ -218,6 +250,22 @@ impl Salvaged {
 
         let mut ops = txn.success.iter().chain(&txn.failure);
         is_affected || ops.any(|op| matches!(op, TxnOp::Txn(txn) if self.compares_damaged_key(txn)))
+    }
+
+    /// A key is not lost if an entry has replaced its placeholder.
+    fn forget_overwritten_losses(&mut self) -> Result<(), StoreError> {
+        for loss in std::mem::take(&mut self.losses) {
+            if let Some(key) = loss.omitted_key() {
+                match self.store.get(key, KeyRev::end_of(self.store.revision())) {
+                    Ok(Some(record)) if record.value[..] == *PLACEHOLDER => {}
+                    Ok(_) => continue,
+                    Err(ReadError::Store(error)) => return Err(error),
+                    Err(ReadError::Refused(error)) => unreachable!("the store is ready: {error}"),
+                }
+            }
+            self.losses.push(loss);
+        }
+        Ok(())
     }
 
     /// Deletes the keys that still have a placeholder, and compacts the incomplete history.
@@ -235,16 +283,9 @@ impl Salvaged {
             }))?;
         }
 
-        for loss in std::mem::take(&mut self.losses) {
-            if let Loss::Value { key } | Loss::DoubtfulKey { key, is_kept: false } = &loss {
-                let current = self.store.get(key, KeyRev::end_of(self.store.revision()))?;
-                if current.is_none_or(|record| record.value[..] != *PLACEHOLDER) {
-                    continue;
-                }
-                let range = KeyRange::single(key.clone());
-                self.run(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }))?;
-            }
-            self.losses.push(loss);
+        let omitted = Vec::from_iter(self.losses.iter().filter_map(Loss::omitted_key).cloned());
+        for range in omitted.into_iter().map(KeyRange::single) {
+            self.run(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }))?;
         }
 
         Ok(self.run(&Command::Compact { revision: self.store.revision() })?)

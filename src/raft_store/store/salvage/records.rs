@@ -31,6 +31,8 @@ pub(super) enum Choice {
     Doubtful(Location),
     /// The key exists, but its value is unreadable.
     Lost(Bytes, KeyVersion),
+    /// A delete in the last revision, which a watch must see even after a compaction.
+    Deleted(Bytes, KeyVersion),
 }
 
 impl Remains {
@@ -62,7 +64,14 @@ impl Remains {
         }
         losses.push(Loss::History);
 
-        for (key, found) in index.into_iter().filter(|(_, found)| !found.version.tombstone) {
+        for (key, found) in index {
+            if found.version.tombstone {
+                if found.rev.main == self.last().main {
+                    chosen.insert(found.rev, Choice::Deleted(key, found));
+                }
+                continue;
+            }
+
             let choice = match self.record_in(&records, found.rev) {
                 Some(record) if record.key == key => Choice::Keep(records[&found.rev]),
                 _ => Choice::Lost(key, found),
