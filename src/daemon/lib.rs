@@ -32,6 +32,7 @@ mod device_keys;
 mod devices;
 mod error;
 mod etcd_guard;
+mod failed_storage;
 mod foreign_data;
 mod https;
 mod listeners;
@@ -69,9 +70,11 @@ use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::blocking::unblock;
 use solder_base::logging;
+use solder_base::signal::PollOnWake;
+use solder_client::rpc::Condition;
 use solder_cluster::board;
 use solder_cluster::join::FounderState;
-use solder_cluster::member::{FatalError, Member};
+use solder_cluster::member::{FatalError, Member, OpenedMember};
 use solder_config::{Dialect, Settings, Sources};
 use solder_peer::{PeerListener, Peers};
 
@@ -163,33 +166,19 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     // Bootstrap or join. This can block for as long as the other boards are unreachable.
     let is_first_start = !board::has_data(&settings.data_dir);
     let waiting = WaitingServer::new(&sockets, settings);
-    let StartupPlan { dir_lock, mut options, board_keys, tls, listen, founding, ignored_url } =
-        startup::prepare(settings, &waiting)?;
-
-    auto_tls::ensure_certificate(&settings.clients)?;
+    let executor = Rc::new(LocalExecutor::new());
+    let (opened, outcome) = match open_member(settings, &waiting, &executor) {
+        Ok(opened) => opened,
+        Err(error) => (failed_storage::open(settings, error)?, StartupOutcome::default()),
+    };
+    let StartupOutcome { peers, peer_addresses, founding, warnings, has_other_url } = outcome;
     let cert = ProvidedCert::load(settings)?;
-    if let Some(files) = &settings.clients.client_tls {
-        options.https.pin = Some(https::certificate_pin(files)?);
-    }
-
-    // Peer listeners are bound only now. Until then, other boards get "connection refused"
-    // immediately instead of waiting for a timeout.
-    let peer_listeners =
-        listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
-    let peer_addresses = peer_listeners.iter().map(PeerListener::address);
     let missing_addresses = addresses::find_missing(sockets.addresses().chain(peer_addresses));
 
-    let has_other_url = ignored_url.is_some();
-    let warnings = startup_warnings(settings, &options.start, ignored_url);
-
-    // Open the data and start the member. It makes progress only while `engine` is polled.
-    let tls_dir = dir_lock.tls_dir();
-    let opened = dir_lock.open(options)?.with_board_tls(board_keys);
-    opened.check_board_tls()?;
-    let executor = Rc::new(LocalExecutor::new());
-    let peer_options = options::peer_options(tls, &opened);
-    let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
-    let (member, mut engine) = opened.start(Some(peers));
+    // The member makes progress only while `engine` is polled.
+    let (member, engine) = opened.start(peers);
+    let storage_exit = failed_storage::wait_for_exit(member.clone(), current.clone());
+    let mut engine = engine.or(PollOnWake::new(storage_exit)).boxed_local();
 
     for warning in warnings {
         member.health().warn(warning);
@@ -200,6 +189,7 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
 
     let mut tasks = spawn_monitors(&member, settings, &executor, missing_addresses);
     if let Some(founding) = founding {
+ let tls_dir = board::tls_dir(&settings.data_dir);
         tasks
             .push(executor.spawn(finish_founding(member.clone(), founding, tls_dir).boxed_local()));
     }
@@ -222,6 +212,49 @@ fn try_serve(config: ServerConfig) -> Result<(), ServeError> {
     async_io::block_on(executor.run(advertising.cancel()));
     drop(tasks);
     exit.map_err(ServeError::from)
+}
+
+/// What opening a member yields besides the member. It is empty if the storage has failed.
+#[derive(Default)]
+struct StartupOutcome {
+    peers: Option<Peers>,
+    peer_addresses: Vec<SocketAddr>,
+    founding: Option<FounderState>,
+    warnings: Vec<Condition>,
+    /// --discovery names a cluster other than the one whose data this board has.
+    has_other_url: bool,
+}
+
+/// Bootstraps or joins if necessary, opens the data, and starts to listen for peers.
+fn open_member(
+    settings: &Settings,
+    waiting: &WaitingServer<'_>,
+    executor: &Executor,
+) -> Result<(OpenedMember, StartupOutcome), ServeError> {
+    let StartupPlan { dir_lock, mut options, board_keys, tls, listen, founding, ignored_url } =
+        startup::prepare(settings, waiting)?;
+
+    auto_tls::ensure_certificate(&settings.clients)?;
+    if let Some(files) = &settings.clients.client_tls {
+        options.https.pin = Some(https::certificate_pin(files)?);
+    }
+
+    // Peer listeners are bound only now. Until then, other boards get "connection refused"
+    // immediately instead of waiting for a timeout.
+    let peer_listeners =
+        listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
+    let peer_addresses = peer_listeners.iter().map(PeerListener::address).collect();
+
+    let has_other_url = ignored_url.is_some();
+    let warnings = startup_warnings(settings, &options.start, ignored_url);
+
+    let opened = dir_lock.open(options)?.with_board_tls(board_keys);
+    opened.check_board_tls()?;
+    let peer_options = options::peer_options(tls, &opened);
+    let peers = Peers::start(peer_options, peer_listeners, executor.clone(), fastrand::Rng::new())?;
+
+    let outcome = StartupOutcome { peers: Some(peers), peer_addresses, founding, warnings, has_other_url };
+    Ok((opened, outcome))
 }
 
 /// Tunes the resources of the process, and logs the warnings about its settings.

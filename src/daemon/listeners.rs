@@ -107,6 +107,7 @@ impl Listeners {
         let wear = executor.spawn(watch_wear(api.clone()).boxed_local());
         let polls = executor.spawn(poll_after_scrapes(api.clone()).boxed_local());
         let voltage = executor.spawn(voltage::watch(status.clone()).boxed_local());
+        let storage = executor.spawn(status.clone().show_storage_failure().boxed_local());
         let alerts = AlertTask::start(api.clone(), &settings, &executor);
         let http =
             HttpTasks::spawn(self.clients, self.metrics, cert, &api, &member, &settings, &executor);
@@ -136,7 +137,7 @@ impl Listeners {
         }
 
         // Dropping a task cancels it.
-        drop((watchdog, announcement, http.https, wear, polls, voltage, components.alerts));
+        drop((watchdog, announcement, http.https, wear, polls, voltage, storage, components.alerts));
         shutdown.stop_devices(&mut components.devices, &components.settings.get()).await;
         if cause == Cause::FatalError {
             return;

@@ -1,7 +1,8 @@
 //! Keeps the line that `systemctl status` shows: where the server listens, followed by the
-//! conditions about its configuration and its power supply.
+//! conditions about its configuration, its power supply and failed storage.
 
 use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
 
 use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::Code;
@@ -33,6 +34,13 @@ impl ServiceStatus {
 
         self.conditions.borrow_mut().retain(|other| other.code != condition.code);
         self.conditions.borrow_mut().push(condition);
+        self.publish();
+    }
+
+    /// Waits until the storage fails, and then shows that. The member reports and logs it itself.
+    pub(super) async fn show_storage_failure(self: Rc<Self>) {
+        self.member.health().wait_for_storage_failure().await;
+        self.conditions.borrow_mut().extend(self.member.health().damage_condition());
         self.publish();
     }
 

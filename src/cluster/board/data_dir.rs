@@ -100,6 +100,23 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
 }
 
 impl DataDir {
+    /// Locks a directory in which a server has run before. This works on a read-only disk.
+    pub(crate) fn lock_existing(path: &Path) -> Result<DataDir, OpenError> {
+        // The files of an unfinished swap do not belong together.
+        swap::settle_interrupted(path)?;
+
+        let lock = match lock(path) {
+            Err(OpenError::Io { .. }) => {
+                let file = File::open(path.join(LOCK))
+                    .map_err(|error| OpenError::io(path, "cannot be read", error))?;
+                lock_file(path, file)?
+            }
+            result => result?,
+        };
+        let identity_file = Arc::new(RememberedFile::new(path.join(MEMBER)));
+        Ok(DataDir { path: path.to_path_buf(), identity_file, _lock: lock })
+    }
+
     /// Removes the member with all its files except the lock, so that the board can join a cluster.
     /// If power fails part-way, the next start finishes it.
     pub fn clear(&self) -> Result<(), OpenError> {
@@ -372,16 +389,19 @@ fn create_data_dir(path: &Path) -> Result<(), OpenError> {
 }
 
 fn lock(path: &Path) -> Result<FileLock, OpenError> {
-    let lock_path = path.join(LOCK);
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(false)
         .mode(0o600)
-        .open(&lock_path)
+        .open(path.join(LOCK))
         .map_err(|error| OpenError::io(path, "cannot be written", error))?;
+    lock_file(path, file)
+}
 
+fn lock_file(path: &Path, file: File) -> Result<FileLock, OpenError> {
+    let lock_path = path.join(LOCK);
     let attempt = FileLock::try_lock(file)
         .map_err(|error| OpenError::io(&lock_path, "cannot be locked", error))?;
     let lock = match attempt {

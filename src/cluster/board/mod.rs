@@ -17,6 +17,7 @@ pub(crate) mod options;
 pub mod record;
 pub(crate) mod repair_log;
 pub(crate) mod secret;
+pub(crate) mod storage_failure;
 pub mod store_crashes;
 pub mod swap;
 
@@ -39,3 +40,4 @@ pub use self::options::{
     REQUEST_TIMEOUT, RecoveryOptions, StorageOptions, TimingOptions,
 };
 pub use self::secret::random_secret;
+pub use self::storage_failure::{FailureKind, StorageFailure};

@@ -61,7 +61,7 @@ pub enum OpenError {
          data directory contains files from another data directory"
     )]
     ClusterMismatch { path: PathBuf, found: ClusterId, expected: ClusterId },
-    #[error("{damage}. {}", lost_wal_advice(data_dir, *auto_repair))]
+    #[error("{damage}. To fix this, {}", lost_wal_advice(data_dir, *auto_repair))]
     LostWal { damage: WalDamage, data_dir: PathBuf, auto_repair: bool },
     #[error("{path}: {reason}")]
     NoStore { path: PathBuf, reason: UnusableStore },
@@ -136,18 +136,17 @@ pub(crate) fn salvage_advice(data_dir: &Path) -> String {
     )
 }
 
-fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
-    let reason = if auto_repair {
-        "No other voter has a copy, so nothing was changed"
+pub(super) fn lost_wal_advice(data_dir: &Path, auto_repair: bool) -> String {
+    let from_other_boards = if auto_repair {
+        "run `sudo solder recover` on a learner that has the data"
     } else {
-        "To repair it from other voters, start Solder with `auto-repair = true`"
+        "restart Solder with `auto-repair = true` if other voters have the data, or run `sudo \
+         solder recover` on a learner of the only voter"
     };
     format!(
-        "{reason}. This board's devices are not running. \
-         If a learner of the only voter has the data, run `sudo solder recover` there. \
-         On a single board, run `sudo solder wal salvage {}`, which lists the lost writes. Add \
-         --give-up to continue without them, and then run `sudo systemctl restart solder`. If the \
-         database is damaged too, {}",
+        "{from_other_boards}. On a single board, run `sudo systemctl stop solder` and `sudo solder \
+         wal salvage {}`, which lists the lost writes. Add --give-up to continue without them, and \
+         then run `sudo systemctl start solder`. If the database is damaged too, {}",
         data_dir.display(),
         salvage_advice(data_dir)
     )

@@ -19,7 +19,10 @@ impl Engine {
         let mut identity = self.saved_identity.borrow_mut();
         change(&mut identity);
 
-        self.dir.save_identity(identity.clone())?;
+        // After a failure, the identity may be incomplete, or belong to an older format.
+        if !self.has_storage_failed() {
+            self.dir.save_identity(identity.clone())?;
+        }
         Ok(())
     }
 

@@ -124,6 +124,11 @@ impl Engine {
     }
 
     fn dispatch_output(&self, state: &mut EngineState) {
+        if state.has_storage_failed() {
+            drop(self.peers.take());
+            state.outbox.to_wal.clear();
+            self.workers.threads.wal.close();
+        }
         self.send_to_peers(state);
 
         // Peers detect a disk that has lost writes by the list of process starts in `member.toml`.

@@ -42,7 +42,9 @@ impl Engine {
         let OpenedMember { member_table, leases, tokens, access, repairs, .. } = opened;
         let mut state =
             EngineState::new(replica, &store, member_table, leases, &identity, &options);
-        if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
+        if let Some(failure) = opened.failure {
+ state.halt(failure);
+ } else if RepairStage::at_start(&store, &repairs) != RepairStage::Intact {
             state.stop_serving();
             state.outbox.events.push_back(EngineEvent::StoreDamaged);
         }
@@ -50,6 +52,7 @@ impl Engine {
 
         let store_options = store_thread::Options {
             origin: identity.member,
+            starts_halted: state.has_storage_failed(),
             replay_until: state.storage.progress.replay_until,
             chunk_bytes: TRANSFER_CHUNK_BYTES,
             flush_interval: options.storage.flush_interval,

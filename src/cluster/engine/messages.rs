@@ -117,6 +117,11 @@ pub struct FatalError {
 }
 
 impl FatalError {
+    /// An error that a restart may cure.
+    pub fn temporary(message: String) -> FatalError {
+        FatalError { message, is_permanent: false, is_removal: false }
+    }
+
     pub(crate) fn permanent(message: String) -> FatalError {
         FatalError { message, is_permanent: true, is_removal: false }
     }

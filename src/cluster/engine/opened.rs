@@ -13,6 +13,7 @@ use crate::board::data_dir::DataDir;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
 use crate::board::repair_log::RepairLog;
+use crate::board::storage_failure::StorageFailure;
 use crate::threads::saved_access::SavedAccess;
 use crate::threads::token_feed::TokenRow;
 use crate::threads::wal_thread::WalRunner;
@@ -31,6 +32,8 @@ pub struct OpenedMember {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) wal: WalRunner,
     pub(crate) board_tls: Option<TlsIdentity>,
+    /// If set, `store` is marked as damaged, and `wal` does nothing.
+    pub(crate) failure: Option<StorageFailure>,
     /// Dropped last, because it holds the lock.
     pub(crate) dir: DataDir,
 }

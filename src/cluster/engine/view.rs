@@ -21,6 +21,7 @@ use super::{Engine, MemberMetrics};
 use crate::board::file::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
+use crate::board::storage_failure::StorageFailure;
 use crate::board::repair_log::RepairLog;
 use crate::threads::liveness::Liveness;
 use crate::threads::reports::DatabaseSpace;
@@ -244,6 +245,15 @@ impl Engine {
         self.state().is_repairing()
     }
 
+    /// If this is true, so is `is_repairing`.
+    pub(crate) fn has_storage_failed(&self) -> bool {
+        self.state().has_storage_failed()
+    }
+
+    pub(crate) fn storage_failure(&self) -> Option<StorageFailure> {
+        self.state().storage.failure.clone()
+    }
+
     pub(crate) fn repairing_since(&self) -> Option<Instant> {
         self.state().storage.repair.since
     }
@@ -280,7 +290,13 @@ impl Engine {
 
     /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.
     pub(crate) fn liveness(&self) -> Liveness {
-        self.workers.liveness.snapshot()
+        let mut liveness = self.workers.liveness.snapshot();
+        if self.has_storage_failed() {
+            // These threads have no work left, and a restart would interrupt the devices.
+            liveness.log = Duration::ZERO;
+            liveness.store = Duration::ZERO;
+        }
+        liveness
     }
 }
 

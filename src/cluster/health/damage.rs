@@ -8,6 +8,7 @@ use solder_raft_store::autopilot::span;
 
 use super::Health;
 use crate::board::open_error::salvage_advice;
+use crate::board::storage_failure::StorageFailure;
 use crate::engine::Engine;
 
 /// How often damage is logged again while it lasts.
@@ -30,6 +31,16 @@ impl Health {
     /// Returns whether the store is damaged or being repaired. The member then serves no data.
     pub fn is_repairing(&self) -> bool {
         self.engine.is_repairing()
+    }
+
+    /// Returns whether the member runs without its storage until the process ends.
+    pub fn has_storage_failed(&self) -> bool {
+        self.engine.has_storage_failed()
+    }
+
+    pub async fn wait_for_storage_failure(&self) -> StorageFailure {
+        self.failure_waiters.wait_until(|| self.has_storage_failed()).await;
+        self.engine.storage_failure().expect("a failure is final")
     }
 
     pub(crate) fn set_damaged_file(&self, file: Option<(String, &'static str)>) {
@@ -98,6 +109,13 @@ impl Health {
 }
 
 pub(super) fn store_condition(engine: &Engine) -> Option<Condition> {
+    if let Some(StorageFailure { problem, fix, .. }) = engine.storage_failure() {
+        let details = format!(
+            "this board's storage has failed, so it serves no keys and runs only its own devices: \
+             {problem}"
+        );
+        return Some(STORAGE_DAMAGED.with(details, fix));
+    }
     if !engine.is_repairing() {
         return None;
     }

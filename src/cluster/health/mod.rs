@@ -41,7 +41,7 @@ use self::quorum_loss::LeaderOutage;
 use self::rollback::RollbackLog;
 use self::split::SplitDetector;
 use self::timeout_advice::TimeoutAdvisor;
-use crate::engine::{Engine, EngineEvent, MemberMetrics};
+use crate::engine::{Waiters, Engine, EngineEvent, MemberMetrics};
 use crate::threads::liveness::Liveness;
 
 /// The leader must respond within a second, so it does not wait longer than this for each member.
@@ -69,6 +69,8 @@ pub struct Health {
     split: RefCell<SplitDetector>,
     currency: RefCell<Currency>,
     damage: RefCell<DamageReports>,
+    /// The tasks that wait for a storage failure.
+    failure_waiters: Waiters,
     timeouts: RefCell<TimeoutAdvisor>,
 }
 
@@ -84,6 +86,7 @@ impl Health {
             split: RefCell::default(),
             currency: RefCell::default(),
             damage: RefCell::default(),
+ failure_waiters: Waiters::default(),
             timeouts: RefCell::new(TimeoutAdvisor::new()),
         }
     }
@@ -96,7 +99,7 @@ impl Health {
                 self.timeouts.borrow_mut().handle_notice(&self.engine, notice);
                 self.rollback.borrow_mut().log_notice(&self.engine, notice)
             }
-            EngineEvent::StoreDamaged => self.log_damage(),
+            EngineEvent::StoreDamaged => { self.log_damage(); self.failure_waiters.wake_all(); }
             EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
             EngineEvent::PeerDeparted(id, departure) => {
                 self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
@@ -141,8 +144,8 @@ impl Health {
     /// The conditions that this member knows of locally.
     pub fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
-        // The damage is the only reason why a single board has no leader.
-        let is_explained = self.is_repairing() && self.engine.is_alone();
+        // The damage is the only reason why a single or halted board has no leader.
+        let is_explained = self.has_storage_failed() || (self.is_repairing() && self.engine.is_alone());
         if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters())
             && !is_explained
         {

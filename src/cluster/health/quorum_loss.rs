@@ -92,6 +92,10 @@ impl Health {
             return None;
         }
 
+        if self.has_storage_failed() {
+            return self.damage_condition();
+        }
+
         // A learner keeps no connections to voters, so it tries to connect when a client asks.
         self.engine.test_voters();
         self.no_leader_condition()

@@ -19,6 +19,7 @@ mod restore;
 mod storage;
 mod token_rights;
 mod unused_store;
+mod without_storage;
 
 pub use self::bootstrap::{
     BootstrapError, PeerUrlMismatch, check_founding, differs_only_in_token, find_own_member,
@@ -36,3 +37,4 @@ pub use self::open::{MemberIds, open};
 pub use self::predecessor::{Predecessor, replay_whole_wal};
 pub use self::restore::{RestoreConfig, SnapshotOrigin, restore};
 pub use self::unused_store::{StoreUse, find_store_use};
+pub use self::without_storage::open_without_storage;

@@ -149,12 +149,13 @@ fn assemble<D: Disk + Send + 'static>(
         backend,
         wal,
         board_tls: None,
+        failure: None,
         dir,
     })
 }
 
 /// Reads the members. Fails if the cluster's feature level is too new.
-fn load_member_table(
+pub(super) fn load_member_table(
     options: &Options,
     rows: &[(NodeId, Bytes)],
 ) -> Result<MemberTable, OpenError> {

@@ -255,7 +255,7 @@ fn is_wal_missing<D: Disk>(disk: &mut D) -> bool {
 }
 
 /// Enables authentication without any users.
-fn without_users(mut rows: Rows) -> Rows {
+pub(super) fn without_users(mut rows: Rows) -> Rows {
     log::warn!(
         "the users are unknown, so this board rejects all clients until it has the store again"
     );

@@ -31,7 +31,7 @@ const SMALL_CLUSTER: usize = 5;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AccessRules {
     cluster: ClusterId,
-    incarnation: u64,
+    pub(crate) incarnation: u64,
     /// The other fields are as of this entry.
     pub(crate) applied: EntryId,
     pub(crate) membership: Membership,

@@ -47,6 +47,11 @@ impl Node {
         }
     }
 
+    /// Becomes a follower without a leader.
+    pub(crate) fn forget_leader(&mut self) {
+        self.become_follower(self.hard_state.term, None);
+    }
+
     /// Changes `Options::auto_repair`, so that the owner can delay a repair.
     pub fn set_auto_repair(&mut self, auto_repair: bool) {
         self.options.auto_repair = auto_repair;

@@ -18,7 +18,7 @@ use solder_base::types::{Bytes, Error, Index, NodeId, Outcome, ProposalId};
 use super::pending_proposals::Proposal;
 use super::reads::ReadBatcher;
 use super::requests::RequestKind;
-use super::{Effect, Replica, RequestId, RequestResult};
+use super::{Effect, Event, Replica, RequestId, RequestResult};
 use crate::raft::{ReadReady, Role};
 
 // Proposals.
@@ -171,6 +171,14 @@ impl Replica {
 }
 
 impl Replica {
+    /// Gives up any role, and fails all requests, because nothing can be written any more. From now
+    /// on, the caller passes only clients' requests, and executes only `Effect::Respond`. To the
+    /// other members, that is the same as a crash.
+    pub fn halt(&mut self) -> Vec<Effect> {
+        self.node.forget_leader();
+        self.handle(Event::StoreDamaged)
+    }
+
     /// Registers a request and returns its ID, or rejects the request if too many are pending.
     fn admit(
         &mut self,

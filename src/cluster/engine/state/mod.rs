@@ -19,6 +19,7 @@ mod ca_key;
 mod connectivity;
 mod corruption;
 mod eviction;
+mod failure;
 mod formation;
 mod link_conditions;
 mod link_handover;
@@ -314,6 +315,7 @@ impl EngineState {
     /// A proposal waits until the next other event or the end of the turn, so that consecutive
     /// proposals are replicated together. The order of events does not change.
     pub(super) fn step(&mut self, event: Event) {
+ if !self.may_step(&event) { return; }
         if event.is_proposal() {
             self.requests.batched_proposals.push(event);
             return;
@@ -373,6 +375,8 @@ impl EngineState {
     }
 
     pub(super) fn execute(&mut self, effect: Effect) {
+ if !self.may_execute(&effect) { return; }
+
         match effect {
             Effect::Send(message) => self.outbox.to_peers.push(message),
             Effect::Append(append) => self.queue_append(append),

@@ -24,6 +24,7 @@ use super::progress::Transfers;
 use super::quotas::QuotaState;
 use super::repair::RepairState;
 use super::{EngineState, Stage};
+use crate::board::storage_failure::StorageFailure;
 use crate::engine::quota::QuotaUsage;
 use crate::engine::revision_times::RevisionTimes;
 use crate::engine::{EngineEvent, FatalError, role_times};
@@ -51,6 +52,7 @@ pub(crate) struct StorageState {
     pub(super) revision_times: RevisionTimes,
     pub(super) transfers: Transfers,
     pub(crate) repair: RepairState,
+    pub(crate) failure: Option<StorageFailure>,
     /// This board's storage had lost acknowledged writes and has now caught up. The event loop must
     /// then reset the list of recent process starts in `member.toml`, by which peers detect such a
     /// loss.
@@ -94,6 +96,7 @@ impl StorageState {
             revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
             repair: RepairState::default(),
+failure: None,
             rollback_repaired: false,
             last_ping: now,
         }
@@ -102,6 +105,13 @@ impl StorageState {
 
 impl EngineState {
     pub(super) fn handle_report(&mut self, report: ThreadReport) -> Result<(), FatalError> {
+        // A report that was on its way must not make a halted member serve again. `Applied` may
+        // withdraw a permission.
+        let is_always_needed = matches!(report, ThreadReport::Applied(_) | ThreadReport::QueryResults(_) | ThreadReport::Failed(_));
+        if self.has_storage_failed() && !is_always_needed {
+            return Ok(());
+        }
+
         match report {
             ThreadReport::Persisted { ticket, took } => self.on_persisted(ticket, took),
             ThreadReport::WalSpace(has_space) => self.set_wal_space(has_space),
@@ -130,13 +140,7 @@ impl EngineState {
                 self.outbox.to_store.push(StoreJob::FlushThrough(index));
                 self.outbox.to_wal.push(WalJob::Release(self.storage.progress.flushed));
             }
-            ThreadReport::Failed(error) => {
-                return Err(FatalError {
-                    message: error.to_string(),
-                    is_permanent: false,
-                    is_removal: false,
-                });
-            }
+            ThreadReport::Failed(error) => self.on_thread_failed(&error)?,
         }
         Ok(())
     }
@@ -210,7 +214,7 @@ impl EngineState {
         self.maybe_propose_alarm();
     }
 
-    fn set_store_space(&mut self, has_space: bool) {
+    pub(super) fn set_store_space(&mut self, has_space: bool) {
         self.storage.store_has_space = has_space;
         self.step(Event::StoreSpace(has_space));
 

@@ -15,6 +15,7 @@
 //! defragmentation and checks for free disk space.
 
 mod apply;
+mod halted;
 mod maintenance;
 mod query_queue;
 mod repair;
@@ -83,6 +84,8 @@ pub(crate) enum StoreJob {
     Diverged(String),
     /// The damaged database may be deleted if its replacement needs the space.
     FreeDamaged,
+    /// The storage has failed, so the store must not be used any more.
+    Halt,
     /// A ping from the engine, so that the watchdog sees an idle thread as alive.
     Ping,
 }
@@ -90,6 +93,8 @@ pub(crate) enum StoreJob {
 pub(crate) struct Options {
     /// This member's id. Only the outcomes of this member's proposals are reported.
     pub(crate) origin: NodeId,
+    /// The storage has failed at startup.
+    pub(crate) starts_halted: bool,
     /// The first index after the entries that the WAL held at startup. Replayed entries are applied
     /// even if pending changes are at their limit, because reads wait for them and would wait
     /// forever on a full disk. Their size was bounded when they were written. The exception is a
@@ -185,6 +190,7 @@ impl StoreThread {
         let flush = FlushScheduler::new(flushes, options.flush_interval, options.pending_bytes_max);
 
         StoreThread {
+            failed: options.starts_halted,
             store,
             options,
             mailbox,
@@ -202,12 +208,21 @@ impl StoreThread {
             repair,
             space: DatabaseSpace::Available,
             space_check_at: None,
-            failed: false,
         }
     }
 
-    /// The body of the thread. It ends when its mailbox is closed or the store fails.
+    /// The body of the thread. It ends when its mailbox is closed.
     pub(crate) fn run(mut self) {
+        if !self.failed {
+            self.serve();
+        }
+        if self.failed {
+            self.reject_jobs();
+        }
+    }
+
+    /// Runs jobs until the mailbox is closed or the storage fails.
+    fn serve(&mut self) {
         if let Err(error) = self.tokens.read(&self.store) {
             self.fail(error);
         }
@@ -265,7 +280,7 @@ impl StoreThread {
         self.queries.deferred = Some(query);
     }
 
-    /// Starts a repair if the store is damaged. Any other error terminates the process.
+    /// Starts a repair if the store is damaged. Any other error halts this thread.
     pub(super) fn fail(&mut self, error: StoreError) {
         if let StoreError::Corrupt { what } = error {
             self.on_damaged(what, Evidence::Check);
@@ -323,6 +338,7 @@ impl StoreThread {
                     log::warn!("cannot delete the damaged database: {error}");
                 }
             }
+            StoreJob::Halt => self.failed = true,
             StoreJob::Ping => {}
         }
     }
@@ -336,6 +352,7 @@ impl StoreThread {
         loop {
             self.progress.record_progress();
             self.run_ordered_jobs();
+ if self.failed { return; }
             if self.access.save_at.is_some() {
                 self.save_access_due_by(Instant::now());
             }

@@ -165,6 +165,12 @@ impl Lmdb {
         Ok(Lmdb::new(dir, None, options, is_read_only, Some(lock)))
     }
 
+    /// Like `lock_only`, for a database that will not be replaced. Does not touch the directory.
+    pub fn closed(dir: &Path) -> Lmdb {
+        let is_read_only = true;
+        Lmdb::new(dir, None, LmdbOptions::default(), is_read_only, None)
+    }
+
     /// Opens the database read-only. This works on a read-only file system.
     pub fn open_read_only(dir: &Path) -> Result<Lmdb, StoreError> {
         let lock = find_lock(dir)?;
