@@ -92,6 +92,10 @@ async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Opt
         return Some("RAFT NO LEADER".to_owned());
     }
 
+    if !serializable && let Some(condition) = api.member.health().hung_disk_condition() {
+        return Some(condition.details);
+    }
+
     match probe_read(api, serializable).await {
         Ok(()) => None,
         Err(error) => Some(format!("RANGE ERROR:{error}")),

@@ -76,6 +76,7 @@ codes! {
         CLUSTER_REPLACED = "cluster-replaced",
         CLUSTER_SPLIT = "cluster-split",
         DISK_FULL = "disk-full",
+        DISK_HUNG = "disk-hung",
         MAP_FULL = "map-full",
         STORAGE_DAMAGED = "storage-damaged",
         BOARD_STALLED = "board-stalled",
@@ -210,6 +211,7 @@ impl Condition {
             return self.severity != "warning";
         }
         self.is_any_of(&[
+            DISK_HUNG,
             MAP_FULL,
             BOARD_STALLED,
             CATCHING_UP,

@@ -80,6 +80,7 @@ impl Engine {
         state.turn(ticked, self.queue.take())?;
         if ticked {
             self.check_links(&mut state);
+            self.check_disk(&mut state);
         }
         self.dispatch_output(&mut state);
 
@@ -121,6 +122,15 @@ impl Engine {
         if state.is_link_report_due() {
             state.report_links(&self.peer_links());
         }
+    }
+
+    fn check_disk(&self, state: &mut EngineState) {
+        let clocks = &self.workers.liveness;
+        let overdue = clocks.overdue_write();
+        if overdue.is_some() {
+            clocks.excuse_storage_threads();
+        }
+        state.record_overdue_write(overdue);
     }
 
     fn dispatch_output(&self, state: &mut EngineState) {

@@ -21,8 +21,8 @@ use super::{Engine, MemberMetrics};
 use crate::board::file::RememberedFile;
 use crate::board::identity::Identity;
 use crate::board::options::Options;
-use crate::board::storage_failure::StorageFailure;
 use crate::board::repair_log::RepairLog;
+use crate::board::storage_failure::StorageFailure;
 use crate::threads::liveness::Liveness;
 use crate::threads::reports::DatabaseSpace;
 
@@ -286,6 +286,11 @@ impl Engine {
 
     pub(crate) fn metrics(&self) -> MemberMetrics {
         self.state().metrics()
+    }
+
+    /// When the write began that a hung disk has not finished.
+    pub(crate) fn disk_hung_since(&self) -> Option<Instant> {
+        self.state().storage.hung_disk.since
     }
 
     /// How long ago the engine, WAL and store threads were last active, to detect a hung thread.

@@ -34,7 +34,11 @@ pub(super) struct Currency {
 impl Health {
     /// Since when this member may lack committed changes. Without any doubt, that is now.
     pub fn current_at(&self) -> Instant {
-        let doubts = [self.currency.borrow().unconfirmed_since, self.engine.repairing_since()];
+        let doubts = [
+            self.currency.borrow().unconfirmed_since,
+            self.engine.repairing_since(),
+            self.engine.disk_hung_since(),
+        ];
         doubts.into_iter().flatten().min().unwrap_or_else(Instant::now)
     }
 
@@ -44,9 +48,9 @@ impl Health {
     /// A follower is current if it knows a leader, has disk space, is not receiving a copy of the
     /// store (catching up), has not lost acknowledged writes (rolled back), and has no overdue
     /// check. A leader lacks no entries, so it is current unless it fails to apply them.
-    /// No member is current while its store is damaged.
+    /// No member is current while its disk is hung or its store is damaged.
     pub fn is_current(&self) -> bool {
-        if self.is_repairing() {
+        if self.engine.disk_hung_since().is_some() || self.is_repairing() {
             return false;
         }
         if self.engine.is_leader() {

@@ -1,5 +1,5 @@
-//! Reports slow and nearly full disks: in the log, in the status, and in the error for a rejected
-//! write.
+//! Reports slow, hung and nearly full disks: in the log, in the status, and in the error for a
+//! rejected write.
 //!
 //! The leader pauses replication to a member with a full disk, and the others continue without it
 //! (see `raft::disk_space`). The engine raises an alarm only if the cluster needs that member.
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use solder_base::input::{SizeStyle, format_size};
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions};
+use solder_raft_store::autopilot::span;
 
 use super::Health;
 use crate::engine::Engine;
@@ -183,6 +184,20 @@ pub(super) fn remove_mistaken_full_disks(all: &mut Vec<Condition>) {
 }
 
 impl Health {
+    /// Returns a condition while a write to this board's disk is overdue.
+    pub fn hung_disk_condition(&self) -> Option<Condition> {
+        let age = span(self.engine.disk_hung_since()?.elapsed());
+        let name = self.engine.name();
+        let effect =
+            if self.engine.has_others() { "store changes or vote" } else { "store changes" };
+        let details = format!(
+            "the disk of {name} has not finished a write for {age}, so that board cannot {effect}"
+        );
+        let fix = "check `dmesg` on that board. If the disk does not recover, switch the board off \
+                   and on, and replace its SD card";
+        Some(conditions::DISK_HUNG.with(details, fix))
+    }
+
     /// Warns about this board's free space, unless `found` already says that its disk is full.
     pub(super) fn free_space_condition(&self, found: &[Condition]) -> Option<Condition> {
         let id = self.engine.id();

@@ -41,7 +41,7 @@ use self::quorum_loss::LeaderOutage;
 use self::rollback::RollbackLog;
 use self::split::SplitDetector;
 use self::timeout_advice::TimeoutAdvisor;
-use crate::engine::{Waiters, Engine, EngineEvent, MemberMetrics};
+use crate::engine::{Engine, EngineEvent, MemberMetrics, Waiters};
 use crate::threads::liveness::Liveness;
 
 /// The leader must respond within a second, so it does not wait longer than this for each member.
@@ -86,7 +86,7 @@ impl Health {
             split: RefCell::default(),
             currency: RefCell::default(),
             damage: RefCell::default(),
- failure_waiters: Waiters::default(),
+            failure_waiters: Waiters::default(),
             timeouts: RefCell::new(TimeoutAdvisor::new()),
         }
     }
@@ -99,7 +99,10 @@ impl Health {
                 self.timeouts.borrow_mut().handle_notice(&self.engine, notice);
                 self.rollback.borrow_mut().log_notice(&self.engine, notice)
             }
-            EngineEvent::StoreDamaged => { self.log_damage(); self.failure_waiters.wake_all(); }
+            EngineEvent::StoreDamaged => {
+                self.log_damage();
+                self.failure_waiters.wake_all();
+            }
             EngineEvent::PeerConnected(id) => self.split.borrow_mut().record_return(*id),
             EngineEvent::PeerDeparted(id, departure) => {
                 self.split.borrow_mut().record_departure(&self.engine, *id, *departure)
@@ -145,7 +148,8 @@ impl Health {
     pub fn conditions(&self) -> Vec<Condition> {
         let mut all = Vec::new();
         // The damage is the only reason why a single or halted board has no leader.
-        let is_explained = self.has_storage_failed() || (self.is_repairing() && self.engine.is_alone());
+        let is_explained =
+            self.has_storage_failed() || (self.is_repairing() && self.engine.is_alone());
         if let Some(condition) = self.explain_no_leader().or_else(|| self.missing_voters())
             && !is_explained
         {
@@ -190,7 +194,7 @@ impl Health {
             self.damage_condition(),
             self.repaired_condition(),
             disk::full_condition(engine),
-            self.stall_condition(),
+            self.hung_disk_condition().or_else(|| self.stall_condition()),
             self.disk.borrow().slow_disk_condition(),
             self.replay_status().map(|details| conditions::STARTING.with(details, "")),
             rollback::condition(engine),
@@ -207,6 +211,7 @@ impl Health {
     /// board is out of date.
     pub fn explain_blocked(&self) -> Option<Condition> {
         damage::store_condition(&self.engine)
+            .or_else(|| self.hung_disk_condition())
             .or_else(|| self.explain_no_leader())
             .or_else(|| self.engine.formation_condition())
             .or_else(|| self.explain_stale())
@@ -228,7 +233,9 @@ impl Health {
                 let include_followers = true;
                 self.conditions_of(leader, include_followers).await
             }
-            _ => self.collect_from_followers().await,
+            Some(_) => self.collect_from_followers().await,
+            // Only a voter itself may know why it cannot vote.
+            None => self.collect_from(self.engine.reachable_peers()).await,
         };
 
         let mut all = self.conditions();
@@ -253,7 +260,10 @@ impl Health {
     async fn collect_from_followers(&self) -> Vec<Condition> {
         let mut online: Vec<NodeId> = self.engine.membership().members().collect();
         online.retain(|id| self.engine.raft().is_responsive(*id));
+        self.collect_from(online).await
+    }
 
+    async fn collect_from(&self, online: Vec<NodeId>) -> Vec<Condition> {
         let include_followers = false;
         let requests = online
             .into_iter()

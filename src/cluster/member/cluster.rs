@@ -197,6 +197,10 @@ impl Cluster {
         self.member.health().is_current()
     }
 
+    pub fn is_disk_hung(&self) -> bool {
+        self.member.engine.disk_hung_since().is_some()
+    }
+
     pub fn current_at(&self) -> Instant {
         self.member.health().current_at()
     }

@@ -15,6 +15,7 @@ use solder_raft_store::store::{Backend, DefragmentJob, FlushJob};
 use super::mailbox::Mailbox;
 use super::saved_access;
 use super::store_thread::StoreJob;
+use super::write_timer::WriteTimer;
 use crate::board::checked_file::CheckedFile;
 
 /// The longest pause in `yield_disk`, and the longest pause between flushes.
@@ -22,6 +23,10 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How often a pausing thread checks whether its work has become urgent.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Each step gets the time for a write of this size. Steps are usually far smaller, but their pages
+/// are scattered, and this thread has a low priority.
+const STEP_BYTES: u64 = 5 << 20;
 
 /// Work for the flush thread.
 pub(crate) enum FlushTask {
@@ -35,17 +40,26 @@ pub(crate) enum FlushTask {
 }
 
 /// The body of the thread. It ends when its mailbox is closed.
-pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &Mailbox<StoreJob>) {
+pub(crate) fn run(
+    backend: &dyn Backend,
+    mailbox: &Mailbox<FlushTask>,
+    store: &Mailbox<StoreJob>,
+    timer: &WriteTimer,
+) {
     system::lower_priority();
 
     let mut tasks = Vec::new();
     while mailbox.receive(&mut tasks, None) {
         for task in tasks.drain(..) {
             let done = match task {
-                FlushTask::Pending { job, is_urgent } => run_flush(*job, backend, &is_urgent),
-                FlushTask::Defragment(job) => StoreJob::DefragmentDone(job.run(backend)),
+                FlushTask::Pending { job, is_urgent } => {
+                    run_flush(*job, backend, &is_urgent, timer)
+                }
+                FlushTask::Defragment(job) => run_defragment(&job, backend, timer),
                 FlushTask::SaveAccess(file) => {
+                    timer.start(STEP_BYTES);
                     saved_access::save(&file);
+                    timer.stop();
                     continue;
                 }
             };
@@ -55,15 +69,26 @@ pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &M
 }
 
 /// Writes pending changes to the database, and returns the result for the store thread.
-fn run_flush(job: FlushJob, backend: &dyn Backend, is_urgent: &AtomicBool) -> StoreJob {
+fn run_flush(
+    job: FlushJob,
+    backend: &dyn Backend,
+    is_urgent: &AtomicBool,
+    timer: &WriteTimer,
+) -> StoreJob {
     let started = Instant::now();
     let mut work_started = started;
     let mut pause = || {
+        timer.stop();
         yield_disk(work_started, || is_urgent.load(Ordering::Relaxed));
         work_started = Instant::now();
+        timer.start(STEP_BYTES);
     };
 
+    timer.start(STEP_BYTES);
+    pause_point("flush");
     let result = job.run_with_pauses(backend, &mut pause);
+    timer.stop();
+
     if job.ends_within_command() {
         // Tests can hold the process here, with only a part of a large command flushed.
         pause_point("within a command");
@@ -72,6 +97,16 @@ fn run_flush(job: FlushJob, backend: &dyn Backend, is_urgent: &AtomicBool) -> St
     // The job shares its layer of changes with the store, which must be the last to drop it.
     drop(job);
     StoreJob::FlushDone { result, took: started.elapsed() }
+}
+
+/// LMDB writes the whole copy in one call, so it is timed as one large write.
+fn run_defragment(job: &DefragmentJob, backend: &dyn Backend, timer: &WriteTimer) -> StoreJob {
+    // If the database is unreadable, the job reports that.
+    let copy_bytes = backend.usage().map_or(0, |usage| usage.used_bytes);
+    timer.start(STEP_BYTES + copy_bytes);
+    let result = job.run(backend);
+    timer.stop();
+    StoreJob::DefragmentDone(result)
 }
 
 /// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns

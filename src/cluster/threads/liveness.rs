@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use super::write_timer::WriteTimer;
+
 /// The time of one thread's most recent progress.
 #[derive(Clone)]
 pub(crate) struct ProgressClock {
@@ -46,6 +48,8 @@ pub(crate) struct ProgressClocks {
     pub(crate) engine: ProgressClock,
     pub(crate) wal: ProgressClock,
     pub(crate) store: ProgressClock,
+    pub(crate) wal_write: WriteTimer,
+    pub(crate) flush_write: WriteTimer,
 }
 
 impl ProgressClocks {
@@ -54,7 +58,21 @@ impl ProgressClocks {
             engine: ProgressClock::new(),
             wal: ProgressClock::new(),
             store: ProgressClock::new(),
+            wal_write: WriteTimer::default(),
+            flush_write: WriteTimer::default(),
         }
+    }
+
+    /// Returns when the oldest overdue write began.
+    pub(crate) fn overdue_write(&self) -> Option<Instant> {
+        [&self.wal_write, &self.flush_write].into_iter().filter_map(WriteTimer::overdue_write).min()
+    }
+
+    /// Keeps the watchdog from blaming the threads for a hung disk. A restart would stop the
+    /// devices, and could not finish before the disk responds.
+    pub(crate) fn excuse_storage_threads(&self) {
+        self.wal.record_progress();
+        self.store.record_progress();
     }
 
     pub(crate) fn snapshot(&self) -> Liveness {

@@ -29,6 +29,7 @@ pub(crate) mod wal_scrub;
 pub(crate) mod wal_thread;
 pub(crate) mod watch_feed;
 pub(crate) mod watch_pins;
+pub(crate) mod write_timer;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -82,12 +83,14 @@ impl Threads {
             let mailbox = wal_mailbox.clone();
             let inbox = inbox.clone();
             let clock = clocks.wal.clone();
-            move || run_wal(mailbox, inbox, clock)
+            let timer = clocks.wal_write.clone();
+            move || run_wal(mailbox, inbox, clock, timer)
         };
         let flush_main = {
             let mailbox = flush_mailbox.clone();
             let store_mailbox = store_mailbox.clone();
-            move || in_store(|| flush_thread::run(&*backend, &mailbox, &store_mailbox))
+            let timer = clocks.flush_write.clone();
+            move || in_store(|| flush_thread::run(&*backend, &mailbox, &store_mailbox, &timer))
         };
 
         let handles = vec![

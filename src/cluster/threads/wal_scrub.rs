@@ -71,7 +71,8 @@ impl WalScrub {
     /// The files that startup has replaced remain as evidence while the repair is reported.
     pub(super) fn on_store_verified(&mut self) {
         let record = self.repairs.get();
-        self.discards_files = self.auto_repair && record.wal.is_none() && record.warning_hours_left == 0;
+        self.discards_files =
+            self.auto_repair && record.wal.is_none() && record.warning_hours_left == 0;
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

@@ -22,6 +22,7 @@ use super::mailbox::Mailbox;
 use super::reports::{ReportInbox, ThreadError, ThreadReport};
 use super::segment_filler::SegmentFiller;
 use super::wal_scrub::WalScrub;
+use super::write_timer::WriteTimer;
 
 /// The space that a batch may need beyond its entries, for its header and for padding to whole
 /// blocks.
@@ -51,14 +52,14 @@ pub(crate) enum WalJob {
 
 /// The body of the WAL thread, boxed so that it does not depend on the `Disk` type.
 pub(crate) type WalRunner =
-    Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock) + Send>;
+    Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock, WriteTimer) + Send>;
 
 pub(crate) fn wal_runner<D: Disk + Send + 'static>(
     wal: Wal<D>,
     members: Membership,
     scrub: WalScrub,
 ) -> WalRunner {
-    Box::new(|mailbox, inbox, progress| {
+    Box::new(|mailbox, inbox, progress, timer| {
         let mut thread = WalThread {
             wal,
             members,
@@ -74,7 +75,7 @@ pub(crate) fn wal_runner<D: Disk + Send + 'static>(
             space_warnings: RateLimit::default(),
             has_failed: false,
         };
-        thread.run();
+        thread.run(&timer);
     })
 }
 
@@ -97,7 +98,7 @@ struct WalThread<D> {
 }
 
 impl<D: Disk> WalThread<D> {
-    fn run(&mut self) {
+    fn run(&mut self, timer: &WriteTimer) {
         let mut jobs = Vec::new();
         while !self.has_failed {
             let is_open = self.wait_for_work(&mut jobs);
@@ -111,7 +112,11 @@ impl<D: Disk> WalThread<D> {
                 self.wait_for_more_entries(&mut jobs);
             }
 
-            match self.turn(&mut jobs) {
+            timer.start(self.queued_bytes());
+            let result = self.turn(&mut jobs);
+            timer.stop();
+
+            match result {
                 Ok(()) => self.on_space_available(),
                 Err(error @ WalError::Full { .. }) => self.on_disk_full(error),
                 Err(error) => self.fail(error),

@@ -104,6 +104,16 @@ impl RoleReason {
         RoleReason::new(id, is_voter, Contact::Reachable, "the cluster's data exceeds its quota")
     }
 
+    /// Describes a member that responds, but counts as failed.
+    pub fn hung_disk(id: NodeId, is_voter: bool) -> RoleReason {
+        RoleReason::new(
+            id,
+            is_voter,
+            Contact::Reachable,
+            "its disk is hung, so it counts as failed",
+        )
+    }
+
     /// Says only whether the member responds to the leader, because an operator chose its role.
     pub fn without_autopilot(id: NodeId, is_voter: bool, responds: bool) -> RoleReason {
         if responds {

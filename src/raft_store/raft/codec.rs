@@ -10,6 +10,7 @@
 //! | `ProbeRequest` | `AppendRejected` with `prev` 2^62 - 1, without `catching_up` |
 //! | `CommitUpdate` | `Heartbeat` with `round` 0 |
 //! | `Alive` | `HeartbeatAck` with `round` 0 |
+//! | `DiskHung` | `HeartbeatAck` with `round` 2^62, without `has_room` |
 
 use std::borrow::Cow;
 use std::fmt;
@@ -32,6 +33,9 @@ const PROBE_REQUEST_PREV: Index = Index((1 << 62) - 1);
 
 /// The leader numbers its rounds of heartbeats from 1.
 const NO_ROUND: u64 = 0;
+
+/// No leader starts this round, so a leader that does not know `DiskHung` treats it like `Alive`.
+const DISK_HUNG_ROUND: u64 = 1 << 62;
 
 /// The order of variants and fields is part of the wire format. Add new ones at the end, and never
 /// reorder or reuse them.
@@ -68,6 +72,7 @@ impl<'a> WireMessage<'a> {
                 Self::AppendRejected { prev: PROBE_REQUEST_PREV, hint: last, catching_up: false }
             }
             Message::CommitUpdate { commit } => Self::Heartbeat { commit, round: NO_ROUND },
+            Message::DiskHung => Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_room: false },
             Message::Alive { has_room } => Self::HeartbeatAck { round: NO_ROUND, has_room },
 
             // The other messages have a variant of their own.
@@ -108,6 +113,7 @@ impl<'a> WireMessage<'a> {
                 Message::ProbeRequest { last: hint }
             }
             Self::Heartbeat { commit, round: NO_ROUND } => Message::CommitUpdate { commit },
+            Self::HeartbeatAck { round: DISK_HUNG_ROUND, has_room: false } => Message::DiskHung,
             Self::HeartbeatAck { round: NO_ROUND, has_room } => Message::Alive { has_room },
 
             // The other messages have a variant of their own.
@@ -239,6 +245,7 @@ mod tests {
     fn messages_without_a_round_are_sent_as_round_0() {
         assert_encoding(Message::CommitUpdate { commit: Index(7) }, &[5, 7, 0]);
         assert_encoding(Message::Heartbeat { commit: Index(7), round: 3 }, &[5, 7, 3]);
+        assert_encoding(Message::DiskHung, &[6, 128, 128, 128, 128, 128, 128, 128, 128, 64, 0]);
         assert_encoding(Message::Alive { has_room: true }, &[6, 0, 1]);
         assert_encoding(Message::HeartbeatAck { round: 3, has_room: true }, &[6, 3, 1]);
     }

@@ -127,10 +127,12 @@ impl Node {
         let voters = &self.members.latest().voters;
         let has_space = |id| {
             if id == self.options.id {
-                return self.space.disk_full.is_none();
+                return self.space.disk_full.is_none() && !self.space.is_disk_hung;
             }
             let Some(peer) = leader.peers.get(&id) else { return false };
-            !peer.space.is_disk_full && peer.has_responded_within(silent_ticks_max)
+            !peer.space.is_disk_full
+                && !peer.space.is_disk_hung
+                && peer.has_responded_within(silent_ticks_max)
         };
         leader.quorum_has_space = quorum::has_quorum(voters, has_space);
 

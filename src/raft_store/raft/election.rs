@@ -143,7 +143,7 @@ impl Node {
     /// Returns whether this node may campaign. It must:
     ///
     /// - have a complete store, or be needed as a caretaker (see `damaged_store`),
-    /// - have trusted storage,
+    /// - have trusted storage, on a disk that is not hung,
     /// - know of no newer log or commit index that would make it deny its own vote, and
     /// - be a voter, or be blocking the election.
     ///
@@ -151,6 +151,7 @@ impl Node {
     /// have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
     pub(super) fn may_campaign(&self) -> bool {
         (!self.follower.catching_up || self.is_caretaker_needed())
+            && !self.space.is_disk_hung
             && self.is_storage_trusted()
             && self.is_log_up_to_date(self.log.last())
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())

@@ -42,6 +42,10 @@ impl Node {
         }
 
         let Some(round) = round else { return };
+        if self.space.is_disk_hung {
+            self.send(from, Message::DiskHung);
+            return;
+        }
         if self.wants_fresh_copy() {
             self.send(from, Message::HeartbeatAck { round, has_room: true });
             self.send(from, Message::ProbeRequest { last: self.log.last() });

@@ -76,6 +76,9 @@ impl Node {
             return Err(RejectReason::LeaderChanged);
         }
 
+        if self.space.is_disk_hung {
+            return Err(RejectReason::TooManyRequests);
+        }
         if let Some(reason) = self.space.reject_reason {
             // If another voter can take over, return a retryable error.
             if self.successor_with_space().is_some() {
@@ -151,8 +154,13 @@ impl Node {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &mut self.state else { return false };
 
-        let is_active =
-            |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
+        let is_alone = self.members.latest().members().eq([own_id]);
+        let is_active = |id| {
+            if id == own_id {
+                return is_alone || !self.space.is_disk_hung;
+            }
+            leader.peers.get(&id).is_some_and(|peer| peer.is_active && !peer.space.is_disk_hung)
+        };
         let has_quorum = quorum::has_quorum(&self.members.latest().voters, is_active);
 
         for peer in leader.peers.values_mut() {
@@ -344,6 +352,7 @@ impl Node {
         }
 
         peer.is_rolled_back = false;
+        peer.space.is_disk_hung = false;
         peer.space.is_available = has_space;
         peer.round = peer.round.max(round);
         peer.on_heartbeat_ack();

@@ -161,7 +161,7 @@ impl Node {
         }
 
         let missing_bytes = self.log.bytes_between(peer.matched, self.log.last().index);
-        missing_bytes <= self.options.window_bytes
+        missing_bytes <= self.options.window_bytes && !peer.space.is_disk_hung
     }
 
     /// Leader: starts tracking the progress of new members, and drops removed members.

@@ -58,6 +58,8 @@ pub enum Message {
     },
     /// The sender's disk is nearly full (see `disk_space`).
     DiskFull,
+    /// The response to a heartbeat while the sender's disk is hung (see `hung_disk`).
+    DiskHung,
     /// The sender's storage has lost synced data, and its log ends at `last` (see `rollback`). It
     /// needs Appends or, with `catching_up`, a copy of the store.
     RolledBack {

@@ -23,7 +23,7 @@
 //! - `damaged_store`, `fresh_copy`: members that need a copy of a damaged or full store.
 //! - `proposals`: detection of duplicate proposals.
 //! - `rollback`, `lost_entries`: members whose storage was rolled back; how the leader notices.
-//! - `disk_space`: members with a full disk.
+//! - `disk_space`, `hung_disk`: members with a full or hung disk.
 //! - `relay`: learners that receive entries from a member other than the leader.
 //! - `outbox`, `ready`, `message`, `options`: the node's output, messages and configuration.
 //! - `codec`: the wire format of messages.
@@ -49,6 +49,7 @@ mod election;
 mod first_election;
 mod follower;
 mod fresh_copy;
+mod hung_disk;
 mod leader;
 mod log;
 mod log_merge;

@@ -106,13 +106,15 @@ pub(super) struct LocalSpace {
     pub(super) reject_reason: Option<RejectReason>,
     /// This board's disk is nearly full: see `disk_space`.
     pub(super) disk_full: Option<DiskFull>,
+    /// See `hung_disk`.
+    pub(super) is_disk_hung: bool,
     pub(super) copy_demand: CopyDemand,
 }
 
 impl LocalSpace {
     /// Returns whether this member would accept proposals if it were the leader.
     pub(super) fn is_available(&self) -> bool {
-        self.reject_reason.is_none() && self.disk_full.is_none()
+        self.reject_reason.is_none() && self.disk_full.is_none() && !self.is_disk_hung
     }
 }
 
@@ -302,6 +304,7 @@ impl Node {
                 let has_space = false;
                 self.on_disk_space_report(from, has_space);
             }
+            Message::DiskHung => self.on_hung_disk_report(from),
             Message::RolledBack { catching_up, .. } => self.on_rollback_report(from, catching_up),
             Message::ProbeRequest { .. } => self.on_probe_request(from),
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, Some(round)),

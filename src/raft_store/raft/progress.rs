@@ -83,6 +83,8 @@ pub(super) struct PeerSpace {
     /// (see `disk_space`).
     pub(super) is_disk_full: bool,
     pub(super) is_paused: bool,
+    /// See `hung_disk`.
+    pub(super) is_disk_hung: bool,
 }
 
 impl Progress {

@@ -76,7 +76,7 @@ impl Node {
 
         let voters = leader.peers.iter().filter(|(id, _)| self.members.is_voter(**id));
         let (&best, _) = voters.max_by_key(|&(&id, peer)| {
-            let can_replicate = peer.stage != ProgressState::CatchUp;
+            let can_replicate = peer.stage != ProgressState::CatchUp && !peer.space.is_disk_hung;
             let is_online = peer.has_responded_within(self.options.election_ticks);
             let last_response = peer.silent_ticks.map(Reverse);
             // A voter with a damaged store may have every entry, but is never in this stage.

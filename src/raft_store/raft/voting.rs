@@ -28,6 +28,10 @@ impl Node {
         last: EntryId,
         transfer: bool,
     ) {
+        if self.space.is_disk_hung {
+            return;
+        }
+
         // A restarted member waits for the voter with the longest log while that voter campaigns.
         self.extend_restart_wait(last);
 

@@ -10,7 +10,9 @@
 //! | `Received`, a follower's acknowledgement | `Send` the commit index, and `Apply` the entry |
 //! | `Applied` | `Respond` to the client |
 
-use solder_base::types::{EntryId, Membership, Bytes, Index, MembershipChange, NodeId, Outcome, ProposalId};
+use solder_base::types::{
+    Bytes, EntryId, Index, Membership, MembershipChange, NodeId, Outcome, ProposalId,
+};
 
 use super::{PeerMessage, TransferDone};
 use crate::raft::{Message, PeerMemory, WriteTicket};
@@ -63,6 +65,8 @@ pub enum Event {
     /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster
     /// continues without this member.
     DiskSpace(bool),
+    /// Whether a write to the disk is overdue. If so, this member counts as failed.
+    DiskHung(bool),
     /// This member's store has reached its maximum size, but a copy of the leader's would fit.
     FreshCopyFits,
     /// The store was marked as damaged, and drops all entries until a transfer has finished. This

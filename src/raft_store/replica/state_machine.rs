@@ -261,6 +261,7 @@ impl Replica {
                 self.set_free_space(FreeSpace { in_store, ..self.free_space })
             }
             Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
+            Event::DiskHung(is_hung) => self.node.set_disk_hung(is_hung),
             Event::FreshCopyFits => self.node.request_fresh_copy(),
             Event::StoreDamaged => self.node.store_damaged(),
             Event::StoreResumed { at, membership } => {

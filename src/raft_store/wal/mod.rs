@@ -91,7 +91,7 @@ pub use header::SegmentHeader;
 pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
-pub(crate) use recovery::{peek_correction, peek_despite_loss};
 pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
+pub(crate) use recovery::{peek_correction, peek_despite_loss};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
 pub use salvage::{DiscardedEntries, Salvage, SalvagePlan};

@@ -72,7 +72,11 @@ impl DiscardedEntries {
 
         let count = coverage.last_seen.0.saturating_sub(last_kept.0);
         let readable = readable.iter().filter(|&index| indexes.contains(index)).count() as u64;
-        DiscardedEntries { indexes, unreadable: count - readable, is_end_lost: !coverage.knows_hard_state() }
+        DiscardedEntries {
+            indexes,
+            unreadable: count - readable,
+            is_end_lost: !coverage.knows_hard_state(),
+        }
     }
 }
 
@@ -200,7 +204,9 @@ fn report_batches(
 
     while let Some(BatchPosition { offset, number }) = cursor.find_later_batch(disk)? {
         cursor.seek(offset, number);
-        let Some(Remains::IntactPayload(batch) | Remains::Corrected(batch)) = cursor.next_remains(disk)? else {
+        let Some(Remains::IntactPayload(batch) | Remains::Corrected(batch)) =
+            cursor.next_remains(disk)?
+        else {
             // Only the batch's header is intact. Continue the search after it.
             cursor.seek_any(offset + BLOCK);
             continue;

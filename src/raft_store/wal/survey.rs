@@ -220,8 +220,9 @@ impl Survey {
         self.coverage.add_damage(&damage);
         self.add_batch(disk, cursor, batch);
 
-        let is_needed = records(&batch.payload)
-            .any(|record| matches!(record, Ok(Record::Entry(entry)) if entry.index() > self.applied));
+        let is_needed = records(&batch.payload).any(
+            |record| matches!(record, Ok(Record::Entry(entry)) if entry.index() > self.applied),
+        );
         if is_needed {
             self.correction.get_or_insert(damage);
         }

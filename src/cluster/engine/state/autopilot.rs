@@ -210,8 +210,9 @@ impl EngineState {
         let row = self.member_table.row(id);
         let is_me = id == node.id();
 
-        // A member whose disk has lost acknowledged writes counts as offline until it is repaired.
-        let is_reachable = is_me || (node.is_responsive(id) && !node.is_peer_rolled_back(id));
+        // A member whose disk is hung, or has lost acknowledged writes, counts as offline.
+        let has_failed = node.has_hung_disk(id) || node.is_peer_rolled_back(id);
+        let is_reachable = is_me || (node.is_responsive(id) && !has_failed);
         let has_served = row.is_some_and(MemberRow::has_served);
         let is_caught_up = is_me || (is_reachable && has_served && node.is_caught_up(id));
 
@@ -245,7 +246,11 @@ impl EngineState {
         }
     }
 
-    pub(super) fn propose_step(&mut self, step: MembershipStep, why: String) {
+    pub(super) fn propose_step(&mut self, step: MembershipStep, mut why: String) {
+        if matches!(step, MembershipStep::Demote(id) if self.replica.node().has_hung_disk(id)) {
+            why = "its disk was hung".to_owned();
+        }
+
         let change = step.change();
         let info = RoleChange { since_s: issue_stamp(), why: why.clone() }.encode();
         let event = |request| Event::ChangeMembers { request, change, info };

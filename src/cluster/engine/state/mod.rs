@@ -21,6 +21,7 @@ mod corruption;
 mod eviction;
 mod failure;
 mod formation;
+mod hung_disk;
 mod link_conditions;
 mod link_handover;
 mod link_reports;
@@ -315,7 +316,9 @@ impl EngineState {
     /// A proposal waits until the next other event or the end of the turn, so that consecutive
     /// proposals are replicated together. The order of events does not change.
     pub(super) fn step(&mut self, event: Event) {
- if !self.may_step(&event) { return; }
+        if !self.may_step(&event) {
+            return;
+        }
         if event.is_proposal() {
             self.requests.batched_proposals.push(event);
             return;
@@ -375,7 +378,9 @@ impl EngineState {
     }
 
     pub(super) fn execute(&mut self, effect: Effect) {
- if !self.may_execute(&effect) { return; }
+        if !self.may_execute(&effect) {
+            return;
+        }
 
         match effect {
             Effect::Send(message) => self.outbox.to_peers.push(message),

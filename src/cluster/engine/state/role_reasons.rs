@@ -27,7 +27,9 @@ impl EngineState {
 
         let is_new_leader = self.is_new_leader();
         for reason in &mut reasons {
-            if is_new_leader && reason.contact == Contact::Unreachable {
+            if self.replica.node().has_hung_disk(reason.id) {
+                *reason = RoleReason::hung_disk(reason.id, reason.is_voter);
+            } else if is_new_leader && reason.contact == Contact::Unreachable {
                 *reason = RoleReason::pending(reason.id, reason.is_voter);
             } else if reason.contact == Contact::Reachable && self.is_too_small_to_vote(reason.id) {
                 *reason = RoleReason::over_quota(reason.id);

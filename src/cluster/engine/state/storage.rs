@@ -20,6 +20,7 @@ use solder_raft_store::raft::{Node, WriteTicket};
 use solder_raft_store::replica::Event;
 use solder_raft_store::store::Store;
 
+use super::hung_disk::HungDisk;
 use super::progress::Transfers;
 use super::quotas::QuotaState;
 use super::repair::RepairState;
@@ -52,6 +53,7 @@ pub(crate) struct StorageState {
     pub(super) revision_times: RevisionTimes,
     pub(super) transfers: Transfers,
     pub(crate) repair: RepairState,
+    pub(crate) hung_disk: HungDisk,
     pub(crate) failure: Option<StorageFailure>,
     /// This board's storage had lost acknowledged writes and has now caught up. The event loop must
     /// then reset the list of recent process starts in `member.toml`, by which peers detect such a
@@ -96,7 +98,8 @@ impl StorageState {
             revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
             repair: RepairState::default(),
-failure: None,
+            hung_disk: HungDisk::default(),
+            failure: None,
             rollback_repaired: false,
             last_ping: now,
         }
@@ -107,7 +110,10 @@ impl EngineState {
     pub(super) fn handle_report(&mut self, report: ThreadReport) -> Result<(), FatalError> {
         // A report that was on its way must not make a halted member serve again. `Applied` may
         // withdraw a permission.
-        let is_always_needed = matches!(report, ThreadReport::Applied(_) | ThreadReport::QueryResults(_) | ThreadReport::Failed(_));
+        let is_always_needed = matches!(
+            report,
+            ThreadReport::Applied(_) | ThreadReport::QueryResults(_) | ThreadReport::Failed(_)
+        );
         if self.has_storage_failed() && !is_always_needed {
             return Ok(());
         }

@@ -174,7 +174,8 @@ impl Node {
     /// member is catching up while it receives a copy of the store.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
-        let is_healthy = self.is_storage_trusted() && self.space.disk_full.is_none();
+        let is_healthy =
+            self.is_storage_trusted() && self.space.disk_full.is_none() && !self.space.is_disk_hung;
         follows && is_healthy && !self.follower.catching_up
     }
 

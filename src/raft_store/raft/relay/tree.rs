@@ -70,7 +70,8 @@ impl Node {
             let is_responsive = peer.has_responded_within(self.options.election_ticks);
             let is_up_to_date =
                 peer.stage == ProgressState::Replicate && peer.matched >= previous_commit;
-            let has_good_storage = !peer.is_rolled_back && !peer.space.is_disk_full;
+            let has_good_storage =
+                !peer.is_rolled_back && !peer.space.is_disk_full && !peer.space.is_disk_hung;
             if is_responsive && is_up_to_date && has_good_storage {
                 healthy.insert(id);
             }

@@ -32,6 +32,7 @@ pub(super) fn kind(message: &Message) -> &'static str {
         Message::AppendAccepted { .. } => "AppendAccepted",
         Message::AppendRejected { .. } => "AppendRejected",
         Message::DiskFull => "DiskFull",
+        Message::DiskHung => "DiskHung",
         Message::RolledBack { .. } => "RolledBack",
         Message::ProbeRequest { .. } => "ProbeRequest",
         Message::Heartbeat { .. } => "Heartbeat",
@@ -80,7 +81,7 @@ fn fields(message: &Message) -> String {
             format!(" id={id} {reason:?}{}", flag("outcome_unknown", !is_certain))
         }
         Message::Relay(relay) => format!(" {relay:?}"),
-        Message::DiskFull | Message::TimeoutNow => String::new(),
+        Message::DiskFull | Message::DiskHung | Message::TimeoutNow => String::new(),
     }
 }
 

@@ -20,7 +20,8 @@ fn corrects_a_bit_with_or_without_a_trailer() {
     for sample in [SampleWal::new(), SampleWal::without_trailers()] {
         for batch in &sample.batches {
             for offset in batch.bytes.clone().step_by(13) {
-                let disk = sample.damaged_copy(batch.slot, |file| file[offset] ^= 1 << (offset % 8));
+                let disk =
+                    sample.damaged_copy(batch.slot, |file| file[offset] ^= 1 << (offset % 8));
                 let recovered = sample.recover(&disk).unwrap();
 
                 assert!(recovered.damage.is_some(), "{offset} in {batch:?}");

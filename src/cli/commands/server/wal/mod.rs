@@ -110,7 +110,7 @@ impl WalPaths {
         match FileLock::try_lock(lock) {
             Ok(Ok(lock)) => Ok(Some(lock)),
             Ok(Err(_)) => Err(CliError::other(format!(
-                "{} is in use. Stop the server first",
+                "{} is in use. Stop the server first: `sudo systemctl stop solder`",
                 self.wal.display()
             ))
             .with_code(ErrorCode::Rejected)),
