@@ -38,6 +38,7 @@ use super::hardware::{EdgeChange, HardwareError, SensorMemory, sensor_names};
 use super::history::HistoryRecorder;
 use super::key_migration::{self, KeyMigration};
 use super::lines::OpenLines;
+use super::markers::Marker;
 use super::paced_watch::PacedWatch;
 use super::pigpio_pwm::PulseConfig;
 use super::reload::Retiring;
@@ -188,6 +189,9 @@ impl DeviceAgent {
             unblock(read_files).await;
         if !migration.has_read_store() {
             rows = rules.rows(cluster.incarnation(), guard_file.lines());
+            if guards.is_none() {
+                restore::assume_limits(&mut outputs, &settings, cluster.incarnation());
+            }
             restore::assume_earlier_runs(&mut outputs.newest, &settings, cluster.incarnation());
         }
 
@@ -381,9 +385,30 @@ impl DeviceAgent {
 
     fn drive(&mut self, name: String, level: Level) {
         match &self.devices[&name].kind {
+            HardwareKind::Program(program)
+                if self.cluster.has_storage_failed()
+                    && self.controller.needs_left_on_record(&name, level) =>
+            {
+                self.record_and_drive_program(name, program.clone(), level);
+            }
             HardwareKind::Program(program) => self.drive_program(name, program.clone(), level),
             _ => self.drive_line(&name, level),
         }
+    }
+
+    /// The record is normally written while the program runs, but a failed disk may reject it.
+    fn record_and_drive_program(&mut self, name: String, program: Program, level: Level) {
+        let marker = Marker::left_on(self.files.data_dir(), &name);
+        self.spawn(unblock(move || marker.set(true)), move |agent, now, result| match result {
+            Ok(()) => agent.drive_program(name, program, level),
+            Err(error) => {
+                let reason = format!(
+                    "cannot record that the output is on: {error}. With `run-at-startup = false`, \
+                     it would stay on after a power cut"
+                );
+                agent.controller.driven(now, &name, Err(EffectError::not_started(reason)));
+            }
+        });
     }
 
     fn drive_program(&mut self, name: String, program: Program, level: Level) {

@@ -2,19 +2,50 @@
 //!
 //! The length of a file is the output's count. The file has no data, so it changes atomically and
 //! needs no free block on the disk. All functions block.
+//!
+//! If the disk rejects a write, the files go to systemd's `RUNTIME_DIRECTORY`, which is in memory.
+//! There they count restarts but not reboots, so the uptime must rule out a loop of reboots.
 
 use std::fs::{self, OpenOptions};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::{env, io};
 
-use solder_base::system::sync_directory;
+use solder_base::system::{if_exists, sync_directory};
+use solder_base::types::scaled_timeout;
 use solder_cluster::board::record;
-use solder_device_logic::controller::RestartCounts;
+use solder_cluster::clock::uptime;
+use solder_device_logic::controller::{RestartCounts, Restarts};
 
 const SUFFIX: &str = ".restarts";
 
 pub(super) fn read(data_dir: &Path) -> io::Result<RestartCounts> {
+    let in_memory = memory_dir(data_dir).filter(|dir| dir.exists());
+    read_files(in_memory.as_deref().unwrap_or(data_dir))
+}
+
+/// Replaces all counts.
+pub(super) fn write(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
+    let result = write_files(data_dir, counts);
+    let Some(in_memory) = memory_dir(data_dir) else { return result };
+
+    match result {
+        Ok(()) => if_exists(fs::remove_dir_all(in_memory)).map(drop),
+        Err(_) if uptime() >= scaled_timeout(Restarts::UNSAVED_HOLD) => {
+            write_files(&in_memory, counts)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the stand-in for `data_dir`. Several servers may have inherited one runtime directory.
+fn memory_dir(data_dir: &Path) -> Option<PathBuf> {
+    let runtime_dir = PathBuf::from(env::var_os("RUNTIME_DIRECTORY")?);
+    let id = fs::metadata(data_dir).ok()?;
+    Some(runtime_dir.join(format!("solder-restarts-{}-{}", id.dev(), id.ino())))
+}
+
+fn read_files(data_dir: &Path) -> io::Result<RestartCounts> {
     let mut counts = RestartCounts::new();
     for file in record::file_names(data_dir)? {
         let Some(output) = file.strip_suffix(SUFFIX) else { continue };
@@ -32,10 +63,9 @@ pub(super) fn prepare(data_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Durably replaces all counts.
-pub(super) fn write(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
+fn write_files(data_dir: &Path, counts: &RestartCounts) -> io::Result<()> {
     prepare(data_dir)?;
-    let stored = read(data_dir)?;
+    let stored = read_files(data_dir)?;
     for output in stored.keys().filter(|output| !counts.contains_key(*output)) {
         fs::remove_file(path(data_dir, output))?;
     }

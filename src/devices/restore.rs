@@ -36,7 +36,8 @@ pub(super) fn read(
         Ok(guards) => guards,
         Err(error) => {
             log::warn!(
-                "{error}. Outputs with a limit stay off until this board reaches its cluster"
+                "{error}. Outputs that may have a limit stay off until this board reaches its \
+                 cluster"
             );
             return Restored { outputs, guards: None, restarts, rules };
         }
@@ -67,11 +68,29 @@ pub(super) fn assume_earlier_runs(
     settings: &DeviceSettings,
     incarnation: u64,
 ) {
-    let state =
-        SavedState { version: 1, incarnation: format!("{incarnation:x}"), ..SavedState::default() };
     for (name, device) in &settings.devices {
         if device.rules.rest.is_some() {
-            outputs.entry(name.clone()).or_insert_with(|| state.clone());
+            outputs.entry(name.clone()).or_insert_with(|| unknown_state(incarnation));
         }
     }
+}
+
+/// Without the store and the guards, any output may have a limit, unless its state since the last
+/// boot shows otherwise. The controller keeps an output with a lost limit off.
+pub(super) fn assume_limits(
+    outputs: &mut RestoredOutputs,
+    settings: &DeviceSettings,
+    incarnation: u64,
+) {
+    for (name, device) in &settings.devices {
+        let is_known = !outputs.has_rebooted && outputs.newest.contains_key(name);
+        if device.is_output() && !is_known {
+            let saved = outputs.newest.entry(name.clone());
+            saved.or_insert_with(|| unknown_state(incarnation)).limited = true;
+        }
+    }
+}
+
+fn unknown_state(incarnation: u64) -> SavedState {
+    SavedState { version: 1, incarnation: format!("{incarnation:x}"), ..SavedState::default() }
 }

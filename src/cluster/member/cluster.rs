@@ -201,6 +201,10 @@ impl Cluster {
         self.member.engine.disk_hung_since().is_some()
     }
 
+    pub fn has_storage_failed(&self) -> bool {
+        self.member.health().has_storage_failed()
+    }
+
     pub fn current_at(&self) -> Instant {
         self.member.health().current_at()
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::Controller;
 use super::common::Timing;
 use super::saved::{SavedOutputs, SavedState};
-use crate::{KeyPart, KeyRow};
+use crate::{KeyPart, KeyRow, Level};
 
 impl Controller {
     /// Gives each output the level that it had before the restart. `rows` are the keys in this
@@ -166,6 +166,13 @@ impl Controller {
             // The config may no longer allow it.
             _ = self.use_free_line(now, &name, mode);
         }
+    }
+
+    /// Tells whether only the record that a program was left on would end `level` after a power
+    /// cut.
+    pub fn needs_left_on_record(&self, name: &str, level: Level) -> bool {
+        let output = self.devices.get(name).and_then(|device| device.output());
+        output.is_some_and(|output| output.needs_left_on_record(level))
     }
 
     fn restore_left_on(&mut self) {

@@ -54,6 +54,10 @@ pub struct Restarts {
 }
 
 impl Restarts {
+    /// The hold of an output whose count cannot be saved.
+    pub const UNSAVED_HOLD: Duration =
+        FIRST_HOLD.saturating_mul(HOLD_FACTORS[(UNSAVED_COUNT - FREE_RESTARTS) as usize]);
+
     fn hold(&self, count: u32) -> Option<Duration> {
         let step = count.checked_sub(FREE_RESTARTS)? as usize;
         Some(self.first_hold * HOLD_FACTORS[step.min(HOLD_FACTORS.len() - 1)])

@@ -175,6 +175,12 @@ impl Output {
         has_changed
     }
 
+    pub(crate) fn needs_left_on_record(&self, level: Level) -> bool {
+        let must_end = self.settings.needs_supervision() || self.has_deadline();
+        let is_assumed_off = !self.settings.runs_at_startup && !self.is_momentary();
+        level.is_on() && !self.safe_level().is_on() && must_end && is_assumed_off
+    }
+
     pub(crate) fn restore_left_on(&mut self) {
         self.driver.restore_left_on();
     }
